@@ -3,6 +3,9 @@
 //! Three forms occur: numbers as keys (`{0:"a"}`), objects as keys (`{{"queueId":0}:5}`), and a standard text, which is returned
 //! as it is. An object key becomes a string that holds the object's text. The rewriter checks brackets, keys and depth; what
 //! stands as a scalar value is left for the JSON parser to judge.
+//!
+//! The result has at most twice the bytes of the input: within an object key, `1:1,` becomes `\"1\":1,`. An object key inside another
+//! one is refused, since each level would escape the quotes of the levels below once more, and so double them.
 
 use std::borrow::Cow;
 
@@ -10,7 +13,7 @@ use super::{JsonError, MAX_JSON_DEPTH};
 
 /// The standard form of `text`, borrowed when it is standard already.
 pub(super) fn to_standard(text: &[u8]) -> Result<Cow<'_, [u8]>, JsonError> {
-    let mut rewriter = Rewriter { text, at: 0, copied: 0, out: Vec::new() };
+    let mut rewriter = Rewriter { text, at: 0, copied: 0, out: Vec::new(), in_object_key: false };
     rewriter.skip_whitespace();
     rewriter.value(0)?;
     rewriter.skip_whitespace();
@@ -30,6 +33,7 @@ struct Rewriter<'a> {
     /// Up to where `text` has been taken over into `out`. Zero as long as nothing had to be changed.
     copied: usize,
     out: Vec<u8>,
+    in_object_key: bool,
 }
 
 impl Rewriter<'_> {
@@ -135,6 +139,7 @@ impl Rewriter<'_> {
                 self.out.push(b'"');
                 Ok(())
             }
+            Some(b'{') if self.in_object_key => Err(self.error("an object as a key inside such a key")),
             Some(b'{') => self.object_key(depth, start),
             _ => Err(self.error("expected a key")),
         }
@@ -144,7 +149,9 @@ impl Rewriter<'_> {
     fn object_key(&mut self, depth: usize, start: usize) -> Result<(), JsonError> {
         self.copy_up_to(start);
         let key_from = self.out.len();
+        self.in_object_key = true;
         self.object(depth + 1)?;
+        self.in_object_key = false;
         self.copy_up_to(self.at);
         let key = self.out.split_off(key_from);
         self.out.push(b'"');
@@ -205,16 +212,34 @@ mod tests {
         assert_eq!(standard("{{1:\n2}:3}"), r#"{"{\"1\": 2}":3}"#);
     }
 
+    /// Each level doubled the text of the levels below: a heartbeat of 121 bytes took gigabytes, and ended its broker.
+    #[test]
+    fn a_text_grows_to_twice_its_length_at_most() {
+        for levels in 2..MAX_JSON_DEPTH {
+            let nested = "{".repeat(levels) + "1:1" + &"}:1".repeat(levels - 1) + "}";
+            assert_eq!(to_standard(nested.as_bytes()).is_ok(), levels == 2, "{nested}");
+            let in_a_value = format!("{{{{\"a\":[{nested}]}}:1}}");
+            assert!(to_standard(in_a_value.as_bytes()).is_err(), "{in_a_value}");
+        }
+        let inner = ["1:1,".repeat(10_000) + "1:1", "\"\":\"\",".repeat(10_000) + "1:1", r#""\"\\\"":1"#.to_owned()];
+        for inner in inner {
+            let text = format!("{{{{{inner}}}:1}}");
+            let made = standard(&text);
+            assert!(made.len() <= 2 * text.len());
+            assert!(serde_json::from_str::<serde::de::IgnoredAny>(&made).is_ok());
+        }
+    }
+
     /// Depth is the one thing that a parser cannot bound afterwards: recursion would have eaten the stack.
     #[test]
     fn depth_and_shape_are_checked() {
         let deep = "[".repeat(MAX_JSON_DEPTH) + &"]".repeat(MAX_JSON_DEPTH);
         assert!(to_standard(deep.as_bytes()).is_ok());
-        for open in ["[", "{\"a\":", "{"] {
-            let text = open.repeat(1_000_000);
+        for (front, open) in [("", "["), ("", "{\"a\":"), ("{", "{\"a\":")] {
+            let text = front.to_owned() + &open.repeat(1_000_000);
             assert!(matches!(to_standard(text.as_bytes()), Err(JsonError::TooDeep)), "{open}");
         }
-        for bad in ["", "{", "{\"a\"}", "{a:1}", "[1 2]", "{} x", "\"\\", "{\"a\":}", "{1:2,}"] {
+        for bad in ["", "{", "{{{", "{\"a\"}", "{a:1}", "[1 2]", "{} x", "\"\\", "{\"a\":}", "{1:2,}"] {
             assert!(matches!(to_standard(bad.as_bytes()), Err(JsonError::Malformed { .. })), "{bad}");
         }
     }
