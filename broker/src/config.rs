@@ -58,7 +58,8 @@ pub struct BrokerConfig {
     /// never by age; otherwise 1,000 and up.
     #[serde(default = "default_retention_ms")]
     pub retention_ms: u64,
-    /// Bytes of log of each group above which its oldest segments are given up. Default 0: no bound; otherwise 1 MiB to 1 PiB.
+    /// Bytes of log of each group above which its oldest segments are given up. Delayed and half messages that wait do not
+    /// count. Default 0: no bound; otherwise 1 MiB to 1 PiB.
     #[serde(default)]
     pub retention_bytes: u64,
     /// Whether the oldest segments are given up, however young, when the disk has less than one and a half times

@@ -134,17 +134,39 @@ impl Waiting {
         Ok(Before::Messages(TimerItem::new(seen, Purpose::Carry, moves)))
     }
 
-    /// Bytes of what waits in front of log position `pos`.
+    /// The log position of the first message that waits, but `pos` at most.
     ///
     /// # Errors
     /// [`KvError`] when the store fails.
-    pub fn bytes_before(&self, pos: u64) -> Result<u64, KvError> {
-        let mut bytes = 0;
+    pub fn clear_until(&self, pos: u64) -> Result<u64, KvError> {
+        let mut clear = pos;
         self.each_before(pos, |_, place| {
-            bytes += u64::from(place.size);
+            clear = place.pos;
+            ControlFlow::Break(())
+        })?;
+        Ok(clear)
+    }
+
+    /// Bytes that it takes to carry what waits in front of each of these log positions, which ascend.
+    ///
+    /// # Errors
+    /// [`KvError`] when the store fails.
+    pub fn bytes_before(&self, borders: &[u64]) -> Result<Vec<u64>, KvError> {
+        let mut before = vec![0; borders.len()];
+        let Some(last) = borders.last() else { return Ok(before) };
+        let mut border = 0;
+        self.each_before(*last, |_, place| {
+            while borders[border] <= place.pos {
+                border += 1;
+                before[border] = before[border - 1];
+            }
+            before[border] += TimerMove::log_bytes(place.size);
             ControlFlow::Continue(())
         })?;
-        Ok(bytes)
+        // Nothing waits between the last message and the borders behind it.
+        let all = before[border];
+        before[border..].fill(all);
+        Ok(before)
     }
 
     /// The message that a recall handle names, to be dropped; `None` when no such message waits. It is found by its unique key, which

@@ -85,6 +85,11 @@ pub struct TimerMove {
 }
 
 impl TimerMove {
+    /// Bytes of log that a move of a record of this size takes, at most.
+    pub fn log_bytes(record_bytes: u32) -> u64 {
+        REF_LEN as u64 + u64::from(record_bytes)
+    }
+
     /// A message that goes to `topic` and `queue` as `record`.
     pub fn new(timer: TimerRef, topic: Arc<str>, queue: u32, record: BytesMut) -> Self {
         TimerMove { timer, topic, queue, record, queue_offset: 0 }

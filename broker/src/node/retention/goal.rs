@@ -1,0 +1,179 @@
+//! Where the log should begin: the rules of retention, without any I/O.
+
+use ledgermq_dledger::log::FirstFrame;
+
+/// Why old messages are given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Why {
+    Bytes,
+    Age,
+    Disk,
+}
+
+impl Why {
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Why::Bytes => "the log is longer than retention_bytes",
+            Why::Age => "they are older than retention_ms",
+            Why::Disk => "the disk is nearly full",
+        }
+    }
+}
+
+/// A new begin of the log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Goal {
+    pub(super) first: FirstFrame,
+    pub(super) why: Why,
+}
+
+/// The log as one look finds it.
+pub(super) struct Look {
+    /// The begin of the log, then each segment that the log may begin with.
+    pub(super) starts: Vec<FirstFrame>,
+    /// How many segments at the front are older than `retention_ms`.
+    pub(super) old_segments: usize,
+    /// The end of the applied entries. Nobody knows yet which later bytes wait.
+    pub(super) end: u64,
+    /// `retention_bytes`; 0 is no bound.
+    pub(super) bytes_max: u64,
+    /// Bytes that the disk needs back.
+    pub(super) missing_bytes: u64,
+}
+
+impl Look {
+    /// The positions in front of which waiting bytes are counted: each start, then the end.
+    pub(super) fn borders(&self) -> Vec<u64> {
+        self.starts.iter().map(|start| start.pos.0).chain([self.end]).collect()
+    }
+
+    /// The goal by age alone. Old segments go whatever waits in them.
+    pub(super) fn by_age(&self) -> Option<Goal> {
+        (self.old_segments > 0).then(|| Goal { first: self.starts[self.old_segments], why: Why::Age })
+    }
+
+    /// The goal if nothing waited. Where there is none, nobody needs to count.
+    pub(super) fn uncounted(&self) -> Option<Goal> {
+        self.choose(&vec![0; self.starts.len() + 1])
+    }
+
+    /// The furthest goal that is worth its price. `waiting` has the waiting bytes in front of each of [`Look::borders`].
+    ///
+    /// Young segments go only if at most half of their bytes wait. So each step frees at least as much as it writes, and the steps end.
+    pub(super) fn choose(&self, waiting: &[u64]) -> Option<Goal> {
+        let young = self.old_segments;
+        let is_worth_it = |(at, goal): &(usize, Goal)| {
+            waiting[*at] - waiting[young] <= (goal.first.pos.0 - self.starts[young].pos.0) / 2
+        };
+        let wanted = self.for_room(waiting).filter(is_worth_it).last().map(|(_, goal)| goal);
+        // Copies lie close together. A full disk must get past such a block, to the segments behind it.
+        let further = (young + 1..self.starts.len()).map(|at| (at, Goal { first: self.starts[at], why: Why::Disk }));
+        let past_a_block = || further.take_while(|_| self.missing_bytes > 0).find(is_worth_it).map(|(_, goal)| goal);
+        wanted.or(self.by_age()).or_else(past_a_block)
+    }
+
+    /// Whether a goal of an earlier look lies ahead, and still has its reason.
+    pub(super) fn still_wants(&self, goal: Goal) -> bool {
+        let last = match goal.why {
+            Why::Disk if self.missing_bytes > 0 => self.starts.last().copied(),
+            Why::Disk => None,
+            Why::Age => self.by_age().map(|goal| goal.first),
+            Why::Bytes => self.uncounted().map(|goal| goal.first),
+        };
+        last.is_some_and(|last| self.starts[0].pos < goal.first.pos && goal.first.pos <= last.pos)
+    }
+
+    /// Whether the log is too long, or the disk too full, even without the old segments.
+    pub(super) fn needs_room(&self, waiting: &[u64]) -> bool {
+        self.for_room(waiting).next().is_some()
+    }
+
+    /// The goals behind the old segments, each with its place in `starts`.
+    fn for_room(&self, waiting: &[u64]) -> impl Iterator<Item = (usize, Goal)> {
+        (self.old_segments + 1..self.starts.len()).map_while(move |next| {
+            let base = self.starts[next - 1].pos.0;
+            // Waiting messages do not count: their copies at the end of the log would push young messages out.
+            let counted = (self.end - base).saturating_sub(waiting[self.starts.len()] - waiting[next - 1]);
+            let why = if self.bytes_max > 0 && counted > self.bytes_max {
+                Why::Bytes
+            } else if base - self.starts[0].pos.0 < self.missing_bytes {
+                Why::Disk
+            } else {
+                return None;
+            };
+            Some((next, Goal { first: self.starts[next], why }))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ledgermq_dledger::LogPos;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const SEGMENT: u64 = 100;
+
+    /// How many segments go, and why, of a log whose full segments hold so many waiting bytes each.
+    fn going(waiting: &[u64], old_segments: usize, bytes_max: u64, missing_bytes: u64) -> Option<(u64, Why)> {
+        let start = |n| FirstFrame { index: n, pos: LogPos((7 + n) * SEGMENT), ..FirstFrame::ORIGIN };
+        let count = waiting.len() as u64;
+        let (starts, end) = ((0..count).map(start).collect(), start(count).pos.0);
+        let look = Look { starts, old_segments, end, bytes_max, missing_bytes };
+        let before: Vec<u64> = (0..=waiting.len()).map(|n| waiting[..n].iter().sum()).collect();
+        let goal = look.choose(&before)?;
+        assert!(look.uncounted().is_some() && look.still_wants(goal));
+        Some((goal.first.index, goal.why))
+    }
+
+    #[test]
+    fn each_reason_takes_what_it_needs_and_never_the_last_segment() {
+        assert_eq!(going(&[0; 6], 0, 0, 0), None);
+        assert_eq!(going(&[0; 6], 0, 600, 0), None);
+        assert_eq!(going(&[0; 6], 0, 400, 0), Some((2, Why::Bytes)));
+        assert_eq!(going(&[0; 6], 3, 400, 0), Some((3, Why::Age)));
+        assert_eq!(going(&[0; 6], 1, 400, 300), Some((3, Why::Disk)));
+        assert_eq!(going(&[0; 6], 0, 1, 0), Some((5, Why::Bytes)));
+    }
+
+    #[test]
+    fn waiting_bytes_do_not_push_other_messages_out() {
+        assert_eq!(going(&[0, 0, 100, 100, 100, 100], 0, 200, 0), None);
+        assert_eq!(going(&[0, 0, 100, 100, 100, 0], 0, 200, 0), Some((1, Why::Bytes)));
+    }
+
+    #[test]
+    fn old_segments_go_although_young_ones_are_not_worth_it() {
+        assert_eq!(going(&[60; 6], 0, 100, 0), None);
+        assert_eq!(going(&[60; 6], 2, 100, 0), Some((2, Why::Age)));
+        assert_eq!(going(&[60; 6], 2, 0, 500), Some((2, Why::Age)));
+        assert_eq!(going(&[100, 100, 50, 100, 0, 0], 2, 0, 400), Some((3, Why::Disk)));
+    }
+
+    #[test]
+    fn a_full_disk_gets_past_a_block_of_waiting_messages() {
+        assert_eq!(going(&[100, 100, 100, 0, 0, 0, 0, 0, 0], 0, 0, 200), Some((6, Why::Disk)));
+        assert_eq!(going(&[100, 100, 100, 0, 0, 0], 0, 0, 200), None);
+    }
+
+    proptest! {
+        /// A log without clients must come to rest, even on a disk that never has enough room.
+        #[test]
+        fn carrying_ends_and_writes_no_more_than_the_log_had(
+            mut log in prop::collection::vec(0..=SEGMENT, 1..40),
+            bytes_max in 0..2_000_u64,
+            missing_bytes in 0..2_000_u64,
+        ) {
+            let (had, mut written, mut unplaced) = (log.len() as u64 * SEGMENT, 0, 0);
+            while let Some((segments, _)) = going(&log, 0, bytes_max, missing_bytes) {
+                let carried: u64 = log.drain(..segments as usize).sum();
+                written += carried;
+                prop_assert!(written <= had);
+                unplaced += carried;
+                log.extend((0..unplaced / SEGMENT).map(|_| SEGMENT));
+                unplaced %= SEGMENT;
+            }
+        }
+    }
+}
