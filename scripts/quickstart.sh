@@ -55,7 +55,7 @@ if [ -z "$built" ]; then
     setup_build
     say "building (the first time about ten minutes on two cores)"
     cargo build --locked --workspace --bin ledgermq "${features[@]}"
-    say "built after $((SECONDS - started)) s"
+    say "built after $((SECONDS - started)) s; this build is hardly optimised, docs/performance.md says how to measure speed"
     built="$CARGO_TARGET_DIR/debug/ledgermq"
 fi
 own_dir=no

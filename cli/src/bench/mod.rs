@@ -60,6 +60,9 @@ enum BenchCommand {
 
 /// Runs the subcommand. The exit status is 0 if everything was sent and read as it should be.
 pub(crate) fn run(args: BenchArgs) -> Result<ExitCode> {
+    if matches!(env!("OPT_LEVEL"), "0" | "1") {
+        tracing::warn!("this build is not optimised, so its figures are too low: build with `cargo build --release`");
+    }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if let BenchCommand::Produce(args) = &args.command
         && let Some(threads) = args.threads()

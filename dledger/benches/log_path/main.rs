@@ -2,8 +2,8 @@
 //! to the commit, in messages a second, latency and processor time, beside what the disk and loopback give in the same run.
 //!
 //! ```sh
-//! cargo bench --profile dev -p ledgermq-dledger --bench log_path               # all rows, about a minute
-//! cargo bench --profile dev -p ledgermq-dledger --bench log_path -- 64x1024    # outstanding x bytes, several apart by commas
+//! cargo bench -p ledgermq-dledger --bench log_path               # all rows, about a minute
+//! cargo bench -p ledgermq-dledger --bench log_path -- 64x1024    # outstanding x bytes, several apart by commas
 //! ```
 //! One task waits for each outstanding message and sends the next when it is committed. `LEDGERMQ_BENCH_DIR` names another folder
 //! than Cargo's for the logs: its disk is what is measured.
