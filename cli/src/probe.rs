@@ -72,7 +72,7 @@ impl LeaderProbe {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket};
 
     async fn answer(with: &'static [u8]) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -94,7 +94,9 @@ mod tests {
         assert!(answer(b"HTTP/1.1 200 OK\r\n\r\nok\n").await);
         assert!(!answer(b"HTTP/1.1 503 Service Unavailable\r\n\r\n").await);
         assert!(!answer(b"").await);
-        let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        assert!(!http_ok(free, "/healthz").await);
+        // The port stays taken, or another test might listen there.
+        let nobody = TcpSocket::new_v4().unwrap();
+        nobody.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        assert!(!http_ok(nobody.local_addr().unwrap(), "/healthz").await);
     }
 }

@@ -136,8 +136,8 @@ mod tests {
     fn a_write_job_waits_no_longer_than_the_disk_is_slow() {
         let faults = Faults::default();
         let (delay, time) = (Duration::from_secs(3_600), Duration::from_millis(60));
-        faults.play(Fault::SlowDisk(delay), time);
         let began = Instant::now();
+        faults.play(Fault::SlowDisk(delay), time);
         faults.before_write().unwrap();
         assert!(began.elapsed() >= time);
         faults.play(Fault::BadDisk, delay);

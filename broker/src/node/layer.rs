@@ -98,6 +98,8 @@ pub(super) fn set_up(config: &BrokerConfig, group: &GroupConfig, budget: &RocksB
         completions: Box::new(Answers::default()),
         layer: Box::new(move |meta, log| layer.open(meta, log)),
     };
+    #[cfg(test)]
+    let setup = GroupSetup { tuning: super::tests::patience::tuning(group.members.len(), setup.tuning), ..setup };
     (setup, Parts { pulls, pops, woken, opened })
 }
 

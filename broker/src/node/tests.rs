@@ -12,6 +12,7 @@ mod locks;
 mod measures;
 mod membership;
 mod offsets;
+pub(super) mod patience;
 mod pops;
 mod pulls;
 mod queries;

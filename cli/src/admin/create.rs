@@ -358,7 +358,12 @@ mod tests {
             let args = DrawArgs { new_cluster: new_cluster.map(str::to_owned), ..args(&[member.as_str()], None) };
             Birth::draw(&args, "c".into(), Uuid::new_v4()).unwrap()
         };
-        let admin = |namesrv: &str| Client::new(ClientConfig::new([namesrv]).with_attempts_max(1)).unwrap().admin();
+        let admin = |namesrv: &str| {
+            let long = std::time::Duration::from_secs(20);
+            let mut config = ClientConfig::new([namesrv]).with_attempts_max(1);
+            (config.connect_timeout, config.attempt_timeout, config.deadline) = (long, long, long);
+            Client::new(config).unwrap().admin()
+        };
         let refused = born(NOBODY, None).refuse_served(&admin(NOBODY)).await.unwrap_err();
         assert!(refused.to_string().contains("--namesrv"), "{refused:#}");
         born(NOBODY, Some("c")).refuse_served(&admin(NOBODY)).await.unwrap();

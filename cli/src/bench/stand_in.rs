@@ -121,15 +121,17 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("0");
         std::fs::write(&path, vec![7; 3 * PIECE_LEN / 2]).unwrap();
-        let began = Instant::now();
         let share = Share { processors: 0.0, megabytes_per_second: 100.0 };
-        let load = StandIn::start(vec![path], share).unwrap();
-        // Until it has gone through its file more than once.
-        while began.elapsed() < Duration::from_millis(500) {
-            thread::sleep(PAUSE);
-        }
-        let read = load.stop().unwrap();
-        let due = 100.0 * began.elapsed().as_secs_f64();
-        assert!(read > 1.5 && read < due + 2.0, "{read} MB were read where {due} were due");
+        // Its threads let all others go first, so a busy machine needs a longer try.
+        let reads_its_file = (0..9).any(|doublings| {
+            let began = Instant::now();
+            let load = StandIn::start(vec![path.clone()], share).unwrap();
+            thread::sleep(Duration::from_millis(100 << doublings));
+            let read = load.stop().unwrap();
+            let due = 100.0 * began.elapsed().as_secs_f64();
+            assert!(read < due + 2.0, "{read} MB were read where {due} were due");
+            read > 1.5
+        });
+        assert!(reads_its_file);
     }
 }

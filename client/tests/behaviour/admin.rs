@@ -74,7 +74,7 @@ async fn raft_status_is_json() {
     admin.state_digest(&ours.addr).await.unwrap();
     assert_eq!(admin.raft_status(&official.addr).await.unwrap_err().code(), Some(3));
     assert!(matches!(admin.raft_status(&broken.addr).await, Err(CallError::Malformed { .. })));
-    let error = admin.raft_status(&dead_addr().await).await.unwrap_err();
+    let error = admin.raft_status(&dead_addr()).await.unwrap_err();
     assert!(matches!(error, CallError::GaveUp { cause: Cause::Request(RequestError::Connect { .. }), .. }), "{error}");
 }
 

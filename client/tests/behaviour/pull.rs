@@ -157,7 +157,7 @@ async fn a_parked_pull_follows_the_leader() {
         async move { consumer.pull(&queue(), 5, 32, Duration::from_secs(15)).await }
     });
     hung.until(1).await;
-    let started = std::time::Instant::now();
+    let started = tokio::time::Instant::now();
     routes.elect(&new.addr, &[]);
     assert_eq!(pulling.await.unwrap().unwrap().status, PullStatus::NoNewMessage);
     assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());

@@ -1,6 +1,6 @@
 //! Request-reply against a fake broker, which hands replies over as a real one does.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ledgermq_client::{
     Client, Message, MessageError, Producer, ProducerConfig, PullConsumerConfig, ReplyError, SendError,
@@ -12,6 +12,7 @@ use ledgermq_protocol::remoting::headers::pull::PullMessageResponse;
 use ledgermq_protocol::remoting::headers::send::{PushReply, SendMessage};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use tokio::time::Instant;
 
 use crate::fake::{Fake, Reply, Routes, SOON, answer, client, is_send, namesrv, stored};
 

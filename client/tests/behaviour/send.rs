@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ledgermq_client::{
     CallError, Cause, Client, Message, MessageError, ProducerConfig, RequestError, RequestSigner, SendError, SendStatus,
@@ -13,6 +13,7 @@ use ledgermq_protocol::message::properties;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{BrokerData, QueueData, TopicRouteData};
+use tokio::time::Instant;
 
 use crate::fake::{
     Fake, Reply, Routes, SOON, answer, client, config, dead_addr, namesrv, not_leader, stored, unique_key,
@@ -176,12 +177,15 @@ async fn circular_hints_are_bounded() {
     let b = Fake::on(b_listener, move |_| Reply::Answer(not_leader(Some((&to_a, 2)))));
     routes.elect(&a_addr, &[&b_addr]);
     let namesrv = namesrv(&routes).await;
-    let client = Client::new(config(&[&namesrv]).with_deadline(Duration::from_secs(1))).unwrap();
+    // A deadline might end within an attempt, whose outcome would be unknown.
+    let client = Client::new(config(&[&namesrv]).with_attempts_max(10)).unwrap();
+    let started = Instant::now();
     let error = producer(&client).send(&message("m")).await.unwrap_err();
     let (cause, attempts, outcome_unknown) = gave_up(error);
     assert!(matches!(cause, Cause::Refused { code: ResponseCode::SERVICE_NOT_AVAILABLE, .. }), "{cause}");
     assert!(!outcome_unknown, "a broker that does not lead stores nothing");
-    assert!((6..40).contains(&attempts), "{attempts} attempts");
+    assert_eq!(attempts, 10);
+    assert!(started.elapsed() >= Duration::from_millis(250), "no pauses: {:?}", started.elapsed());
     assert_eq!(a.requests().len() + b.requests().len(), attempts as usize);
 }
 
@@ -218,8 +222,8 @@ async fn silence_ends_at_the_deadline_with_an_unknown_outcome() {
 /// Nobody listens: the error says that nothing was stored, since nothing was sent.
 #[tokio::test]
 async fn refused_connections_leave_no_doubt() {
-    let namesrv = namesrv(&Routes::new(&dead_addr().await, &[&dead_addr().await], true)).await;
-    let client = Client::new(config(&[&namesrv]).with_deadline(Duration::from_millis(300))).unwrap();
+    let namesrv = namesrv(&Routes::new(&dead_addr(), &[&dead_addr()], true)).await;
+    let client = Client::new(config(&[&namesrv]).with_attempts_max(5)).unwrap();
     let (cause, _, outcome_unknown) = gave_up(producer(&client).send(&message("m")).await.unwrap_err());
     assert!(matches!(cause, Cause::Request(RequestError::Connect { .. })), "{cause}");
     assert!(!outcome_unknown);
@@ -342,7 +346,7 @@ async fn any_name_server_suffices() {
     current.elect(&new.addr, &[]);
     let (lagging, current) = (namesrv(&lagging).await, namesrv(&current).await);
     let mut config = config(&[&lagging, &current]);
-    config.namesrvs.insert(0, dead_addr().await);
+    config.namesrvs.insert(0, dead_addr());
     let client = Client::new(config).unwrap();
     let producer = producer(&client);
     producer.send(&message("m")).await.unwrap();
@@ -484,7 +488,7 @@ async fn sends_go_on_without_name_servers() {
 #[tokio::test]
 async fn another_broker_name_takes_over() {
     let up = storing().await;
-    let dead = dead_addr().await;
+    let dead = dead_addr();
     let namesrv = {
         let (up, dead) = (up.addr.clone(), dead.clone());
         Fake::start(move |_| {

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use crate::fake::{Fake, Reply, Routes, config, stored};
+use crate::fake::{Fake, Reply, Routes, SOON, config, stored};
 
 /// Serves what is at `addr` under TLS; names the new address.
 async fn secured(addr: String, identity: &CertifiedKey<KeyPair>) -> String {
@@ -44,7 +44,7 @@ async fn everything_goes_through_tls_to_whom_is_trusted() {
     let broker = Fake::start(|request| Reply::Answer(stored(request, 0))).await;
     let routes = Routes::new(&secured(broker.addr.clone(), &identity).await, &[], true);
     let namesrv = crate::fake::namesrv(&routes).await;
-    let mut config = config(&[&namesrv]).with_deadline(Duration::from_secs(10));
+    let mut config = config(&[&namesrv]).with_attempt_timeout(SOON).with_deadline(SOON);
     config.namesrvs = vec![secured(namesrv.addr.clone(), &identity).await];
 
     let trusting = config.clone().with_tls(Tls::trusting(identity.cert.pem()).unwrap());

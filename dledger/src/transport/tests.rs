@@ -154,6 +154,14 @@ pub(super) fn pair(tls_a: Option<Arc<PeerTls>>, tls_b: Option<Arc<PeerTls>>) -> 
     (a, b)
 }
 
+/// An address at which nobody listens. The socket keeps other tests from listening there.
+fn nobody() -> (tokio::net::TcpSocket, String) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    (socket, address)
+}
+
 pub(super) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
@@ -221,18 +229,13 @@ pub(super) fn full_lane(a: &mut Node, b: &mut Node) {
 #[test]
 fn a_broken_connection_is_told_and_made_again() {
     let runtime = runtime();
-    let inside = runtime.enter();
+    let _inside = runtime.enter();
     let (mut a, mut b) = pair(None, None);
-    let address = b.address.clone();
     b.forget_connections();
     until(&mut [&mut a], "the loss is told", |nodes| nodes[0].lost.contains(&2));
     meet(&mut a, &mut b);
     assert_eq!(a.ended, 0);
-    drop(inside);
-    drop(b);
-    runtime.shutdown_timeout(Duration::from_secs(5));
-    let runtime = self::runtime();
-    let _inside = runtime.enter();
+    let (_taken, address) = nobody();
     let mut c = Node::start(1);
     c.dials(&[(2, &address)]);
     until(&mut [&mut c], "the refusal is told", |nodes| nodes[0].ended > 0);
@@ -270,7 +273,7 @@ fn who_is_not_where_the_log_has_it_is_found_where_it_says() {
     let runtime = runtime();
     let _inside = runtime.enter();
     let (mut a, mut b) = (Node::start(1), Node::start(2));
-    let left = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (_taken, left) = nobody();
     a.dials(&[(2, &left)]);
     until(&mut [&mut a], "nobody is there any more", |nodes| nodes[0].ended > 0);
     b.dials(&[(1, &a.address)]);
@@ -289,7 +292,7 @@ fn who_dials_is_dialled_at_once() {
     let runtime = runtime();
     let _inside = runtime.enter();
     let (mut a, mut b) = (Node::start(1), Node::start(2));
-    let left = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (_taken, left) = nobody();
     a.links.pauses = 1000 * PATIENCE..=1000 * PATIENCE;
     a.dials(&[(2, &left)]);
     until(&mut [&mut a], "nobody is there yet", |nodes| nodes[0].ended > 0);

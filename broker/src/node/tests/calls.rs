@@ -76,7 +76,7 @@ async fn a_tool_asks_a_consumer_through_the_broker() {
 
     let asked = tool.send(running_info("one")).await;
     one.called(RequestCode::GET_CONSUMER_RUNNING_INFO).await;
-    let left = Instant::now();
+    let left = tokio::time::Instant::now();
     drop(one);
     let answer = tool.answer(asked).await;
     assert_eq!(answer.code, ResponseCode::SYSTEM_ERROR);

@@ -1,6 +1,5 @@
 //! Clocks that are off: what is due, and what is in hand, goes by the clock that stamps.
 
-use ledgermq_dledger::{FAULT_TIME_MAX, Fault};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 
@@ -9,19 +8,12 @@ use super::fixture::*;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Puts the clock of a group of one ahead by so much, or back, and waits until it goes by that.
-async fn set_clock(replica: &Replica, ahead_ms: i64) {
-    assert!(replica.faults.play(Fault::ClockOff(ahead_ms), FAULT_TIME_MAX));
-    let off_ms = || replica.time_ms() as i64 - wall_clock_ms() - ahead_ms;
-    await_that("somebody looks at the clock", || off_ms().abs() <= HOUR_MS / 2).await;
-}
-
 /// A handler that went by another clock would take a message for due that has to wait.
 #[tokio::test]
 async fn a_message_waits_for_its_time_by_the_clock_that_stamps() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.leader_client().await;
-    set_clock(&cluster.nodes[0].replicas[0], -HOUR_MS).await;
+    cluster.set_clocks(-HOUR_MS).await;
     let given = format!("TIMER_DELIVER_MS\u{1}{}\u{2}", wall_clock_ms() - HOUR_MS / 2);
     let answer = client.ask(send_request("T", 0, b"later", &given)).await;
     assert!(answer.code == 0 && answer.ext.get("recallHandle").is_some(), "{answer:?}");
@@ -37,8 +29,8 @@ async fn what_is_in_hand_comes_again_though_the_clock_was_ahead() {
     client.beat("c", "g", "T", "*", 1).await;
     client.group_exists(&cluster, "g").await;
     let replica = &cluster.nodes[0].replicas[0];
-    set_clock(replica, HOUR_MS).await;
-    let pop = pop_header(1, 200, 15_000);
+    cluster.set_clocks(HOUR_MS).await;
+    let pop = pop_header(1, 200, HELD_MS);
     let request = || RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop);
     assert_eq!(bodies(&client.ask(request()).await), ["m"]);
     replica.faults.end();

@@ -43,54 +43,74 @@ fn property<'a>(record: &RecordRef<'a>, name: &str) -> Option<&'a str> {
     properties::get(record.properties(), name)
 }
 
-/// Levels and times of every kind: not before, soon after, with everything that was sent, for topics that nobody made before.
+/// Levels and times of every kind: not before, with everything that was sent, for topics that nobody made before.
 #[tokio::test]
 async fn a_delayed_message_comes_when_it_is_due() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.leader_client().await;
-    let at = wall_clock_ms() + 700;
+    let replica = &cluster.nodes[0].replicas[0];
+    let at = wall_clock_ms() + 600_000;
     let cases = [
-        ("DELAY\u{1}1\u{2}".to_owned(), 1_000),
-        ("TIMER_DELAY_SEC\u{1}1\u{2}".to_owned(), 1_000),
-        ("TIMER_DELAY_MS\u{1}321\u{2}".to_owned(), 321),
-        (format!("TIMER_DELIVER_MS\u{1}{at}\u{2}"), 700),
+        ("DELAY\u{1}1\u{2}".to_owned(), Some(1_000)),
+        ("TIMER_DELAY_SEC\u{1}1\u{2}".to_owned(), Some(1_000)),
+        ("TIMER_DELAY_MS\u{1}321\u{2}".to_owned(), Some(321)),
+        (format!("TIMER_DELIVER_MS\u{1}{at}\u{2}"), None),
     ];
-    for (n, (delay, _)) in cases.iter().enumerate() {
+    let mut dues = Vec::new();
+    for (n, (delay, ms)) in cases.iter().enumerate() {
+        let before = wall_clock_ms();
         let given = format!("KEYS\u{1}k{n}\u{2}TAGS\u{1}A\u{2}{delay}UNIQ_KEY\u{1}U{n}\u{2}");
         let answer = client.ask(send_request(&format!("T{n}"), 2, b"later", &given)).await;
         assert_eq!(answer.code, 0, "{delay}: {answer:?}");
         assert_eq!(answer.ext.get("queueId"), Some("2"), "of its own topic");
         assert_eq!(field(&answer, "queueOffset"), n as i64, "of the timer topic");
         assert!(answer.ext.get("recallHandle").is_some());
+        dues.push(ms.map_or(at..=at, |ms| before + ms..=wall_clock_ms() + ms));
     }
     for (n, (delay, ms)) in cases.iter().enumerate() {
+        if ms.is_none() {
+            cluster.set_clocks(at - wall_clock_ms() - 700).await;
+        }
         let pull = pull_header("g", &format!("T{n}"), 2, 0, WAITING_PULL);
         let answer = client.ask(pull_request(&pull)).await;
         let [record] = records(&answer)[..] else { panic!("{delay}: {answer:?}") };
         assert_eq!((record.body(), record.flag(), record.queue_offset()), (&b"later"[..], 7, 0));
         let due: i64 = property(&record, "TIMER_OUT_MS").unwrap().parse().unwrap();
-        let late = record.store_timestamp_ms() - due;
-        assert!((0..500).contains(&late), "{delay} comes {late} ms late");
-        if delay.starts_with("TIMER_DELIVER_MS") {
-            assert_eq!(due, at);
-        } else {
-            assert!((due - at + 700 - ms).abs() < 500, "{delay} is due {} ms after the send", due - at + 700);
-        }
+        assert!(dues[n].contains(&due), "{delay} is due at {due}, not within {:?}", dues[n]);
+        assert!(record.store_timestamp_ms() >= due, "{delay} comes early");
         assert_eq!(property(&record, "UNIQ_KEY"), Some(&*format!("U{n}")));
         assert_eq!(property(&record, "REAL_TOPIC"), Some(&*format!("T{n}")));
         assert_eq!((property(&record, "KEYS"), property(&record, "TAGS")), (Some(&*format!("k{n}")), Some("A")));
     }
     // At once, and stored once: a time that has passed.
-    let given = format!("TIMER_DELIVER_MS\u{1}{}\u{2}", wall_clock_ms() - 1);
+    let given = format!("TIMER_DELIVER_MS\u{1}{}\u{2}", replica.time_ms() - 2);
     let answer = client.ask(send_request("Now", 0, b"now", &given)).await;
     assert_eq!((answer.code, field(&answer, "queueOffset"), answer.ext.get("recallHandle")), (0, 0, None));
     assert_eq!(bodies(&client.ask(pull_request(&pull_header("g", "Now", 0, 0, WAITING_PULL))).await), ["now"]);
     // Nobody reads what waits.
     let hidden = client.ask(pull_request(&pull_header("g", names::TIMER_TOPIC, 0, 0, WAITING_PULL))).await;
     assert_eq!(hidden.code, ResponseCode::NO_PERMISSION, "{hidden:?}");
-    let tables = cluster.nodes[0].replicas[0].tables();
+    replica.read_barrier().await.unwrap();
+    let tables = replica.tables();
     assert_eq!(tables.waiting().timers, 0);
     assert_eq!(tables.topic(names::TIMER_TOPIC).unwrap().next_offset(0), 4);
+    cluster.stop().await;
+}
+
+/// A timer that oversleeps makes every message late. A busy machine makes only some of them late.
+#[tokio::test]
+async fn a_delayed_message_comes_soon_after_its_time() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    let (mut lates, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+    while lates.iter().filter(|late| **late < 500).count() < 3 {
+        assert!(Instant::now() < deadline, "messages come {lates:?} ms late");
+        assert_eq!(client.ask(send_request("T", 0, b"m", "TIMER_DELAY_MS\u{1}200\u{2}")).await.code, 0);
+        let answer = client.ask(pull_request(&pull_header("g", "T", 0, lates.len() as i64, WAITING_PULL))).await;
+        let [record] = records(&answer)[..] else { panic!("{answer:?}") };
+        let due: i64 = property(&record, "TIMER_OUT_MS").unwrap().parse().unwrap();
+        lates.push(record.store_timestamp_ms() - due);
+    }
     cluster.stop().await;
 }
 
@@ -99,11 +119,12 @@ async fn a_delayed_message_comes_when_it_is_due() {
 async fn a_later_message_with_an_earlier_time_is_not_held_up() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.leader_client().await;
-    for (body, ms) in [("far", 600_000), ("near", 1_500), ("nearer", 300)] {
+    for (body, ms) in [("far", 600_000), ("near", 300_000), ("nearer", 300)] {
         let answer = client.ask(send_request("T", 0, body.as_bytes(), &format!("TIMER_DELAY_MS\u{1}{ms}\u{2}"))).await;
         assert_eq!(answer.code, 0, "{answer:?}");
     }
-    for (offset, body) in [(0, "nearer"), (1, "near")] {
+    for (offset, body, ahead_ms) in [(0, "nearer", 0), (1, "near", 300_000)] {
+        cluster.set_clocks(ahead_ms).await;
         let answer = client.ask(pull_request(&pull_header("g", "T", 0, offset, WAITING_PULL))).await;
         assert_eq!(bodies(&answer)[0], body);
     }
@@ -116,7 +137,7 @@ async fn a_recalled_message_never_comes() {
     let cluster = Cluster::start(3).await;
     let mut client = cluster.client(cluster.follower().await).await;
     let mut handles = Vec::new();
-    for (body, ms) in [("kept", 700), ("recalled", 700), ("early", 1)] {
+    for (body, ms) in [("kept", 600_000), ("recalled", 300_000), ("early", 1)] {
         let answer = client.ask(send_request("T", 0, body.as_bytes(), &format!("TIMER_DELAY_MS\u{1}{ms}\u{2}"))).await;
         assert_eq!(answer.code, 0, "{answer:?}");
         let key = answer.ext.get("transactionId").unwrap().to_owned();
@@ -127,6 +148,7 @@ async fn a_recalled_message_never_comes() {
     assert_eq!((answer.code, answer.ext.get("msgId")), (0, Some(key.as_str())), "{answer:?}");
     let answer = client.ask(recall_request("T", handle)).await;
     assert_eq!(answer.code, ResponseCode::ILLEGAL_OPERATION, "twice: {answer:?}");
+    cluster.set_clocks(600_000).await;
     let mut leader = cluster.leader_client().await;
     for (offset, body) in [(0, "early"), (1, "kept")] {
         let answer = leader.ask(pull_request(&pull_header("g", "T", 0, offset, WAITING_PULL))).await;
@@ -241,11 +263,10 @@ async fn the_broker_chooses_growing_delays() {
         ControlFlow::Continue(())
     };
     replica.waiting.rows.each_due(TimerRef::default(), visit).unwrap();
+    let took = wall_clock_ms() - before;
+    let is_after = |due: i64, ms: i64| (ms..=ms + took).contains(&due);
     // Levels 3 and 7.
-    assert!(
-        dues.len() == 2 && (10_000..12_000).contains(&dues[0]) && (180_000..182_000).contains(&dues[1]),
-        "{dues:?}"
-    );
+    assert!(dues.len() == 2 && is_after(dues[0], 10_000) && is_after(dues[1], 180_000), "{dues:?}");
     cluster.stop().await;
 }
 
@@ -254,9 +275,9 @@ async fn the_broker_chooses_growing_delays() {
 async fn what_waits_is_carried_before_old_messages_go() {
     let cluster = Cluster::start_with(1, |config| config.retention_ms = 1_000).await;
     let mut client = cluster.leader_client().await;
-    let answer = client.ask(send_request("Later", 0, b"later", "TIMER_DELAY_MS\u{1}10000\u{2}")).await;
+    let answer = client.ask(send_request("Later", 0, b"later", "TIMER_DELAY_MS\u{1}600000\u{2}")).await;
     let handle = answer.ext.get("recallHandle").unwrap().to_owned();
-    let answer = client.ask(send_request("Later", 0, b"recalled", "TIMER_DELAY_MS\u{1}60000\u{2}")).await;
+    let answer = client.ask(send_request("Later", 0, b"recalled", "TIMER_DELAY_MS\u{1}1200000\u{2}")).await;
     let other = answer.ext.get("recallHandle").unwrap().to_owned();
     let (physical_offset, queue_offset) = place(&client.ask(half_request("half", "")).await);
     // Segments of 64 MiB: the first one is full, and a second old enough to be given up behind it.
@@ -274,6 +295,7 @@ async fn what_waits_is_carried_before_old_messages_go() {
     assert_eq!(bodies(&answer), ["half"]);
     let answer = client.ask(recall_request("Later", &other)).await;
     assert_eq!(answer.code, 0, "it is found where it was carried to: {answer:?}");
+    cluster.set_clocks(600_000).await;
     let answer = client.ask(pull_request(&pull_header("g", "Later", 0, 0, WAITING_PULL))).await;
     let [record] = records(&answer)[..] else { panic!("{answer:?}") };
     assert_eq!(record.body(), b"later");

@@ -47,7 +47,7 @@ async fn a_deleted_topic_is_gone_with_everything() {
     assert_eq!(queues_with_stats(&mut client, "g").await, 0);
     assert_eq!(client.ask(delete_topic("T")).await.code, 0, "to repeat it is no error");
     assert_eq!(client.produce("T", 0, "new", "").await, 0);
-    let pull = pull_header("g", "T", 0, 0, FLAG_SUBSCRIPTION);
+    let pull = pull_header("g", "T", 0, 0, FLAG_SUBSCRIPTION | FLAG_SUSPEND);
     assert_eq!(bodies(&client.ask(pull_request(&pull)).await), ["new"]);
     assert_eq!(queues_with_stats(&mut client, "g").await, 0);
 

@@ -117,10 +117,7 @@ async fn held_pulls_wait_for_what_matches() {
     replica.read_barrier().await.unwrap();
     let mut held = sql_pull("g", 1, "n = 3 OR n = 7", FLAG_SUSPEND);
     let mut waiting = consumer.send(pull_request(&held)).await;
-    let parked = async || {
-        await_that("a pull waits", || !replica.pulls.is_empty()).await;
-    };
-    parked().await;
+    await_that("a pull waits", || !replica.pulls.is_empty()).await;
     for n in 1..4 {
         produce(&mut producer, n, "t").await;
     }
@@ -135,15 +132,25 @@ async fn held_pulls_wait_for_what_matches() {
     };
     assert_eq!((bodies(&answer), held.queue_offset), (vec!["m3".to_owned()], 4));
 
-    let short = PullMessage { suspend_timeout_ms: 300, ..held };
-    let asked = Instant::now();
-    let waiting = consumer.send(pull_request(&short)).await;
-    parked().await;
-    produce(&mut producer, 4, "t").await;
-    let answer = consumer.answer(waiting).await;
-    assert!(asked.elapsed() >= Duration::from_millis(300), "woken for nothing");
+    // The message must come while the pull is held. A machine that is too busy for that gets a longer hold.
+    held.suspend_timeout_ms = 300;
+    let answer = loop {
+        let over = Instant::now() + Duration::from_millis(held.suspend_timeout_ms as u64);
+        let waiting = consumer.send(pull_request(&held)).await;
+        await_that("a pull waits", || !replica.pulls.is_empty() || Instant::now() >= over).await;
+        produce(&mut producer, 4, "t").await;
+        replica.read_barrier().await.unwrap();
+        let came_in_time = Instant::now() < over;
+        let answer = consumer.answer(waiting).await;
+        assert!(Instant::now() >= over, "woken for nothing");
+        held.queue_offset += 1;
+        if came_in_time {
+            break answer;
+        }
+        held.suspend_timeout_ms *= 2;
+    };
     assert!(matches!(answer.code, ResponseCode::PULL_NOT_FOUND | ResponseCode::PULL_RETRY_IMMEDIATELY), "{answer:?}");
-    assert_eq!(field(&answer, "nextBeginOffset"), 5);
+    assert_eq!(field(&answer, "nextBeginOffset"), held.queue_offset);
     cluster.stop().await;
 }
 

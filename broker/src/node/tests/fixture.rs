@@ -1,14 +1,14 @@
 //! Nodes in a temporary folder, and a client that speaks Remoting to them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::{SocketAddr, TcpListener as StdListener};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::BytesMut;
 use ledgermq_dledger::fs::Fs;
 use ledgermq_dledger::log::meta::FORMAT;
 use ledgermq_dledger::log::{GroupConstants, Identity as LogIdentity, Member as LogMember};
-use ledgermq_dledger::{GroupId, replica};
+use ledgermq_dledger::{FAULT_TIME_MAX, Fault, GroupId, replica};
 use ledgermq_protocol::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::message::record::RecordRef;
@@ -26,10 +26,14 @@ use tokio::net::TcpStream;
 use uuid::Uuid;
 
 use super::super::*;
+use super::patience;
 use crate::config::{FlushMode, MemberConfig};
 
 /// Time in which everything here must happen.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// How long a request may be held, ms. [`PATIENCE`] ends sooner, so an answer shows that the request was woken.
+pub(super) const HELD_MS: i64 = 60_000;
 
 /// Waits until it is so: for what nobody here is told of.
 pub(super) async fn await_that(what: &str, holds: impl Fn() -> bool) {
@@ -47,18 +51,13 @@ pub(super) struct Cluster {
     _dir: TempDir,
 }
 
-/// Ports that were free a moment ago, below those that the system gives to clients' sockets: nobody takes them by chance.
+/// Free ports of a loopback address that belongs to this process and this call. No other test takes them before a node does.
 pub(super) fn free_addresses(count: usize) -> Vec<SocketAddr> {
-    const FIRST: u32 = 10_000;
-    const SPAN: u32 = 20_000;
-    /// Tests run in processes of their own, too: each starts somewhere else.
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let start = std::process::id().wrapping_mul(97);
-    let candidates = std::iter::from_fn(|| {
-        let n = NEXT.fetch_add(1, Ordering::Relaxed);
-        Some(SocketAddr::from(([127, 0, 0, 1], (FIRST + start.wrapping_add(n) % SPAN) as u16)))
-    });
-    candidates.filter(|address| StdListener::bind(address).is_ok()).take(count).collect()
+    static CALLS: AtomicU8 = AtomicU8::new(1);
+    let [_, _, pid_high, pid_low] = std::process::id().to_be_bytes();
+    let host = Ipv4Addr::new(127, pid_high | 0x80, pid_low, CALLS.fetch_add(1, Ordering::Relaxed));
+    let held: Vec<_> = (0..count).map(|_| StdListener::bind((host, 0)).unwrap()).collect();
+    held.iter().map(|listener| listener.local_addr().unwrap()).collect()
 }
 
 /// Configs of a cluster that was just born in `dir`.
@@ -151,7 +150,18 @@ impl Cluster {
         }
         let cluster = Self { nodes, configs, _dir: dir };
         cluster.leader().await;
+        patience::take_clock_over(cluster.nodes.iter().map(|node| Arc::downgrade(&node.replicas[0])).collect());
         cluster
+    }
+
+    /// Puts the wall clocks of all nodes ahead of the machine's by so much, or back, and waits until they go by that.
+    pub(super) async fn set_clocks(&self, ahead_ms: i64) {
+        for replica in self.nodes.iter().map(|node| &node.replicas[0]) {
+            replica.faults.end();
+            assert!(replica.faults.play(Fault::ClockOff(ahead_ms), FAULT_TIME_MAX));
+            let off_ms = || replica.time_ms() as i64 - wall_clock_ms() - ahead_ms;
+            await_that("somebody looks at the clock", || off_ms().abs() <= 1_000).await;
+        }
     }
 
     /// The node that leads and serves, once there is one and the others know it.
@@ -352,7 +362,7 @@ pub(super) fn pull_header(group: &str, topic: &str, queue: i32, offset: i64, sys
         max_msg_nums: 32,
         sys_flag,
         commit_offset: 0,
-        suspend_timeout_ms: 15_000,
+        suspend_timeout_ms: HELD_MS,
         subscription: Some("*".into()),
         sub_version: 0,
         expression_type: Some("TAG".into()),

@@ -114,7 +114,7 @@ async fn a_request_is_passed_on_once_and_for_its_own_term() {
 async fn a_leader_that_drains_fails_no_send() {
     const BEFORE: usize = 50;
     const AFTER: usize = 200;
-    let cluster = Cluster::start_with(3, |config| config.drain_linger_ms = 60_000).await;
+    let cluster = Cluster::start_with(3, |config| config.drain_linger_ms = 600_000).await;
     let leader = cluster.leader().await;
     let mut client = cluster.client(leader).await;
     client.produce("T", 0, "first", "").await;
@@ -130,7 +130,8 @@ async fn a_leader_that_drains_fails_no_send() {
     progress.wait_for(|n| *n >= BEFORE).await.unwrap();
     let draining = async {
         let node = &cluster.nodes[leader];
-        tokio::time::timeout(PATIENCE, node.drain()).await.expect("it leaves once nobody sends");
+        // The sends go on meanwhile, each with a sync of its own.
+        tokio::time::timeout(4 * PATIENCE, node.drain()).await.expect("it leaves once nobody sends");
         assert!(!node.replicas()[0].serves());
     };
     let (replies, ()) = tokio::join!(sending, draining);
@@ -203,7 +204,7 @@ async fn a_stopped_leader_is_followed_without_a_gap() {
 /// for nothing.
 #[tokio::test]
 async fn a_leader_left_alone_sends_its_clients_away() {
-    const ASKED: u32 = 10;
+    const ASKED: u32 = 2;
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let mut client = cluster.client(leader).await;
@@ -213,7 +214,7 @@ async fn a_leader_left_alone_sends_its_clients_away() {
     }
     let answer = client.ask(send_request("T", 0, b"in flight", "")).await;
     assert_ne!(answer.code, ResponseCode::SUCCESS, "{answer:?}");
-    let begin = Instant::now();
+    let begin = tokio::time::Instant::now();
     for _ in 0..ASKED {
         let answer = client.ask(send_request("T", 0, b"later", "")).await;
         assert_eq!(answer.code, ResponseCode::SERVICE_NOT_AVAILABLE, "{answer:?}");

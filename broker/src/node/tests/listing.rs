@@ -184,7 +184,9 @@ async fn topics_groups_and_figures() {
     let number = |key: &str| table[key].split(' ').next().unwrap().parse::<f64>().unwrap();
     assert_eq!((number("msgPutTotalTodayNow"), number("msgGetTotalTodayNow")), (3.0, 3.0));
     assert!(number("putTps") > 0.0 && number("getTransferredTps") > 0.0 && number("getMissTps") >= 0.0);
-    assert_eq!(number("earliestMessageTimeStamp") as i64 / 1000, ends.last_update_timestamp / 1000);
+    let pulled = client.ask(pull_request(&pull_header("g", "T", 0, 0, FLAG_SUBSCRIPTION))).await;
+    let stored: Vec<i64> = records(&pulled).iter().map(|record| record.store_timestamp_ms()).collect();
+    assert_eq!((number("earliestMessageTimeStamp") as i64, ends.last_update_timestamp), (stored[0], stored[2]));
     let used = number("commitLogDiskRatio");
     assert!(used > 0.0 && used < 1.0, "{used}");
     cluster.stop().await;

@@ -147,8 +147,8 @@ async fn set_retries(client: &mut Client, retry_max_times: i32) {
 #[tokio::test]
 async fn what_is_not_acknowledged_comes_again() {
     let (mut cluster, mut client) = with_messages(3, 10).await;
-    let first = pop(&mut client, &pop_header(6, 700, 0)).await;
-    let second = pop(&mut client, &pop_header(32, 60_000, 0)).await;
+    let first = pop(&mut client, &pop_header(6, 300_000, 0)).await;
+    let second = pop(&mut client, &pop_header(32, 600_000, 0)).await;
     assert_eq!((first.len(), second.len()), (6, 4));
     let mut all: Vec<_> = shown(&first).into_iter().chain(shown(&second)).collect();
     all.sort_unstable();
@@ -161,14 +161,17 @@ async fn what_is_not_acknowledged_comes_again() {
         assert_eq!(client.ask(ack(receipt)).await.code, 0);
         assert_eq!(client.ask(ack(receipt)).await.code, 0, "a second time it names nothing");
     }
-    let asked = Instant::now();
-    let again = pop(&mut client, &pop_header(32, 60_000, 10_000)).await;
-    assert_eq!(shown(&again), shown(&first[..2]).iter().map(|(body, _)| (*body, 1)).collect::<Vec<_>>());
-    assert!(asked.elapsed() < Duration::from_secs(3), "woken, not timed out");
-    assert_eq!(client.ask(ack(&first[0].2)).await.code, 0);
-    assert_eq!(held(&cluster), 6, "a late receipt ends nothing that somebody has in hand");
-
     let leader = cluster.leader().await;
+    let replica = &cluster.nodes[leader].replicas[0];
+    let waiting = client.send(request(&pop_header(32, 600_000, HELD_MS))).await;
+    await_that("the pop waits", || !replica.pops.is_empty()).await;
+    cluster.set_clocks(300_000).await;
+    let again = popped(&client.answer(waiting).await);
+    assert_eq!(shown(&again), shown(&first[..2]).iter().map(|(body, _)| (*body, 1)).collect::<Vec<_>>());
+    assert_eq!(client.ask(ack(&first[0].2)).await.code, 0);
+    replica.read_barrier().await.unwrap();
+    assert_eq!(replica.tables().handed_out_count(), 6, "a late receipt ends nothing that somebody has in hand");
+
     cluster.nodes.remove(leader).stop().await.unwrap();
     cluster.configs.remove(leader);
     let mut client = cluster.leader_client().await;
@@ -212,20 +215,25 @@ async fn consumers_share_what_is_there() {
     let (cluster, mut client) = with_messages(1, 0).await;
     client.produce("T", 0, "first", "").await;
     let mut tasks = tokio::task::JoinSet::new();
+    let got = watch::Sender::new(Vec::new());
     for _ in 0..8 {
-        let mut client = cluster.leader_client().await;
+        let (mut client, got) = (cluster.leader_client().await, got.clone());
         tasks.spawn(async move {
-            let mut got = Vec::new();
-            while let Some((body, ..)) = pop(&mut client, &pop_header(1, 60_000, 1_500)).await.pop() {
-                got.push(body);
+            loop {
+                for (body, ..) in pop(&mut client, &pop_header(1, 600_000, HELD_MS)).await {
+                    got.send_modify(|got| got.push(body));
+                }
             }
-            got
         });
     }
     for n in 0..200 {
         client.produce("T", n % 4, &format!("m{n}"), "").await;
     }
-    let mut all: Vec<String> = tasks.join_all().await.into_iter().flatten().collect();
+    await_that("all are handed out", || got.borrow().len() >= 201).await;
+    assert_eq!(pop(&mut client, &pop_header(1, 600_000, 0)).await, []);
+    assert!(tasks.try_join_next().is_none(), "a consumer has failed");
+    tasks.shutdown().await;
+    let mut all = got.borrow().clone();
     all.sort_unstable();
     let count = all.len();
     all.dedup();
@@ -286,12 +294,12 @@ async fn what_fails_too_often_is_a_dead_letter() {
         let got = pop(&mut client, &pop_header(1, 0, 5_000)).await;
         assert_eq!(shown(&got), [("m0", tries)]);
     }
-    assert_eq!(pop(&mut client, &pop_header(1, 0, 1_000)).await, []);
-    let answer = client.ask(pull_request(&pull_header("x", "%DLQ%g", 0, 0, FLAG_SUBSCRIPTION))).await;
+    assert_eq!(pop(&mut client, &pop_header(1, 0, 200)).await, []);
+    await_that("the message is in hand no more", || held(&cluster) == 0).await;
+    let answer = client.ask(pull_request(&pull_header("x", "%DLQ%g", 0, 0, FLAG_SUBSCRIPTION | FLAG_SUSPEND))).await;
     let [record] = records(&answer)[..] else { panic!("{answer:?}") };
     assert_eq!((record.body(), record.reconsume_times()), (&b"m0"[..], 2));
     assert_eq!(properties::get(record.properties(), "RETRY_TOPIC"), Some("T"));
-    assert_eq!(held(&cluster), 0);
     cluster.stop().await;
 }
 

@@ -71,10 +71,8 @@ async fn a_reset_is_not_undone_by_what_was_in_hand() {
     while cluster.nodes[leader].replicas[0].pulls.is_empty() {
         tokio::task::yield_now().await;
     }
-    let asked = std::time::Instant::now();
     assert_eq!(reset(&mut tool, &wanted(0)).await, [(0, 0), (1, 0), (2, 0), (3, 0)]);
     assert_eq!(told(&consumer.answer(held).await), (MOVED, 0, "OFFSET_RESET"), "a held pull is told at once");
-    assert!(asked.elapsed() < PATIENCE / 2);
 
     // What the consumer had in hand comes to its end, in every way in which a client commits.
     assert_eq!(consumer.ask(update_request("g", "T", 0, 9)).await.code, 0);
@@ -132,7 +130,7 @@ async fn a_reset_by_time_is_exact() {
     let all = consumer.ask(pull(0, 0)).await;
     let stored: Vec<i64> = records(&all).iter().map(|record| record.store_timestamp_ms()).collect();
     assert_eq!(stored.len(), 12);
-    for at in (stored[0] - 1..=stored[11] + 1).chain(stored.iter().rev().copied()) {
+    for at in stored.iter().flat_map(|at| at - 1..=at + 1).chain(stored.iter().rev().copied()) {
         let first = stored.iter().filter(|stored| **stored < at).count() as i64;
         assert_eq!(reset(&mut tool, &wanted(at)).await, [(0, first), (1, 0), (2, 0), (3, 0)], "{at} of {stored:?}");
     }

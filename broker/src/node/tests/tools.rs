@@ -131,7 +131,13 @@ async fn a_group_answers_in_the_place_of_a_controller() {
     assert_eq!((metadata.leader_addr, metadata.is_leader), (address(leader), false));
     let names = BrokerNames(vec!["broker-a".into(), "broker-z".into()]).to_json();
     let states = ask(RequestCode::CONTROLLER_GET_SYNC_STATE_DATA, &[]).with_body(names);
-    let states: SyncStates = read(&b.ask(states).await);
+    let states = loop {
+        let states: SyncStates = read(&b.ask(states.clone()).await);
+        // Raft forgets now and then whom it has heard, until the next heartbeat is answered.
+        if states.replicas_info_table["broker-a"].not_in_sync_replicas.is_empty() || Instant::now() > deadline {
+            break states;
+        }
+    };
     let state = &states.replicas_info_table["broker-a"];
     let in_sync = state.in_sync_replicas.len();
     assert_eq!((states.replicas_info_table.len(), in_sync, &state.master_address), (1, 3, &address(leader)));

@@ -130,9 +130,11 @@ async fn a_committed_message_can_be_given_back() {
 /// the last question an operator decides.
 #[tokio::test]
 async fn producers_are_asked_until_the_message_is_parked() {
+    // The test moves the clock from one question to the next.
+    const STEP_MS: i64 = 300_000;
     let cluster = Cluster::start_with(1, |config| {
-        config.transaction_timeout_ms = 200;
-        config.transaction_check_interval_ms = 200;
+        config.transaction_timeout_ms = STEP_MS as u64;
+        config.transaction_check_interval_ms = STEP_MS as u64;
         config.transaction_check_max = 2;
     })
     .await;
@@ -142,6 +144,7 @@ async fn producers_are_asked_until_the_message_is_parked() {
     let (physical_offset, queue_offset) = place(&sent);
     // Whoever asks for time is not asked before.
     place(&one.ask(half_request("patient", "CHECK_IMMUNITY_TIME_IN_SECONDS\u{1}3600\u{2}")).await);
+    cluster.set_clocks(STEP_MS).await;
     let asked = one.called(RequestCode::CHECK_TRANSACTION_STATE).await;
     assert!(asked.is_oneway());
     let header: CheckTransactionState = asked.header().unwrap();
@@ -157,8 +160,11 @@ async fn producers_are_asked_until_the_message_is_parked() {
     let (committed, second) = place(&two.ask(half_request("U1", "")).await);
     assert_eq!(two.ask(end_request(committed, second, sys_flag::TRANSACTION_COMMIT)).await.code, 0);
     drop(one);
+    await_that("the first producer is gone", || replica.producers.members("PG").len() == 1).await;
+    cluster.set_clocks(2 * STEP_MS).await;
     let asked = two.called(RequestCode::CHECK_TRANSACTION_STATE).await;
     assert_eq!(asked.ext.get("msgId"), Some("U0"));
+    cluster.set_clocks(3 * STEP_MS).await;
     await_that("a half message is parked", || replica.tables().waiting().parked > 0).await;
     assert_eq!(replica.tables().waiting().halves, 2);
 

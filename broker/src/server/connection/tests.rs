@@ -320,16 +320,14 @@ async fn a_client_that_does_not_read_is_given_up() {
 /// A connection that never sends a whole frame, or goes silent, must not stay for ever.
 #[tokio::test]
 async fn silent_and_slow_connections_are_closed() {
-    let server = start(|settings, _| {
-        settings.first_frame = Duration::from_millis(100);
-        settings.idle = Duration::from_millis(100);
-    })
-    .await;
+    let server = start(|settings, _| settings.first_frame = Duration::from_millis(100)).await;
     let mut silent = Client::connect(&server).await;
     let mut half = Client::connect(&server).await;
     half.socket.write_all(&[0, 0, 1]).await.unwrap();
     assert!(silent.is_closed().await);
     assert!(half.is_closed().await);
+    // This server leaves time for the first frame.
+    let server = start(|settings, _| settings.idle = Duration::from_millis(100)).await;
     let mut idle = Client::connect(&server).await;
     assert!(idle.ask(ECHO, 1, b"").await.is_some());
     assert!(idle.is_closed().await);

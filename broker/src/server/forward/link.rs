@@ -162,7 +162,7 @@ async fn pump(socket: TcpStream, mut frames: mpsc::Receiver<Bytes>, waiting: &Wa
 mod tests {
     use std::net::SocketAddr;
 
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
 
@@ -223,8 +223,10 @@ mod tests {
             }
         }
         assert_eq!(answered, 3, "the link does not come back");
-        let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let link = Link::new(nobody.to_string());
+        // The port stays taken, or another test might listen there.
+        let nobody = TcpSocket::new_v4().unwrap();
+        nobody.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let link = Link::new(nobody.local_addr().unwrap().to_string());
         assert_eq!(link.ask(RemotingCommand::request(1, 0)).await, Err(LinkError::NotSent));
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let link = Link::new(silent.local_addr().unwrap().to_string());

@@ -19,10 +19,11 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{BrokerData, QueueData, TopicRouteData};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+mod clock;
 pub(crate) mod group;
 pub(crate) mod listeners;
 
@@ -107,6 +108,7 @@ impl Fake {
         lines: Lines,
         heard: impl Fn(u64, Heard<'_>) + Send + Sync + 'static,
     ) -> Self {
+        clock::take_over();
         let addr = listener.local_addr().unwrap().to_string();
         let log = watch::Sender::new(Vec::new());
         let membership = watch::Sender::new(Vec::new());
@@ -379,7 +381,7 @@ pub(crate) async fn namesrv(routes: &Routes) -> Fake {
     Fake::start(move |request| routes.reply(request)).await
 }
 
-/// A client with short times.
+/// A client with short times, which go by the [`clock`] of the tests.
 pub(crate) fn client(namesrvs: &[&Fake]) -> Client {
     Client::new(config(namesrvs)).unwrap()
 }
@@ -391,7 +393,9 @@ pub(crate) fn config(namesrvs: &[&Fake]) -> ClientConfig {
         .with_deadline(Duration::from_secs(5))
 }
 
-/// A port on which nobody listens.
-pub(crate) async fn dead_addr() -> String {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
+/// A port on which nobody listens. The port stays taken, or another test might listen there.
+pub(crate) fn dead_addr() -> String {
+    let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap().to_string()
 }

@@ -1,0 +1,58 @@
+//! What keeps a busy machine out of these tests: groups that hold no election for a stall, and time-outs that do not count it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ledgermq_dledger::group::GroupTuning;
+use tokio::sync::mpsc;
+
+use crate::replica::Replica;
+
+/// A step of tokio's clock.
+const STEP: Duration = Duration::from_millis(5);
+
+/// The times of a group of so many members. Its leader stays through a stall of up to four seconds.
+pub(in crate::node) fn tuning(members: usize, usual: GroupTuning) -> GroupTuning {
+    GroupTuning {
+        election_ticks: 80,
+        campaign_ticks: 82..90,
+        // A group of one has nobody to wait for.
+        first_campaign_ticks: Some(if members == 1 { 2..3 } else { usual.campaign_ticks }),
+        read_timeout: Duration::from_secs(20),
+        unknown_after: Duration::from_secs(4),
+        transfer_drain: Duration::from_secs(4),
+        disk_hang: Duration::MAX,
+        commit_stall_ticks: u32::MAX,
+        // Tests set the clocks of the members one after the other.
+        clock_off_max: Duration::MAX,
+        ..usual
+    }
+}
+
+/// Pauses tokio's clock and moves it in steps, so that a stall of this thread ends no time-out of a handler.
+///
+/// Handlers also wait a second or less for other threads: for apply, or for a hand-over. The clock goes at a tenth meanwhile.
+pub(super) fn take_clock_over(replicas: Vec<Weak<Replica>>) {
+    tokio::time::pause();
+    let (step, mut steps) = mpsc::channel(1);
+    // A blocking task also keeps a paused clock from jumping to the next timer.
+    tokio::task::spawn_blocking(move || {
+        while step.blocking_send(()).is_ok() {
+            std::thread::sleep(STEP);
+        }
+    });
+    tokio::spawn(async move {
+        while steps.recv().await.is_some() {
+            tokio::time::advance(if is_settled(&replicas) { STEP } else { STEP / 10 }).await;
+        }
+    });
+}
+
+/// Whether one of the replicas takes requests, and all know a leader and have applied what is committed.
+fn is_settled(replicas: &[Weak<Replica>]) -> bool {
+    let running = || replicas.iter().filter_map(Weak::upgrade);
+    let keeps_up = |replica: Arc<Replica>| {
+        replica.role().leader.is_some() && replica.tables().applied_index() >= replica.handle.commit_index()
+    };
+    running().any(|replica| replica.takes_requests()) && running().all(keeps_up)
+}
