@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 . scripts/setup.sh
 
 # Longest wait for anything, in seconds.
-patience=60
+patience=120
 
 # Waits until a command succeeds: until WHAT COMMAND...
 until_done() {
@@ -36,7 +36,8 @@ if [ $# -eq 0 ]; then
     fi
     # As tests/src/java.rs builds it, so that whoever comes first has built it for both.
     peers="$CARGO_TARGET_DIR/debug/java-peers-5.4.0"
-    if [ ! -d "$peers/classes" ] || [ -n "$(find tests/java -newer "$peers/classes" -type f)" ]; then
+    # Under nextest the peers are built already, and other tests may be using them.
+    if [ ! -d "$peers/classes" ] || { [ -z "${NEXTEST:-}" ] && [ -n "$(find tests/java -newer "$peers/classes" -type f)" ]; }; then
         say "building the Java client's programs"
         mvn --batch-mode --quiet --file tests/java/pom.xml -Dclient.version=5.4.0 "-Dpeers.build=$peers" process-classes
     fi
@@ -178,7 +179,8 @@ print(len(acknowledged), len(acknowledged - read))
 sys.exit(bool(acknowledged - read))
 END
 all_read() { python3 "$work/missing.py" "$work/sent.jsonl" "$work/read.jsonl" >"$work/count"; }
-until_done "everything that the host has sent" all_read || { cat "$work/count" "$work/read.err"; exit 1; }
+(until_done "everything that the host has sent" all_read) ||
+    { cat "$work/count" "$work/read.err"; fail "BROKEN PROMISE: acknowledged messages were not read"; }
 read -r acknowledged lost <"$work/count"
 docker kill reader >/dev/null
 say "sent by the Java client on the host and read by the one inside: $acknowledged acknowledged, $lost lost"

@@ -1,24 +1,29 @@
 #!/usr/bin/env bash
-# The long drills: the fault tests of scripts/test.sh with many times their rounds, and a table of what they saw: how many faults,
-# the longest time without an acknowledgement, what was acknowledged. Exit status 0 only if nothing acknowledged was lost, no
-# replica differs and every drill ran.
+# The drills: long series of faults, rare combinations, figures, every planted bug, fuzzing and the compose cluster. Prints one
+# table. Exit status 0 only if every drill ran and passed.
 #
-#   scripts/drills.sh [--times N] [NAME...]
+#   scripts/drills.sh [--times N] [--anew] [NAME...]
 #
-#   --times N   rounds, in multiples of those of the tests (10)
-#   NAME        only drills whose name holds it: partitions, pauses, clocks, durability, failover, outlive, replacing, transactions, …
+#   --times N   multiplies the rounds of each series of faults (2)
+#   --anew      forgets the results of earlier runs
+#   NAME        only drills whose name holds it: partitions, pauses, clocks, durability, failover, planted, compose, …
+#
+# A run ends within 120 minutes. The same command goes on where a run was cut off: it leaves out the drills that have passed with
+# the same sources and the same --times. More: docs/testing.md.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/.." || exit
 . scripts/setup.sh
+. scripts/suite.sh
 
-times=10 names=()
+times=2 anew=no names=()
 while [ "$#" -gt 0 ]; do
     case "$1" in
         --times)
-            [ "$#" -ge 2 ] || fail "--times needs a number"
+            need_count "$1" "${2:-}"
             times=$2
             shift
             ;;
+        --anew) anew=yes ;;
         -h | --help)
             usage scripts/drills.sh
             exit 0
@@ -28,24 +33,48 @@ while [ "$#" -gt 0 ]; do
     esac
     shift
 done
-[[ "$times" =~ ^[1-9][0-9]*$ ]] || fail "--times is $times: give 1 or more"
 
+# Changes with every file of the project but the manual.
+digest_of_sources() {
+    git ls-files -z --cached --others --exclude-standard -- . ':!*.md' | sort -zu |
+        { xargs -0 sha256sum 2>/dev/null || true; } | sha256sum | cut -c 1-16
+}
+
+# The chosen drills that have not passed yet, each as executable and name.
+left() { grep -vxFf <(results passed "$log") "$work/chosen"; }
+
+unset LEDGERMQ_SIM_PLANT LEDGERMQ_SIM_SEEDS LEDGERMQ_SCENARIO
+make_work_folder
+use_fresh_seeds
 setup_tests
-filter='package(ledgermq-tests) & kind(test)'
-drills="binary(/^(partitions|pauses|clocks|durability|failover|replacing|dedup|transactions)\$/)"
-filter="$filter & ($drills | test(/^messages_that_wait_outlive/))"
-if [ "${#names[@]}" -gt 0 ]; then
-    any=""
-    # A pattern that no binary matches is an error: one that has no drills always does.
-    for name in "${names[@]}"; do any="$any | test(/$name/) | binary(/$name|^examples\$/)"; done
-    filter="$filter & (${any# | })"
+setup_compose
+digest=$(digest_of_sources) || fail "git cannot list the sources: run the drills in a clone"
+log="$CARGO_TARGET_DIR/drills/$digest-times-$times.log"
+mkdir -p "$(dirname "$log")"
+if [ "$anew" = yes ]; then rm -f "$log"; fi
+touch "$log"
+
+export LEDGERMQ_DRILL_ROUNDS=$times LEDGERMQ_BIN="$work/ledgermq" LEDGERMQ_PLANTED_BIN="$work/ledgermq-planted"
+# The drills run the program without planted bugs, as it is shipped. --examples gives it the dependencies that the tests have built.
+cargo build --locked --workspace --bins --examples && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$LEDGERMQ_BIN" || exit
+build_tests "$LEDGERMQ_PLANTED_BIN" && nextest --profile peers || exit
+cargo nextest list "${everything[@]}" --run-ignored only --message-format oneline "${names[@]}" >"$work/chosen" || exit
+[ -s "$work/chosen" ] || fail "no drill has such a name: ${names[*]}"
+
+say "$(left | wc -l) of $(wc -l <"$work/chosen") drills are left; their output goes to $log"
+filter=$(left | awk '{ printf "%s(binary_id(=%s) & test(=%s))", (NR > 1 ? " | " : ""), $1, $2 }')
+if [ -n "$filter" ]; then
+    nextest --profile drills --run-ignored only -E "$filter" 2>&1 | tee -i -a "$log" |
+        (trap '' INT && grep --line-buffered -E '^[ A-Z0-9]{12} \[|^error')
 fi
-logs=$(mktemp)
-trap 'rm -f "$logs"' EXIT
-status=0
-# A drill of a hundred rounds takes its time: no test is ended for being slow.
-LEDGERMQ_DRILL_ROUNDS=$times cargo nextest run --locked --no-fail-fast --no-capture --profile drills --workspace -E "$filter" 2>&1 |
-    tee "$logs" || status=1
+
 printf '\n'
-grep '^drill: ' "$logs" | sed 's/^drill: //' || { say "no drill ran"; status=1; }
+status=0
+results second-tries "$log" "$work/chosen"
+results table "$log" "$work/chosen" || status=1
+if left >"$work/left"; then
+    say "$(wc -l <"$work/left") drills have failed or not run: see $log; the same command runs them"
+    status=1
+fi
+say "this run took $SECONDS s"
 exit "$status"

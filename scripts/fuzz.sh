@@ -19,11 +19,11 @@ seconds="${1:-10}"
 setup_build
 
 target="$CARGO_TARGET_DIR/fuzz"
-flags="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters"
-flags+=" -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing"
+coverage="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters"
+coverage+=" -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing"
 # Named for the host: without --target the flags would reach build scripts, which have no fuzzer to report to.
 host=$(rustc -vV | awk '/^host:/ { print $2 }')
-RUSTFLAGS="$flags" cargo build --locked --release --manifest-path fuzz/Cargo.toml --target-dir "$target" --target "$host"
+RUSTFLAGS="$coverage" cargo build --locked --release --manifest-path fuzz/Cargo.toml --target-dir "$target" --target "$host"
 mkdir -p "$target/artifacts"
 for source in fuzz/fuzz_targets/*.rs; do
     name=$(basename "$source" .rs)

@@ -148,7 +148,6 @@ setup_compose() {
 
 setup_tests() {
     setup_build
-    setup_compose
     local component
     for component in fmt clippy; do
         if ! cargo "$component" --version >/dev/null 2>&1; then
@@ -167,6 +166,8 @@ setup_tests() {
     need_command ip iproute2
     need_command iptables iptables
     need_command mount mount
+    need_command setpriv util-linux
+    need_command shellcheck shellcheck
     # Brings nextest and deny as wheels.
     python3 -m pip --version >/dev/null 2>&1 || missing+=("Python's pip|python3-pip")
     install_missing

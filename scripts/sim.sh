@@ -4,10 +4,11 @@
 #
 #   scripts/sim.sh N [--first-seed S]   N seeds from S (1) on
 #   scripts/sim.sh N --plant BUG        plants one bug (early-ack, ...) and searches N seeds until one finds it
-#   scripts/sim.sh --planted [N]        for each planted bug the first seed that finds it, among N (recorded seeds if absent)
+#   scripts/sim.sh --planted [N]        for each planted bug the first seed that finds it, among N (2000)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/setup.sh
+. scripts/suite.sh
 setup_build
 
 planted=no seeds="" first=1 bug=""
@@ -36,11 +37,9 @@ done
 [ "$planted" = yes ] || [ -n "$seeds" ] || fail "say how many seeds: scripts/sim.sh 300"
 
 export LEDGERMQ_SIM_FIRST_SEED=$first
-if [ -n "$seeds" ]; then export LEDGERMQ_SIM_SEEDS=$seeds; else unset LEDGERMQ_SIM_SEEDS; fi
+export LEDGERMQ_SIM_SEEDS=${seeds:-2000}
 export LEDGERMQ_SIM_PLANT=$bug
-# Of the whole workspace: with the features of one package alone, what scripts/test.sh has built would be built anew.
 if [ "$planted" = yes ]; then
-    exec cargo test --locked --workspace --features ledgermq/planted-bugs,ledgermq-tests/planted-bugs --test planted -- \
-        --nocapture --test-threads 2
+    exec cargo test "${everything[@]}" --test system -- --nocapture --ignored planted::every_planted_bug_is_found
 fi
-exec cargo test --locked --workspace --test simulation --test simulation_scenarios -- --nocapture --test-threads 2
+exec cargo test "${everything[@]}" --test system -- --nocapture simulation::every_seed_holds

@@ -1,37 +1,51 @@
 #!/usr/bin/env bash
-# Everything that is checked, in one command: format, lints, documentation, dependencies, unit and property tests, doctests,
-# simulation, real processes with real clients, planted bugs, and the quickstart's drill. Sets up what it needs first.
-# Prints how long each part took; exit status 0 only if all of it passed.
+# The checks that catch mistakes in minutes: lints, unit and property tests, the simulator, real processes with the official
+# clients, one drill, and planted bugs. Sets up what it needs first. Exit status 0 only if all of it passed.
 #
-#   scripts/test.sh [--quick]
+#   scripts/test.sh [--quick]                   all of it; --quick leaves out the tests that start processes
+#   scripts/test.sh NAME...                     the tests whose names hold a NAME, with their output
+#   scripts/test.sh NAME --scenario SCENARIO    one scenario of a test whose scenarios share a cluster
+#   scripts/test.sh --hunt N [NAME...]          N times, beside busy processors; without a NAME, the tests that start processes
 #
-#   --quick   leave out what needs minutes: real processes, planted bugs, the drill
+#   --drills   with a NAME or --hunt: choose among the drills of scripts/drills.sh instead
 #
-# LEDGERMQ_SIM_SEEDS is the number of simulation seeds (300).
+# LEDGERMQ_SIM_SEEDS is the number of simulation seeds (300), LEDGERMQ_SIM_FIRST_SEED the first one. More: docs/testing.md.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/.." || exit
 . scripts/setup.sh
+. scripts/suite.sh
 
-quick=no
-for option in "$@"; do
-    case "$option" in
+quick=no drills=no hunts=0 names=()
+unset LEDGERMQ_SIM_PLANT LEDGERMQ_SCENARIO LEDGERMQ_PLANTED_BIN
+while [ "$#" -gt 0 ]; do
+    case "$1" in
         --quick) quick=yes ;;
+        --drills) drills=yes ;;
+        --hunt)
+            need_count "$1" "${2:-}"
+            hunts=$2
+            shift
+            ;;
+        --scenario)
+            [ -n "${2:-}" ] || fail "--scenario needs a name"
+            export LEDGERMQ_SCENARIO=$2
+            shift
+            ;;
         -h | --help)
             usage scripts/test.sh
             exit 0
             ;;
-        *) fail "unknown option $option (see --help)" ;;
+        -*) fail "unknown option $1 (see --help)" ;;
+        *) names+=("$1") ;;
     esac
+    shift
 done
+if [ "${#names[@]}" -eq 0 ]; then
+    [ -z "${LEDGERMQ_SCENARIO:-}" ] || fail "--scenario needs the name of its test too, such as main_paths::go"
+    [ "$drills" = no ] || [ "$hunts" -gt 0 ] || fail "--drills needs a NAME or --hunt; scripts/drills.sh runs all drills"
+fi
+[ "$quick" = no ] || [ "$((hunts + ${#names[@]}))" -eq 0 ] || fail "--quick goes with neither a NAME nor --hunt"
 
-export CARGO_TERM_COLOR="${CARGO_TERM_COLOR:-never}"
-sim_seeds="${LEDGERMQ_SIM_SEEDS:-300}"
-unset LEDGERMQ_SIM_SEEDS LEDGERMQ_SIM_FIRST_SEED LEDGERMQ_SIM_PLANT
-started=$SECONDS
-logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
-trap 'exit 130' INT
-trap 'exit 143' TERM
 parts=() passed=0 failed=0
 
 # part NAME COMMAND...: runs it, remembers how long it took and how it ended.
@@ -39,13 +53,14 @@ part() {
     local name=$1 from=$SECONDS status=0
     shift
     printf '\n=== %s\n' "$name"
-    "$@" 2>&1 | tee "$logs/part" || status=1
+    "$@" 2>&1 | tee "$work/part" || status=1
     # Tests count one by one; a part without a test runner counts as one check.
     local ran=0 broke=0 counted
     counted=$(awk '
-        / tests? run: / { for (i = 2; i <= NF; i++) { if ($i ~ /^passed/) p += $(i-1); if ($i ~ /^(failed|timed)/) f += $(i-1) } }
-        /^test result: / { for (i = 2; i <= NF; i++) { if ($i ~ /^passed/) p += $(i-1); if ($i ~ /^failed/) f += $(i-1) } }
-        END { print p + 0, f + 0 }' "$logs/part")
+        /^     Summary .* tests? run: |^test result: / {
+            for (i = 2; i <= NF; i++) { if ($i ~ /^passed/) p += $(i-1); if ($i ~ /^(failed|timed)/) f += $(i-1) }
+        }
+        END { print p + 0, f + 0 }' "$work/part")
     read -r ran broke <<<"$counted"
     if [ "$status" -ne 0 ] && [ "$broke" -eq 0 ]; then broke=1; fi
     if [ "$((ran + broke))" -eq 0 ]; then ran=1; fi
@@ -58,7 +73,7 @@ part() {
 finish() {
     printf '\n'
     printf '%s\n' "${parts[@]}"
-    printf '%-34s %6d s\n\n' "all of it" $((SECONDS - started))
+    printf '%-34s %6d s\n\n' "all of it" "$SECONDS"
     printf 'test: %d passed, %d failed\n' "$passed" "$failed"
     [ "$failed" -eq 0 ]
     exit
@@ -70,68 +85,88 @@ format() {
     unformatted=$(gofmt -l tests/go) || return
     [ -z "$unformatted" ] || { say "gofmt would change: $unformatted"; return 1; }
 }
-documentation() { RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items; }
-nextest() { cargo nextest run --locked --no-fail-fast --status-level slow --final-status-level fail "$@"; }
-# planted_drill BUG FINDING OPTION...: the quickstart's drill must go red because of the finding.
-planted_drill() {
-    local bug=$1 finding=$2
-    local -x LEDGERMQ_BIN="$logs/ledgermq-planted"
-    shift 2
-    if scripts/quickstart.sh --base-port 19876 --dir "$logs/$bug" --plant "$bug" "$@" >"$logs/planted.out" 2>&1; then
-        cat "$logs/planted.out"
-        say "the drill is green although $bug is planted"
-        return 1
-    fi
-    cat "$logs/planted.out"
-    # A build or a start that failed is no finding.
-    grep -q "^verdict .*RED: .*$finding" "$logs/planted.out" && say "red, as it must be"
-}
-# A broker that acknowledges before a quorum has the message, or forgets how far consumers are, must be caught, or the green drills
-# mean nothing.
-planted_drills() {
-    planted_drill early-ack lost --messages 20000 &&
-        planted_drill offsets-forgotten "offset gone back" --drill rolling-restart
-}
-# The simulator with the broker's real state machine: scripts/sim.sh runs it.
-simulations='package(ledgermq-tests) & binary(/^(simulation|simulation_scenarios|planted)$/)'
-# All other tests of the crate `tests` start clusters of processes.
-processes="package(ledgermq-tests) & kind(test) & not ($simulations)"
-# What is built with planted bugs, chosen once: another choice would be built anew.
-planted=(--workspace --features ledgermq/planted-bugs,ledgermq-tests/planted-bugs
-    --test log_planted --test sim_planted --test planted)
-build_planted() {
-    cargo build --locked "${planted[@]}" --bin ledgermq && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$logs/ledgermq-planted"
-}
-# The bugs that the log's own model must find, without a broker.
-log_planted() { nextest "${planted[@]}" -E 'binary(/^(log|sim)_planted$/)'; }
-# Those that the simulator must find, as scripts/sim.sh --planted does.
-sim_planted() { nextest "${planted[@]}" --success-output immediate -E 'package(ledgermq-tests) & binary(=planted)'; }
 
+# A file beside a main.rs of tests is compiled only if main.rs names it.
+every_test_file_is_a_module() {
+    local main file
+    for main in */tests/main.rs */tests/*/main.rs; do
+        for file in "${main%main.rs}"*.rs; do
+            [ "$file" = "$main" ] || grep -qx "mod $(basename "$file" .rs);" "$main" ||
+                { say "$file is never run: add it to $main"; return 1; }
+        done
+    done
+}
+
+# The second run of clippy sees the program as it is shipped, without planted bugs.
+lints() {
+    every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/*.sh &&
+        cargo clippy "${everything[@]}" --all-targets -- -D warnings &&
+        cargo clippy --locked --workspace --bins --examples -- -D warnings
+}
+
+documentation() { RUSTDOCFLAGS="-D warnings" cargo doc "${everything[@]}" --no-deps --document-private-items; }
+
+processes() {
+    local status=0
+    nextest --profile processes 2>&1 | tee "$work/processes" || status=1
+    results second-tries "$work/processes" || status=1
+    return "$status"
+}
+
+whole_run() {
+    parts+=("$(printf '%-34s %6d s   ok' "machine and tools" "$SECONDS")")
+    part "format" format
+    part "licences, bans, sources" cargo deny --log-level error check licenses bans sources
+    part "build" build_tests "$LEDGERMQ_BIN" || finish
+    part "lints" lints
+    part "documentation" documentation
+    part "unit and property tests" nextest --profile units
+    part "doctests" cargo test "${everything[@]}" --doc
+    say "simulation seeds begin with $LEDGERMQ_SIM_FIRST_SEED"
+    part "simulation and planted bugs" nextest --profile simulation
+    if [ "$quick" = no ]; then
+        part "Java and Go peers" nextest --profile peers
+        part "processes and official clients" processes
+    fi
+    finish
+}
+
+# hunt OPTION...: the tests that these options of nextest choose, without second tries.
+hunt() {
+    local round status=0
+    for _ in $(seq "$(nproc)"); do
+        # The kernel ends them with this script, however that ends.
+        setpriv --pdeathsig KILL -- sh -c 'while :; do :; done' &
+    done
+    for round in $(seq "$hunts"); do
+        printf '\n=== round %d of %d\n' "$round" "$hunts"
+        nextest --retries 0 "$@" 2>&1 | tee -a "$work/hunt" || status=1
+        grep -q '^ *Starting [1-9]' "$work/hunt" || return 1
+    done
+    printf '\n'
+    results table "$work/hunt" | sed '$d'
+    if [ "$status" -eq 0 ]; then say "hunt: every test passed $hunts times"; else say "hunt: FAILED, see above"; fi
+    return "$status"
+}
+
+chosen_tests() {
+    local choice=(--profile default)
+    if [ "$drills" = yes ]; then
+        choice=(--profile drills --run-ignored only)
+    elif [ "${#names[@]}" -eq 0 ]; then
+        choice=(--profile processes)
+    fi
+    build_tests "$LEDGERMQ_BIN" || return
+    if [ "$hunts" -eq 0 ]; then
+        nextest "${choice[@]}" --retries 0 --success-output immediate "${names[@]}"
+    else
+        nextest --profile peers && hunt "${choice[@]}" --success-output never "${names[@]}"
+    fi
+}
+
+make_work_folder
+export LEDGERMQ_BIN="$work/ledgermq"
+use_fresh_seeds
 # Not a part: it changes this shell's PATH, and ends the script with a sentence when something is missing.
 setup_tests
-parts+=("$(printf '%-34s %6d s   ok' "machine and tools" $((SECONDS - started)))")
-
-part "format" format
-part "licences, bans, sources" cargo deny --log-level error check licenses bans sources
-part "build" cargo build --locked --workspace --all-targets || finish
-# The process tests run a copy: a later part that builds must not change the program under their feet.
-cp "$CARGO_TARGET_DIR/debug/ledgermq" "$logs/ledgermq"
-export LEDGERMQ_BIN="$logs/ledgermq"
-part "lints" cargo clippy --locked --workspace --all-targets -- -D warnings
-part "documentation" documentation
-part "unit and property tests" nextest --workspace -E "not ($processes) & not ($simulations)"
-part "doctests" cargo test --locked --workspace --doc
-part "simulation, $sim_seeds seeds" scripts/sim.sh "$sim_seeds"
-if [ "$quick" = no ]; then
-    part "fuzzing of the decoders" scripts/fuzz.sh 5
-    # They wait most of the time: more of them than processors run beside each other (.config/nextest.toml).
-    part "processes and official clients" nextest --test-threads 4 --workspace -E "$processes"
-    part "quickstart drill" scripts/quickstart.sh --messages 20000 --base-port 19876
-    part "compose cluster" scripts/compose-test.sh
-    # Last: what is built with planted bugs takes the place of what was built without.
-    part "build with planted bugs" build_planted
-    part "planted bugs, the log" log_planted
-    part "planted bugs, simulation" sim_planted
-    part "drills with planted bugs" planted_drills
-fi
-finish
+if [ "$((hunts + ${#names[@]}))" -eq 0 ]; then whole_run; else chosen_tests; fi

@@ -1,7 +1,4 @@
 //! Replays the fuzzer's seeds of commands, whole, cut and with every byte changed in turn, through the fuzzer's law.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
-mod command_law;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,6 +9,8 @@ use ledgermq_broker::command::{
     PutSubscriptionGroup, PutTopic, QueueOfTopic, SetRequestMode, TimerRef, TopicSettings, TruncatePrefix,
     UnlockQueues,
 };
+
+use crate::command_law;
 
 const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/seeds/command");
 

@@ -1,9 +1,8 @@
 //! Replays the fuzzer's seeds of SQL92 expressions, whole, cut and with every byte changed in turn, through the fuzzer's law.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
-mod filter_law;
 
 use std::path::Path;
+
+use crate::filter_law;
 
 const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/seeds/sql_filter");
 

@@ -215,10 +215,24 @@ pub fn choose(bug: Option<Bug>) {
     CHOSEN.store(bug.map_or(0, |bug| bug as u8), std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether `bug` is the chosen one.
+#[cfg(feature = "planted-bugs")]
+thread_local! {
+    static CHOSEN_HERE: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+/// Runs `run` with `bug` planted in this thread alone, so that other tests can share the process. `run` must not unwind.
+#[cfg(feature = "planted-bugs")]
+pub fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
+    CHOSEN_HERE.set(Some(bug));
+    let result = run();
+    CHOSEN_HERE.set(None);
+    result
+}
+
+/// Whether `bug` is the chosen one, of the process or of this thread.
 #[cfg(feature = "planted-bugs")]
 pub fn on(bug: Bug) -> bool {
-    CHOSEN.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
+    CHOSEN.load(std::sync::atomic::Ordering::Relaxed) == bug as u8 || CHOSEN_HERE.get() == Some(bug)
 }
 
 /// Whether `bug` is the chosen one: never, in a build without the feature.

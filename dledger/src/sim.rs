@@ -93,6 +93,26 @@ pub fn survey(
     (total, failures)
 }
 
+/// Plants each bug in turn, and tells the first of `seeds` that finds it. Returns the names of the bugs that no seed finds.
+#[cfg(feature = "planted-bugs")]
+pub fn missed_bugs(
+    bugs: &[crate::plant::Bug],
+    seeds: Range<u64>,
+    run: impl Fn(u64) -> Result<Stats, Failure>,
+    tell: impl Fn(&str),
+) -> Vec<&'static str> {
+    let mut missed = Vec::new();
+    for bug in bugs {
+        let found = crate::plant::with(*bug, || seeds.clone().find_map(|seed| run(seed).err()));
+        // A seed that fails without the bug has not found it.
+        match found.filter(|failure| run(failure.seed).is_ok()) {
+            Some(Failure { seed, checker, .. }) => tell(&format!("{:24} seed {seed:5}  {checker}", bug.name())),
+            None => missed.push(bug.name()),
+        }
+    }
+    missed
+}
+
 /// Runs a scenario: `script` says what happens, on a world that begins as `plan` says.
 ///
 /// # Errors

@@ -2,9 +2,6 @@
 //! when it refuses.
 //!
 //! What would break: a node that cannot even say what is wrong with its disk.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_support;
 
 use std::ops::Range;
 
@@ -13,8 +10,10 @@ use ledgermq_dledger::fs::OpenMode;
 use ledgermq_dledger::inspect;
 use ledgermq_dledger::log::segment::{idx_path, segment_path};
 use ledgermq_dledger::log::{Header, Meta, MetaFile, recover};
-use log_support::{Bed, Entry, SMALL, append};
 use proptest::prelude::*;
+
+use crate::log_support;
+use crate::log_support::{Bed, Entry, SMALL, append};
 
 /// A log of four segments.
 fn bed() -> Bed {

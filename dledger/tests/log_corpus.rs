@@ -1,14 +1,11 @@
 //! Replays `fuzz/seeds/log_frame` on the stable compiler, whole, cut and with flipped bits.
 //!
 //! What would break: a segment image that once made recovery fail does so again, unnoticed until somebody fuzzes.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_frame_law;
-mod log_support;
 
 use std::path::Path;
 
-use log_support::{Entry, SMALL, reference_bytes};
+use crate::log_frame_law;
+use crate::log_support::{Entry, SMALL, reference_bytes};
 
 const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/seeds/log_frame");
 

@@ -2,9 +2,6 @@
 //! story.
 //!
 //! What would break: an order of write-back that nobody thought of, under which recovery refuses, invents or forgets.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_support;
 
 use std::ops::Range;
 
@@ -13,9 +10,10 @@ use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::log::{Doubts, LogWriter, MetaWrite, WriteJob};
 use ledgermq_dledger::sim::disk::{Fate, SimFs, Unsynced};
 use ledgermq_dledger::{FramePos, LogPos};
-use log_support::{Bed, Entry, SMALL, append, assert_bytes, frames, positions, read_all};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+
+use crate::log_support::{Bed, Entry, SMALL, append, assert_bytes, frames, positions, read_all};
 
 /// Sectors of a job up to which every subset is tried.
 const SUBSETS_MAX: u32 = 13;

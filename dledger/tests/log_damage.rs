@@ -1,9 +1,6 @@
 //! Damage that no power cut explains is refused in one sentence, and nothing is changed.
 //!
 //! What would break: acknowledged data cut off because it looked like a torn tail.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_support;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +12,8 @@ use ledgermq_dledger::log::segment::{idx_path, segment_path};
 use ledgermq_dledger::log::view::ViewError;
 use ledgermq_dledger::log::{Doubts, MetaError, MetaFile, RecoveryError, TailState, WriteJob, recover};
 use ledgermq_dledger::sim::disk::{Fate, SimFs};
-use log_support::{Bed, Entry, SMALL, append, assert_bytes, positions, read_all};
+
+use crate::log_support::{Bed, Entry, SMALL, append, assert_bytes, positions, read_all};
 
 fn everything(sim: &SimFs) -> BTreeMap<PathBuf, Vec<u8>> {
     sim.paths().into_iter().map(|path| (path.clone(), sim.contents(&path).unwrap())).collect()

@@ -2,15 +2,14 @@
 //!
 //! What would break: an acknowledged frame missing after a restart, a truncated suffix coming back, a vote forgotten,
 //! replicas that differ in bytes that nobody reads.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_support;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ledgermq_dledger::log::{MetaFile, TailState};
-use log_support::model::{Sometimes, run};
-use log_support::{Bed, Entry, SMALL, read_all};
+
+use crate::log_support;
+use crate::log_support::model::{Sometimes, run};
+use crate::log_support::{Bed, Entry, SMALL, read_all};
 
 /// Seeds of one run; each takes a few milliseconds. `LEDGERMQ_LOG_SEEDS` asks for more.
 const SEEDS: u64 = 400;

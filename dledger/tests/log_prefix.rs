@@ -2,9 +2,6 @@
 //!
 //! What would break: a start that looks for segments which are gone, a reader that takes a removed place for damage or for the
 //! end of the log, a slice that changes under its reader.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_support;
 
 use std::sync::Arc;
 
@@ -15,7 +12,9 @@ use ledgermq_dledger::log::view::{ViewError, Wanted};
 use ledgermq_dledger::log::{FirstFrame, LogView, LogWriter, Meta, TailState};
 use ledgermq_dledger::sim::disk::Fate;
 use ledgermq_dledger::{FramePos, LogPos};
-use log_support::{Bed, Entry, SMALL, append, frames, positions};
+
+use crate::log_support;
+use crate::log_support::{Bed, Entry, SMALL, append, frames, positions};
 
 /// Entries that fill a bit more than six segments, with blanks.
 fn entries() -> Vec<Entry> {

@@ -1,9 +1,6 @@
 //! One suite for both file systems: what the log does on a simulated disk it does on a real one, byte for byte.
 //!
 //! What would break: a simulator that proves things about a disk that does not exist.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_support;
 
 use std::io;
 use std::path::Path;
@@ -15,8 +12,10 @@ use ledgermq_dledger::log::view::FRAMES_MAX;
 use ledgermq_dledger::log::{FrameError, LogWriter, MetaFile, ViewError, WriteJob, frame_len, recover};
 use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{FrameKind, FramePos, LogPos, inspect};
-use log_support::{Bed, Entry, SMALL, append, assert_bytes, frames, positions, read_all, segment_bytes};
 use tempfile::TempDir;
+
+use crate::log_support;
+use crate::log_support::{Bed, Entry, SMALL, append, assert_bytes, frames, positions, read_all, segment_bytes};
 
 /// Runs a case on the real and on the simulated file system.
 fn on_both(case: impl Fn(Arc<dyn Fs>, &Path)) {

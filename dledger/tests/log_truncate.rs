@@ -3,17 +3,15 @@
 //! What would break: frames of an abandoned leader, of equal lengths and so at home in every field but the chain, taken
 //! for the log again after a crash. Its twin in log_planted.rs, with the chain
 //! planted away, shows that the test sees it.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test that cannot go on says where")]
-
-mod log_support;
 
 use ledgermq_dledger::LogPos;
 use ledgermq_dledger::log::TailState;
 use ledgermq_dledger::log::recovery::TORN_JOB_SPAN;
 use ledgermq_dledger::log::segment::idx_path;
 use ledgermq_dledger::sim::disk::Fate;
-use log_support::resurrect::{replace_and_restart, truncating};
-use log_support::{Bed, Entry, SMALL, append, assert_bytes, positions, read_all};
+
+use crate::log_support::resurrect::{replace_and_restart, truncating};
+use crate::log_support::{Bed, Entry, SMALL, append, assert_bytes, positions, read_all};
 
 fn entry(term: u64, len: usize, byte: u8) -> Entry {
     Entry::new(term, vec![byte; len])

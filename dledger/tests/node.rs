@@ -1,8 +1,6 @@
 //! Real threads, sockets and files in one process: would a group of nodes elect, replicate, survive the stop of a
 //! leader, and leave byte-identical logs? (Crashes and power cuts are the simulator's; real processes are in `tests/`.)
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::FileExt as _;
@@ -100,8 +98,25 @@ impl Completions<Plain> for Answers {
     }
 }
 
+/// Time in which anything here must happen.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 /// All of a log within a moment.
 const SCRUB: Scrub = Scrub { bytes_per_second: 1 << 30, pause: Duration::from_millis(20) };
+
+/// Times by which a leader stays through a stall of up to four seconds. The end of a leader is still noticed at once.
+fn patient() -> GroupTuning {
+    let usual = GroupTuning::default();
+    GroupTuning {
+        election_ticks: 80,
+        campaign_ticks: 82..90,
+        first_campaign_ticks: Some(usual.campaign_ticks),
+        read_timeout: PATIENCE,
+        disk_hang: PATIENCE,
+        commit_stall_ticks: u32::MAX,
+        ..usual
+    }
+}
 
 struct Member3 {
     dir: PathBuf,
@@ -146,6 +161,8 @@ impl Cluster {
         let nodes = nodes.collect();
         let mut cluster = Cluster { cluster_id, group, nodes, born: members.clone(), _dir: dir };
         (0..size as usize).for_each(|n| cluster.start(n));
+        // A member that follows nobody yet may still depose the first leader.
+        cluster.await_equal();
         cluster
     }
 
@@ -169,7 +186,7 @@ impl Cluster {
             group: self.group,
             dir: node.dir.clone(),
             members,
-            tuning: GroupTuning::default(),
+            tuning: patient(),
             completions: Box::new(Answers),
             layer: Box::new(move |_, _| Ok((Plain, Memory(Arc::clone(&kept))))),
         };
@@ -238,13 +255,13 @@ impl Cluster {
     }
 
     fn await_that<T>(&self, what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
-        let until = Instant::now() + Duration::from_secs(20);
+        let until = Instant::now() + PATIENCE;
         loop {
             if let Some(value) = ready() {
                 return value;
             }
             assert!(Instant::now() < until, "{what} did not come");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 
@@ -415,6 +432,7 @@ fn a_group_of_one_restarts_from_its_log() {
     for (at, payload) in &acked {
         assert_eq!(&cluster.handle(0).reader().read(LogPos(*at), payload.len()).unwrap(), payload);
     }
+    cluster.stop(0);
 }
 
 /// A read barrier is reached on the leader and refused elsewhere.

@@ -1,13 +1,13 @@
 //! Replays messages and a meta slot, with every byte changed in turn, through the fuzzer's law.
 
-mod peer_law;
-
 use bytes::Bytes;
 use ledgermq_dledger::log::{GroupConstants, Identity, Member, Meta};
 use ledgermq_dledger::transport::codec::{self, PeerMessage};
 use ledgermq_dledger::{FrameKind, FramePos, GroupId};
 use raft::eraftpb::{Message, MessageType};
 use uuid::Uuid;
+
+use crate::peer_law;
 
 fn group() -> GroupId {
     GroupId(Uuid::from_u128(7))

@@ -1,7 +1,5 @@
 //! Scenarios that chance alone would hardly meet, on the simulated group.
 
-#![allow(clippy::print_stdout, reason = "counts are read by people")]
-
 use std::time::Duration;
 
 use ledgermq_dledger::group::{Flush, MemberChange};
@@ -10,7 +8,7 @@ use ledgermq_dledger::sim::{self, Death, Plan, SimConfig, Stats, Violation, Worl
 
 /// Plays a scenario with several seeds; it must come to its point in so many of them.
 fn play(plan: &Plan, least: u32, script: impl Fn(&mut World<QueueHost>) -> Result<bool, Violation>) {
-    let config = SimConfig::new("cargo test -p ledgermq-dledger --test sim_scenarios");
+    let config = SimConfig::new("scripts/test.sh sim_scenarios");
     let mut total = Stats::default();
     let mut reached = 0;
     for seed in 1..=20 {
@@ -192,9 +190,19 @@ fn a_follower_behind_the_log_takes_a_snapshot_under_load() {
 
 /// Half a snapshot would be taken for a whole one, or the old state be lost with it.
 #[test]
+fn a_taker_dies_within_a_snapshot() {
+    a_taker_dies_after(&[4_000]);
+}
+
+#[test]
+#[ignore = "drill: a series of faults"]
 fn a_taker_dies_at_any_moment_of_a_snapshot() {
+    a_taker_dies_after(&[0, 300, 1_000, 2_000, 4_000, 8_000, 15_000, 30_000]);
+}
+
+fn a_taker_dies_after(delays_us: &[u64]) {
     for (n, death) in [Death::Killed, Death::PowerCut].into_iter().enumerate() {
-        for delay in [0, 300, 1_000, 2_000, 4_000, 8_000, 15_000, 30_000] {
+        for &delay in delays_us {
             let mut plan = cutting(3, 3);
             plan.die_in_install(n as u32 * 2);
             play(&plan, 18, |world| {

@@ -1,17 +1,14 @@
 //! Peers that misbehave: each gets an answer or a closed connection, and nobody else notices.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::net::SocketAddr;
 
 use ledgermq_namesrv::{Namesrv, NamesrvConfig, StartError};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use peer::{Broker, Peer, namesrv, namesrv_with, route};
 
-#[allow(dead_code, reason = "each test program uses its part of it")]
-mod peer;
+use crate::peer;
+use crate::peer::{Broker, Peer, namesrv, namesrv_with, route};
 
 /// Bytes that are no frames end their own connection only.
 #[tokio::test]
@@ -119,12 +116,14 @@ async fn watches_are_bounded() {
     assert_eq!(greedy.receive().await.unwrap().code, ResponseCode::SYSTEM_BUSY);
     drop(greedy);
     let mut next = Peer::connect(&namesrv).await;
+    let began = std::time::Instant::now();
     loop {
         next.send(peer::watch("Unborn", "0")).await;
-        let answer = next.ask(route("TopicTest")).await;
-        if answer.code != ResponseCode::SYSTEM_BUSY {
+        let asked = next.send(route("TopicTest")).await;
+        if next.receive().await.unwrap().opaque == asked {
             break;
         }
+        assert!(began.elapsed() < peer::SOON, "the places do not come back");
         next.receive().await.unwrap();
     }
 }
@@ -148,7 +147,8 @@ async fn connections_are_bounded() {
 /// What cannot work must stop the start with a sentence that says how to mend it; a stopped server frees its port.
 #[tokio::test]
 async fn a_start_that_cannot_work_says_why() {
-    let namesrv = namesrv().await;
+    // No other test takes a port of this address while it is free.
+    let namesrv = namesrv_with(|config| config.listen = ([127, 0, 98, 76], 0).into()).await;
     let taken = NamesrvConfig { listen: namesrv.local_addr(), ..NamesrvConfig::default() };
     let error = Namesrv::start(taken.clone()).await.unwrap_err().to_string();
     assert!(error.contains("cannot listen") && error.contains("choose another"), "{error}");

@@ -1,8 +1,6 @@
 //! What clients and tools are told, over a socket: routes in the very bytes that Java and Go clients accept, the cluster, and
 //! changes through the watch.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::{RemotingCommand, SerializeType};
@@ -10,10 +8,8 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{ClusterInfo, TopicList, TopicRouteData};
 use ledgermq_protocol::topic::TopicConfig;
-use peer::{Broker, Peer, namesrv, namesrv_with, route, text, watch};
 
-#[allow(dead_code, reason = "each test program uses its part of it")]
-mod peer;
+use crate::peer::{Broker, Peer, namesrv, namesrv_with, route, text, watch};
 
 /// The body of the official 5.4.0 library for the same route, but with quoted ids, which all clients take and Go needs compact.
 const ROUTE_GOLDEN: &str = "{\"brokerDatas\":[{\"brokerAddrs\":{\"0\":\"192.168.1.2:10911\",\"2\":\"192.168.1.3:10911\"},\
@@ -265,6 +261,8 @@ async fn a_watch_tells_of_birth_and_end() {
     .await;
     let mut client = Peer::connect(&namesrv).await;
     client.send(watch("TopicTest", "0")).await;
+    // The watch is parked by this answer: it cannot miss the topic's short life.
+    client.ask(route("TopicTest")).await;
     let mut broker = Peer::connect(&namesrv).await;
     broker.register(&Broker::new("a:1"), 0, 1).await;
     let born = client.receive().await.unwrap();

@@ -1,7 +1,7 @@
 //! Replays the fuzzer's seeds and the golden bodies, whole, cut and changed, through the fuzzer's law.
 
-mod body_law;
-mod vectors;
+use crate::body_law;
+use crate::vectors;
 
 /// A regression here is a panic on a body that anyone can send, or one that is passed on other than it came.
 #[test]

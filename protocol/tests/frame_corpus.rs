@@ -1,7 +1,7 @@
 //! Replays the fuzzer's seeds, and the golden frames, through the fuzzer's law: what it once found stays found without it.
 
-mod frame_law;
-mod vectors;
+use crate::frame_law;
+use crate::vectors;
 
 /// A regression here is a panic or a misread frame on bytes that anyone can send.
 #[test]

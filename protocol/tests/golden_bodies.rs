@@ -20,8 +20,7 @@ use ledgermq_protocol::stats::{
 use ledgermq_protocol::subscription_group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use ledgermq_protocol::topic::{DataVersion, TopicConfigSerializeWrapper};
 
-mod vectors;
-use vectors::{hex_vectors, text};
+use crate::vectors::{hex_vectors, text};
 
 const FILE: &str = include_str!("vectors/bodies.5.4.0.json");
 const OLD_FILE: &str = include_str!("vectors/bodies.5.3.3-differences.json");

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand, SerializeType};
 use ledgermq_protocol::remoting::frame::{self, FrameLimits};
 
-mod vectors;
-use vectors::hex_vectors;
+use crate::vectors;
+use crate::vectors::hex_vectors;
 
 fn decode(name: &str) -> RemotingCommand {
     let bytes = hex_vectors(include_str!("vectors/frames.hex.json"), name);

@@ -6,8 +6,7 @@ use ledgermq_protocol::message::id::{offset_id, parse_offset_id};
 use ledgermq_protocol::message::properties;
 use ledgermq_protocol::message::record::{self, DecodeError, Message, RecordRef, Records};
 
-mod vectors;
-use vectors::{hex_vectors, text};
+use crate::vectors::{hex_vectors, text};
 
 const FILE: &str = include_str!("vectors/messages.hex.json");
 const PROPERTIES: &str = "UNIQ_KEY\u{1}7F00000100010000000000000000ABCD\u{2}TAGS\u{1}TagA\u{2}KEYS\u{1}k1 k2\u{2}";

@@ -22,7 +22,7 @@ use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_protocol::topic::TopicConfig;
 use serde_json::Value;
 
-mod vectors;
+use crate::vectors;
 
 /// Fields that clients send and we have no use for.
 const IGNORED: [&str; 7] = ["bname", "ReqT", "unitMode", "force", "bodyCrc32", "lo", "compressed"];

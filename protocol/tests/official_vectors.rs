@@ -21,8 +21,7 @@ use ledgermq_protocol::route::{BrokerData, ClusterInfo, QueueData, TopicRouteDat
 use ledgermq_protocol::stats::{ConsumeStats, OffsetWrapper, ResetOffsetBody};
 use ledgermq_protocol::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
 
-mod vectors;
-use vectors::{hex_vectors, names, text};
+use crate::vectors::{hex_vectors, names, text};
 
 const OFFICIAL: &str = include_str!("vectors/official-5.4.0.json");
 const READ_BY_JAVA: &str = include_str!("vectors/ours-read-by-java-5.4.0.json");

@@ -1,7 +1,7 @@
 //! Replays the fuzzer's seeds and the golden messages, with every byte changed in turn, through the fuzzer's law.
 
-mod record_law;
-mod vectors;
+use crate::record_law;
+use crate::vectors;
 
 /// A regression here is a panic, or a record that reaches outside its bytes, on what anyone can send or a disk can return.
 #[test]

@@ -20,7 +20,7 @@ use ledgermq_protocol::topic::{DataVersion, TopicConfig, TopicConfigSerializeWra
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
-mod frame_law;
+use crate::frame_law;
 
 /// Texts of the kinds that break codecs: quotes, escapes, controls, characters of one to four bytes.
 fn non_empty() -> impl Strategy<Value = String> {

@@ -24,7 +24,7 @@ func request(options options, history *history, leash *leash) error {
 	if err != nil {
 		return err
 	}
-	timeout, err := options.number("timeout-ms", 3000)
+	timeout, err := options.number("timeout-ms", 30000)
 	if err != nil {
 		return err
 	}

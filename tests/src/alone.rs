@@ -49,7 +49,8 @@ pub fn claim_ports(lowest: u16, span: u16, runs: u16) -> Result<(u16, Alone)> {
 /// The right to the ports from `base` on; `None` when somebody has it. That nobody listens there says little: whoever takes ports only
 /// listens some time later.
 fn claim_from(base: u16) -> Result<Option<Alone>> {
-    let path = build_dir()?.join(format!("ledgermq-tests-{base}.lock"));
+    // Ports belong to the machine, not to one build folder.
+    let path = std::env::temp_dir().join(format!("ledgermq-tests-{base}.lock"));
     let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(Alone { _file: file })),

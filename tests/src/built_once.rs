@@ -25,6 +25,8 @@ pub fn built_once(name: &str, sources: &Path, build: impl FnOnce(&Path) -> Resul
     if std::fs::read_to_string(&stamp).is_ok_and(|built| built == sources) {
         return Ok(dir);
     }
+    // A build that fails half-way must not pass for the one before it.
+    std::fs::write(&stamp, "")?;
     build(&dir)?;
     std::fs::write(&stamp, sources)?;
     Ok(dir)
@@ -43,7 +45,8 @@ fn digest(root: &Path) -> Result<String> {
     files.sort();
     let mut hasher = DefaultHasher::new();
     for file in files {
-        file.hash(&mut hasher);
+        // Every clone has the same digest, wherever it lies.
+        file.strip_prefix(root)?.hash(&mut hasher);
         std::fs::read(&file)?.hash(&mut hasher);
     }
     Ok(format!("{:016x}", hasher.finish()))

@@ -15,6 +15,9 @@ use crate::history::{Event, History};
 /// Most anomalies of one kind that a report keeps; the count goes on.
 const EXAMPLES_MAX: usize = 5;
 
+/// Marks a failure that no slow machine explains. A second try does not forgive it (`scripts/results.awk`).
+pub const BROKEN_PROMISE: &str = "BROKEN PROMISE";
+
 /// What can be wrong. The names are those of the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Anomaly {
@@ -126,6 +129,10 @@ impl fmt::Display for Report {
         // All kinds in the first line: it may be all that is left of a long output.
         for (anomaly, (count, _)) in &self.anomalies {
             write!(f, ", {} {count}", anomaly.name())?;
+        }
+        // Deliveries are judged by windows of time, which a slow client can miss.
+        if self.anomalies.keys().any(|anomaly| !matches!(anomaly, Anomaly::Redelivered | Anomaly::Undelivered)) {
+            write!(f, ": {BROKEN_PROMISE}")?;
         }
         for (anomaly, (_, examples)) in &self.anomalies {
             for example in examples {

@@ -16,6 +16,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
 use crate::alone::{self, Alone};
+use crate::checker::BROKEN_PROMISE;
+use crate::gauge::Gauge;
 use crate::program;
 use crate::wire::{Connection, code};
 
@@ -30,6 +32,13 @@ pub const NODES: u64 = 3;
 const PORT_SPAN: u16 = 100;
 const RUNS: u16 = 100;
 const LOWEST_PORT: u16 = 20_000;
+
+/// Segments of a cluster whose test does not choose them. Each replica fills some with zeros when it starts, and large ones would
+/// keep the disk from the syncs of other tests.
+const SMALL_SEGMENTS: [&str; 2] = ["--segment-mib", "4"];
+
+/// Options for one group with the segments that `ledgermq dev` has by default.
+pub const USUAL_SEGMENTS: [&str; 4] = ["--groups", "1", "--segment-mib", "64"];
 
 /// Longest wait for a cluster to serve, a node to come back, or a cluster to stop.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -48,6 +57,11 @@ pub fn await_that(what: &str, patience: Duration, mut holds: impl FnMut() -> Res
         std::thread::sleep(POLL);
     }
     Ok(began.elapsed())
+}
+
+/// The base port of a new cluster, and the right to its ports.
+pub fn claim_ports() -> Result<(u16, Alone)> {
+    alone::claim_ports(LOWEST_PORT, PORT_SPAN, RUNS)
 }
 
 fn unique() -> u64 {
@@ -103,6 +117,7 @@ pub struct Cluster {
     dev: Child,
     namesrv: String,
     base_port: u16,
+    gauge: Gauge,
     _ports: Alone,
     _folder: Option<tempfile::TempDir>,
     _alone: Option<Alone>,
@@ -144,7 +159,7 @@ impl Cluster {
 
     /// The same with other options of `ledgermq dev`.
     pub fn start_in_with(dir: &Path, options: &[&str]) -> Result<Cluster> {
-        let (base_port, ports) = alone::claim_ports(LOWEST_PORT, PORT_SPAN, RUNS)?;
+        let (base_port, ports) = claim_ports()?;
         program::require("setpriv", "util-linux")?;
         let log = File::options().create(true).append(true).open(dir.join("dev.log"))?;
         // A file left by an earlier run of this folder would be taken for the new cluster's.
@@ -156,6 +171,7 @@ impl Cluster {
             .env("LEDGERMQ_BOOT_ID_FILE", "../boot-id")
             .args(["dev", "--base-port", &base_port.to_string()])
             .args(options)
+            .args(if options.contains(&SMALL_SEGMENTS[0]) { &[][..] } else { &SMALL_SEGMENTS })
             .arg("--dir")
             .arg(dir)
             .stdin(Stdio::null())
@@ -168,6 +184,7 @@ impl Cluster {
             dev,
             namesrv: String::new(),
             base_port,
+            gauge: Gauge::start()?,
             _ports: ports,
             _folder: None,
             _alone: None,
@@ -209,6 +226,11 @@ impl Cluster {
         let line = text.lines().find(|line| line.starts_with(name));
         let value = line.and_then(|line| line.rsplit(' ').next()).and_then(|value| value.parse().ok());
         value.with_context(|| format!("no {name} in {text}"))
+    }
+
+    /// A bound on time, [stretched](Gauge::stretch) by the stalls of this machine since the cluster started.
+    pub fn stretch(&self, bound: Duration) -> Duration {
+        self.gauge.stretch(bound)
     }
 
     /// Address of the name server.
@@ -399,9 +421,13 @@ impl Drop for Cluster {
         let _ = self.dev.kill();
         let _ = self.dev.wait();
         if std::thread::panicking() {
+            report(&format!("the longest stall of this machine was {:?}", self.gauge.worst_stall()));
             let nodes = (1..=NODES).map(|id| self.dir.join(format!("node-{id}/broker.log")));
             for log in std::iter::once(self.dir.join("dev.log")).chain(nodes) {
                 report(&format!("--- {}\n{}", log.display(), tail(&log, 30)));
+                if let Some(line) = tail(&log, usize::MAX).lines().find(|line| line.contains("panicked")) {
+                    report(&format!("{BROKEN_PROMISE}: {line}"));
+                }
             }
             if std::env::var_os("LEDGERMQ_TEST_KEEP").is_some()
                 && let Some(folder) = self._folder.take()
@@ -468,7 +494,7 @@ fn cluster_info_of(namesrv: &str) -> Result<serde_json::Value> {
 /// Whether a read that only a serving leader answers is answered.
 fn serves(address: &str) -> Result<()> {
     let fields = [("topic", "TBW102".to_owned()), ("queueId", "0".to_owned())];
-    let answer = Connection::open(address)?.call(code::MAX_OFFSET, &fields, &[])?;
+    let answer = Connection::open_impatient(address)?.call(code::MAX_OFFSET, &fields, &[])?;
     ensure!(answer.code == 0, "code {}, {}", answer.code, answer.remark);
     Ok(())
 }

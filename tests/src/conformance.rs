@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::cluster::{PATIENCE, report};
+use crate::gauge::Gauge;
 
 /// Longest time of one scenario.
 const SCENARIO_MAX: Duration = Duration::from_secs(90);
@@ -57,6 +58,7 @@ struct Ground {
     client: Client,
     /// Makes names that no earlier run has used.
     run: u128,
+    gauge: Gauge,
 }
 
 /// Runs every scenario against the cluster of a name server.
@@ -69,9 +71,9 @@ pub fn judge(namesrv: &str) -> Result<()> {
         // Each message once: a send that is repeated since a busy machine was slow is stored twice.
         let config = ClientConfig::new([namesrv]).with_attempt_timeout(ATTEMPT_MAX).with_deadline(ATTEMPT_MAX * 2);
         let run = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
-        let ground = Arc::new(Ground { client: Client::new(config.clone())?, config, run });
+        let ground = Arc::new(Ground { client: Client::new(config.clone())?, config, run, gauge: Gauge::start()? });
         let mut running = JoinSet::new();
-        for (name, scenario) in SCENARIOS {
+        for (name, scenario) in crate::together::chosen(&SCENARIOS)? {
             let ground = Arc::clone(&ground);
             running.spawn(async move {
                 let started = Instant::now();

@@ -19,7 +19,7 @@ use crate::replicas;
 /// Messages that must be acknowledged before and after each fault.
 pub const BETWEEN_FAULTS: u64 = 400;
 
-/// How many rounds a drill makes: `short` in the tests, times `LEDGERMQ_DRILL_ROUNDS` in `scripts/drills.sh`.
+/// How many rounds a drill makes: `short` times `LEDGERMQ_DRILL_ROUNDS`, which `scripts/drills.sh` sets.
 ///
 /// # Errors
 /// When the variable is no number above 0: a drill without rounds would be green.

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 
 use crate::cluster::PATIENCE;
 use crate::history::{Event, History, monotonic_ns};
-use crate::peer::{Library, Peer, STARTS_MAX};
+use crate::peer::{Library, Peer};
 use crate::scenario::{PRIORITIES, check_priorities};
 use crate::stage::{Stage, fault};
 use crate::words;
@@ -134,17 +134,9 @@ pub fn groups_get_exactly_what_matches_when_a_leader_dies(stage: &mut Stage, lib
 pub fn a_bad_expression_is_refused_at_the_start(stage: &Stage) -> Result<()> {
     let topic = stage.name("bad-filter");
     stage.send(&format!("{topic}-seed"), &topic, "sync", 1)?;
-    for _ in 0..STARTS_MAX {
-        match stage.consume(&format!("{topic}-push"), &topic, &format!("{topic}-push"), &[("sql", "n > 'x'")]) {
-            Err(error) => {
-                let words = format!("{error:#}");
-                ensure!(words.contains("CODE: 23") && words.contains("at character 5"), "{words}");
-                return Ok(());
-            }
-            // It did not get as far as asking.
-            Ok(peer) if peer.was_kept_waiting() => peer.forget()?,
-            Ok(_) => anyhow::bail!("a consumer started with a bad expression"),
-        }
-    }
-    anyhow::bail!("no consumer got as far as asking whether its expression is good")
+    let started = stage.consume(&format!("{topic}-push"), &topic, &format!("{topic}-push"), &[("sql", "n > 'x'")]);
+    let Err(error) = started else { anyhow::bail!("a consumer started with a bad expression") };
+    let words = format!("{error:#}");
+    ensure!(words.contains("CODE: 23") && words.contains("at character 5"), "{words}");
+    Ok(())
 }

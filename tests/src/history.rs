@@ -8,7 +8,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -204,32 +204,35 @@ pub struct History {
 impl History {
     /// Reads files; a last line without its end is left out (its writer was killed), any other odd line is an error.
     pub fn read<P: AsRef<Path>>(paths: &[P]) -> Result<History> {
-        let mut events = Vec::new();
+        let mut history = History::default();
         for path in paths {
-            let path = path.as_ref();
-            let file = File::open(path).with_context(|| format!("cannot open the history {}", path.display()))?;
-            let mut reader = BufReader::new(file);
-            // Bytes: its writer may just be in the middle of a character.
-            let mut line = Vec::new();
-            for number in 1.. {
-                line.clear();
-                let read = reader.read_until(b'\n', &mut line);
-                let length = read.with_context(|| format!("cannot read {}", path.display()))?;
-                if !line.ends_with(b"\n") {
-                    break;
-                }
-                anyhow::ensure!(length <= LINE_MAX, "{}:{number} is longer than {LINE_MAX} bytes", path.display());
-                if line.trim_ascii().is_empty() {
-                    continue;
-                }
-                let is_no_event = || {
-                    format!("{}:{number} is no event: {}", path.display(), String::from_utf8_lossy(&line).trim_end())
-                };
-                let event = serde_json::from_slice(&line).with_context(is_no_event)?;
-                events.push(event);
-            }
+            history.read_on(path.as_ref(), 0)?;
         }
-        Ok(History { events })
+        Ok(history)
+    }
+
+    /// Adds the events of a file from byte `at` on. Returns where the next event will begin.
+    pub fn read_on(&mut self, path: &Path, mut at: u64) -> Result<u64> {
+        let mut file = File::open(path).with_context(|| format!("cannot open the history {}", path.display()))?;
+        file.seek(SeekFrom::Start(at))?;
+        let mut reader = BufReader::new(file);
+        // Bytes: its writer may just be in the middle of a character.
+        let mut line = Vec::new();
+        loop {
+            line.clear();
+            let read = reader.read_until(b'\n', &mut line);
+            let length = read.with_context(|| format!("cannot read {}", path.display()))?;
+            if !line.ends_with(b"\n") {
+                return Ok(at);
+            }
+            let place = || format!("the line at byte {at} of {}", path.display());
+            anyhow::ensure!(length <= LINE_MAX, "{} is longer than {LINE_MAX} bytes", place());
+            if !line.trim_ascii().is_empty() {
+                let is_no_event = || format!("{} is no event: {}", place(), String::from_utf8_lossy(&line).trim_end());
+                self.events.push(serde_json::from_slice(&line).with_context(is_no_event)?);
+            }
+            at += length as u64;
+        }
     }
 
     /// Number of acknowledged sends.
@@ -308,7 +311,7 @@ mod tests {
 
         std::fs::write(&path, format!("{}\n{whole}\n", &whole[..20])).unwrap();
         let error = format!("{:#}", History::read(&[&path]).unwrap_err());
-        assert!(error.contains("h.jsonl:1"), "{error}");
+        assert!(error.contains("byte 0 of") && error.contains("h.jsonl"), "{error}");
     }
 
     /// What a writer puts down must come back, and silence must count the edges of the window too.

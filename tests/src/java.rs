@@ -13,6 +13,17 @@ use crate::program;
 /// Most heap of one peer: several run beside a cluster.
 const HEAP: &str = "-Xmx160m";
 
+/// Options of a JVM that lives for seconds. They save a third of the processor time that its start takes.
+pub(crate) const QUICK_START: [&str; 7] = [
+    "-XX:+UseSerialGC",
+    "-Xmn8m",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:CompileThresholdScaling=10",
+    "-XX:-UsePerfData",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+];
+
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/java");
 
 /// The folder of the peers on this version of the client.
@@ -29,6 +40,7 @@ pub(crate) fn built_by_maven(name: &str, project: &str, options: &[String]) -> R
         let mut maven = Command::new("mvn");
         maven.args(["--batch-mode", "--quiet", "--file"]).arg(Path::new(project).join("pom.xml")).args(options);
         maven.arg(format!("-Dpeers.build={}", dir.display())).arg("process-classes");
+        maven.env("JDK_JAVA_OPTIONS", "-XX:+UseSerialGC -XX:TieredStopAtLevel=1");
         let cannot = || format!("Maven cannot build {name} (the first build needs Maven Central)");
         program::run(&mut maven).with_context(cannot)?;
         Ok(())
@@ -43,7 +55,8 @@ pub(crate) fn command(version: &str, program: &str, scratch: &Path) -> Result<Co
     // Its words are in any script, whatever the locale of whoever runs the tests.
     command.env("LC_ALL", "C.UTF-8");
     command
-        .args([HEAP, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+        .arg(HEAP)
+        .args(QUICK_START)
         // The first is for 5.x, the second for 4.x.
         .arg(format!("-Drocketmq.log.root={}", scratch.display()))
         .arg(format!("-Drocketmq.client.logRoot={}", scratch.display()))
@@ -61,6 +74,14 @@ mod tests {
     fn the_peers_on_both_java_clients_can_be_built() {
         for version in ["5.4.0", "4.9.8"] {
             super::built(version).unwrap();
+        }
+    }
+
+    /// The same for `mqadmin` and for the engine of SQL92 filters.
+    #[test]
+    fn the_tools_of_rocketmq_can_be_built() {
+        for name in ["mqadmin", "sql92"] {
+            super::built_by_maven(name, &format!("{}/{name}", env!("CARGO_MANIFEST_DIR")), &[]).unwrap();
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use crate::checker::BROKEN_PROMISE;
 use crate::cluster::{Cluster, POLL};
 use crate::history::{Event, History};
 use crate::load;
@@ -90,13 +91,13 @@ impl Notes {
             let got = self.got.get(id);
             let due = sent.before + sent.delay;
             if let Some(named) = self.recalled.get(id) {
-                ensure!(got.is_none(), "{id} was recalled, and came: {got:?}");
+                ensure!(got.is_none(), "{BROKEN_PROMISE}: {id} was recalled, and came: {got:?}");
                 // RocketMQ's handles name the ms behind it.
                 let fits = due + 1..=sent.after + sent.delay + 1;
                 ensure!(fits.contains(named), "{id} was due at {named} by its recall handle: {sent:?}");
             }
             let Some(first) = got.and_then(|got| got.iter().map(|(_, now)| *now).min()) else { continue };
-            ensure!(first >= due, "{id} came {} ms before its time: {sent:?}", due - first);
+            ensure!(first >= due, "{BROKEN_PROMISE}: {id} came {} ms before its time: {sent:?}", due - first);
             latest = latest.max(first.saturating_sub(sent.after + sent.delay));
         }
         Ok(latest)
@@ -170,11 +171,11 @@ pub fn check_stored(stage: &Stage, topic: &str, files: &[PathBuf]) -> Result<usi
     }
     for id in notes.sent.keys().filter(|id| !notes.recalled.contains_key(*id)) {
         let count = stored.get(id.as_str()).copied().unwrap_or(0);
-        ensure!(count >= 1, "{id} is lost");
-        ensure!(count == 1 || notes.failed.contains(id), "{id} is in its topic {count} times");
+        ensure!(count >= 1, "{BROKEN_PROMISE}: {id} is lost");
+        ensure!(count == 1 || notes.failed.contains(id), "{BROKEN_PROMISE}: {id} is in its topic {count} times");
     }
     for id in stored.keys() {
-        ensure!(!notes.recalled.contains_key(*id), "{id} was recalled, and is in its topic");
+        ensure!(!notes.recalled.contains_key(*id), "{BROKEN_PROMISE}: {id} was recalled, and is in its topic");
     }
     Ok(stored.values().sum())
 }

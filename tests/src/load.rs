@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, PATIENCE, POLL, leader_address};
+use crate::cluster::{Cluster, PATIENCE, POLL, await_that, leader_address};
 use crate::history::{Event, History, Writer, monotonic_ns, queue_number};
 use crate::payload;
 use crate::wire::{self, Connection, code};
@@ -19,6 +19,9 @@ pub const QUEUES: i32 = 4;
 
 /// Sends after which a producer asks the name server whether somebody else leads: a route poll.
 const ROUTE_POLL_SENDS: u64 = 200;
+
+/// Messages that a load must get acknowledged within [`PATIENCE`].
+const STEP_MESSAGES: u64 = 500;
 
 /// Answers after which nothing of the message can be in the log: illegal, not available, no permission, no topic,
 /// bad parameter.
@@ -47,6 +50,15 @@ pub struct Load {
 impl Load {
     /// Starts the producers; their histories go into `dir`.
     pub fn start(namesrv: &str, dir: &Path, plan: &Plan) -> Result<Load> {
+        Load::start_with(namesrv, dir, plan, Connection::open_impatient)
+    }
+
+    /// The same with producers that wait for slow answers: for a test in which no node hangs, and no send may fail.
+    pub fn start_patient(namesrv: &str, dir: &Path, plan: &Plan) -> Result<Load> {
+        Load::start_with(namesrv, dir, plan, Connection::open)
+    }
+
+    fn start_with(namesrv: &str, dir: &Path, plan: &Plan, connect: fn(&str) -> Result<Connection>) -> Result<Load> {
         let stop = Arc::new(AtomicBool::new(false));
         let acked = Arc::new(AtomicU64::new(0));
         let mut load = Load { stop, acked, threads: Vec::new(), histories: Vec::new() };
@@ -55,6 +67,7 @@ impl Load {
             let path = dir.join(format!("{process}.jsonl"));
             let producer = Producer {
                 namesrv: namesrv.to_owned(),
+                connect,
                 process,
                 queue: n as i32 % QUEUES,
                 plan: plan.clone(),
@@ -76,10 +89,10 @@ impl Load {
     /// Waits until `more` further messages are acknowledged.
     pub fn await_acked(&self, more: u64) -> Result<()> {
         let goal = self.acked() + more;
-        let deadline = Instant::now() + PATIENCE;
         while self.acked() < goal {
-            ensure!(Instant::now() < deadline, "{} of {goal} messages acknowledged within {PATIENCE:?}", self.acked());
-            std::thread::sleep(POLL);
+            // A slow machine may take long for many messages. Only a load that hardly moves is a failure.
+            let step = goal.min(self.acked() + STEP_MESSAGES);
+            await_that(&format!("{step} of {goal} messages are acknowledged"), PATIENCE, || Ok(self.acked() >= step))?;
         }
         Ok(())
     }
@@ -104,6 +117,7 @@ impl Drop for Load {
 }
 
 struct Producer {
+    connect: fn(&str) -> Result<Connection>,
     namesrv: String,
     process: String,
     queue: i32,
@@ -127,7 +141,7 @@ impl Producer {
                 connection = None;
             }
             if connection.is_none() {
-                connection = leader_address(&self.namesrv).and_then(|leader| Connection::open(&leader)).ok();
+                connection = leader_address(&self.namesrv).and_then(|leader| (self.connect)(&leader)).ok();
             }
             let Some(open) = connection.as_mut() else {
                 std::thread::sleep(POLL);
@@ -194,7 +208,7 @@ impl Observer {
             let what = format!("maximum offset of {topic} queue {queue}");
             while !stopped.load(Ordering::Relaxed) {
                 let ask = leader_address(&namesrv).and_then(|leader| {
-                    let mut connection = Connection::open(&leader)?;
+                    let mut connection = Connection::open_impatient(&leader)?;
                     max_offset(&mut connection, &topic, queue)
                 });
                 // Nobody leads for a moment after each kill: no answer is no wrong answer.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::cluster::PATIENCE;
-use crate::java::built_by_maven;
+use crate::java::{QUICK_START, built_by_maven};
 
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mqadmin");
 
@@ -38,7 +38,8 @@ impl Mqadmin {
         let built = built_by_maven("mqadmin", PROJECT, &[])?;
         let mut child = Command::new("java")
             .env("LC_ALL", "C.UTF-8")
-            .args([HEAP, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+            .arg(HEAP)
+            .args(QUICK_START)
             .arg(format!("-Duser.home={}", dir.display()))
             .arg(format!("-Drocketmq.log.root={}", dir.display()))
             .arg("-cp")

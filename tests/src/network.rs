@@ -280,6 +280,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
+    use crate::cluster::{PATIENCE, await_that};
 
     /// Everything the partition drills say rests on this: what is cut does not pass, in that direction alone; what is delayed comes
     /// late; what is healed passes.
@@ -302,33 +303,38 @@ while True:
             .unwrap();
         echo.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
         let socket = UdpSocket::bind((address(CLIENTS), 0)).unwrap();
-        socket.set_read_timeout(Some(Duration::from_millis(400))).unwrap();
         let mut sent = 0_u32;
-        let mut comes_back = || {
+        let mut comes_back = |patience: Duration| {
             sent += 1;
-            socket.send_to(&sent.to_be_bytes(), (address(1), 7)).unwrap();
+            socket.set_read_timeout(Some(patience)).unwrap();
             let (begin, mut got) = (Instant::now(), [0; 4]);
-            socket.recv(&mut got).is_ok_and(|_| got == sent.to_be_bytes()).then(|| begin.elapsed())
+            socket.send_to(&sent.to_be_bytes(), (address(1), 7)).unwrap();
+            // A slow machine may echo an earlier packet only after the cut is healed.
+            while got != sent.to_be_bytes() {
+                socket.recv(&mut got).ok()?;
+            }
+            Some(begin.elapsed())
         };
-        assert!(comes_back().is_some());
+        let (moment, least_delay) = (Duration::from_millis(200), Duration::from_millis(25));
+        assert!(comes_back(PATIENCE).is_some());
         for cut in CUTS {
             network.cut(1, cut, [CLIENTS].into_iter()).unwrap();
-            assert!(comes_back().is_none(), "{cut:?}");
+            assert!(comes_back(moment).is_none(), "{cut:?}");
             network.heal().unwrap();
-            assert!(comes_back().is_some(), "{cut:?} does not heal");
+            assert!(comes_back(PATIENCE).is_some(), "{cut:?} does not heal");
         }
         network.cut_from_nodes(1, Cut::Both).unwrap();
-        assert!(comes_back().is_some(), "clients are no nodes");
+        assert!(comes_back(PATIENCE).is_some(), "clients are no nodes");
         network.heal().unwrap();
         network.lose(1, 1.0).unwrap();
-        assert!(comes_back().is_none());
+        assert!(comes_back(moment).is_none());
         network.heal().unwrap();
         let delay = network.delay(1, 50).unwrap();
-        let took: Vec<Duration> = (0..10).map(|_| comes_back().unwrap()).collect();
-        assert!(took.iter().all(|it| (25..=150).contains(&it.as_millis())), "{took:?}");
+        let took: Vec<Duration> = (0..10).map(|_| comes_back(PATIENCE).unwrap()).collect();
+        assert!(took.iter().all(|it| *it >= least_delay), "{took:?}");
         network.heal().unwrap();
         drop(delay);
-        assert!(comes_back().unwrap() < Duration::from_millis(25));
+        await_that("a packet is not delayed", PATIENCE, || Ok(comes_back(PATIENCE).unwrap() < least_delay)).unwrap();
         assert!(TcpStream::connect_timeout(&(address(1), 9).into(), Duration::from_millis(400)).is_err());
         let _ = std::io::stdout().flush();
         echo.kill().unwrap();

@@ -13,8 +13,8 @@ use crate::cluster::{PATIENCE, POLL, signal};
 use crate::history::{Event, History};
 use crate::{go, java};
 
-/// How often a client whose own machine kept it waiting is started.
-pub const STARTS_MAX: u32 = 3;
+/// Longest start of a Java or Go program. A JVM that shares two processors with many others takes tens of seconds.
+pub const START_PATIENCE: Duration = Duration::from_secs(180);
 
 /// Which client library a peer is built on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,33 +55,15 @@ pub struct Peer {
     leash: Option<ChildStdin>,
     history: PathBuf,
     errors: PathBuf,
-    /// Of the library's own files.
-    scratch: PathBuf,
 }
 
 impl Peer {
     /// Starts `program` on `library` as `process`; its history and what it complains of go into `dir`. Returns once its
-    /// client has started. One that was [kept waiting](Peer::was_kept_waiting) and gave up is started again, as whatever looks
-    /// after an application does.
+    /// client has started.
     ///
     /// # Errors
     /// When the program cannot be built or started, or ends early.
-    #[expect(clippy::print_stderr, reason = "shown beside a failure that may follow from it")]
     pub fn start(library: Library, program: &str, process: &str, dir: &Path, options: &[(&str, &str)]) -> Result<Peer> {
-        let mut starts = 1;
-        loop {
-            let mut peer = Peer::spawn(library, program, process, dir, options)?;
-            let Err(error) = peer.await_mark("started", PATIENCE) else { return Ok(peer) };
-            if starts == STARTS_MAX || !peer.was_kept_waiting() {
-                return Err(error);
-            }
-            eprintln!("{process} is started again: {error:#}");
-            peer.forget()?;
-            starts += 1;
-        }
-    }
-
-    fn spawn(library: Library, program: &str, process: &str, dir: &Path, options: &[(&str, &str)]) -> Result<Peer> {
         let history = dir.join(format!("{process}.jsonl"));
         let errors = dir.join(format!("{process}.err"));
         let scratch = dir.join(format!("{process}-files"));
@@ -95,30 +77,9 @@ impl Peer {
             .spawn()
             .with_context(|| format!("cannot start {program} on {library:?}"))?;
         let leash = child.stdin.take();
-        Ok(Peer { process: process.to_owned(), child, leash, history, errors, scratch })
-    }
-
-    /// Whether the client's own log tells that it waited to no end for an answer, or for another of its threads. The Java client
-    /// gives the first route three seconds, in which it also loads its classes: on a busy machine that is too little. Its start
-    /// then fails, or goes on without having asked the broker anything.
-    pub fn was_kept_waiting(&self) -> bool {
-        let log = std::fs::read_to_string(self.log()).unwrap_or_default();
-        ["wait response timeout exception", "tryLock timeout"].iter().any(|words| log.contains(words))
-    }
-
-    /// Kills the program, and removes its history and log: another may be started in its name.
-    ///
-    /// # Errors
-    /// When it cannot be killed, or the files stay.
-    pub fn forget(self) -> Result<()> {
-        let log = self.log();
-        std::fs::remove_file(self.kill()?)?;
-        Ok(std::fs::remove_file(log)?)
-    }
-
-    /// Where the Java client writes its log. Go's writes none.
-    fn log(&self) -> PathBuf {
-        self.scratch.join("rocketmq_client.log")
+        let mut peer = Peer { process: process.to_owned(), child, leash, history, errors };
+        peer.await_mark("started", START_PATIENCE)?;
+        Ok(peer)
     }
 
     /// The history so far.
@@ -144,10 +105,12 @@ impl Peer {
     /// When the time is over or the program ends.
     pub fn await_history(&mut self, what: &str, patience: Duration, done: impl Fn(&History) -> bool) -> Result<()> {
         let deadline = Instant::now() + patience;
+        let (mut history, mut judged) = (History::default(), None);
         loop {
             let ended = self.child.try_wait()?;
-            let history = self.history()?;
-            if done(&history) {
+            // Only news are read and judged: a long history would take the processor from the programs that are waited for.
+            let end = history.read_on(&self.history, judged.unwrap_or(0))?;
+            if judged.replace(end) != Some(end) && done(&history) {
                 return Ok(());
             }
             if let Some(status) = ended {

@@ -15,13 +15,20 @@ pub fn ledgermq() -> Result<PathBuf> {
     BUILT.get_or_init(|| build().map_err(|e| format!("{e:#}"))).clone().map_err(anyhow::Error::msg)
 }
 
+/// An executable with planted bugs: `LEDGERMQ_PLANTED_BIN`, where [`ledgermq`] has none.
+pub fn planted() -> Result<PathBuf> {
+    std::env::var_os("LEDGERMQ_PLANTED_BIN").map_or_else(ledgermq, |path| Ok(path.into()))
+}
+
 fn build() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("LEDGERMQ_BIN") {
         return Ok(path.into());
     }
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    command.args(["build", "--quiet", "-p", "ledgermq", "--bin", "ledgermq", "--manifest-path"]);
+    // The packages and features of the scripts: cargo would build another choice anew.
+    command.args(["build", "--quiet", "--workspace", "--bins", "--examples"]);
+    command.args(cfg!(feature = "planted-bugs").then_some("--all-features")).arg("--manifest-path");
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml"));
     run(&mut command).context("cannot build ledgermq")?;
     Ok(build_dir()?.join("ledgermq"))

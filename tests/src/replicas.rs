@@ -8,6 +8,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use crate::checker::BROKEN_PROMISE;
 use crate::cluster::{Cluster, GROUP, Node, PATIENCE, POLL};
 use crate::program;
 use crate::wire::Connection;
@@ -33,7 +34,10 @@ fn await_same_state_of(cluster: &Cluster, group: &str) -> Result<()> {
         let known: Vec<(u64, String)> = states.iter().filter_map(|s| s.as_ref().ok().cloned()).collect();
         if known.len() == states.len() && known.windows(2).all(|w| w[0].0 == w[1].0) {
             let (applied, first) = &known[0];
-            ensure!(known.iter().all(|(_, digest)| digest == first), "digests differ at index {applied}: {known:?}");
+            ensure!(
+                known.iter().all(|(_, digest)| digest == first),
+                "{BROKEN_PROMISE}: digests differ at index {applied}: {known:?}"
+            );
             return Ok(());
         }
         ensure!(Instant::now() < deadline, "the nodes do not reach one applied index: {states:?}");
@@ -70,9 +74,9 @@ pub fn stop_and_compare(cluster: &mut Cluster) -> Result<()> {
     for group in groups {
         let logs: Vec<PathBuf> = folders.iter().map(|folder| folder.join(&group)).collect();
         let inspect = compare_by_inspect(&logs)?;
-        ensure!(inspect.status.success(), "{group}: inspect compare: {}", program::words(&inspect));
+        ensure!(inspect.status.success(), "{BROKEN_PROMISE}: {group}: inspect compare: {}", program::words(&inspect));
         let script = compare_by_script(&logs)?;
-        ensure!(script.status.success(), "{group}: compare-logs.sh: {}", program::words(&script));
+        ensure!(script.status.success(), "{BROKEN_PROMISE}: {group}: compare-logs.sh: {}", program::words(&script));
     }
     Ok(())
 }

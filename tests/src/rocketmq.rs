@@ -11,8 +11,9 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 
 use crate::alone::{self, Alone};
-use crate::cluster::{PATIENCE, POLL, leader_address, report, tail};
+use crate::cluster::{POLL, leader_address, report, tail};
 use crate::java::built_by_maven;
+use crate::peer::START_PATIENCE;
 use crate::program;
 
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rocketmq");
@@ -108,7 +109,7 @@ impl Rocketmq {
     }
 
     fn await_broker(&mut self) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + START_PATIENCE;
         loop {
             let why = match leader_address(&self.namesrv) {
                 Ok(_) => return Ok(()),
@@ -120,7 +121,7 @@ impl Rocketmq {
             }
             ensure!(
                 Instant::now() < deadline,
-                "no broker of RocketMQ within {PATIENCE:?}: {why:#}; {}",
+                "no broker of RocketMQ within {START_PATIENCE:?}: {why:#}; {}",
                 self.last_words()
             );
             std::thread::sleep(POLL);

@@ -22,7 +22,7 @@ const HAND_OVER: Duration = Duration::from_secs(2);
 const REDELIVERY: Duration = Duration::from_secs(40);
 
 /// Longest silence of a producer after the death of a leader, when it asks for routes every second: an election, which takes
-/// less than a second, and a poll; the rest is for two busy cores.
+/// less than a second, a send that times out, and a poll.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Messages of a phase whose length does not matter.
@@ -33,6 +33,9 @@ const LONG: &str = "5000";
 
 /// Bytes of a body just below the limit of 4 MiB, which it must not pass either when it has got longer by being compressed.
 const LARGE: &str = "4100000";
+
+/// Options of a cluster that takes messages of 4 MiB: a message fills a quarter of a segment at most.
+pub const LARGE_MESSAGES: [&str; 2] = ["--segment-mib", "32"];
 
 /// How a program names its queues itself, see `Pull.java`.
 const ASSIGN: &str = "assign";
@@ -255,7 +258,7 @@ fn three_become_one(stage: &Stage) -> Result<()> {
         member.await_history("messages", PATIENCE, |h| h.delivered_ids().len() > 20)?;
     }
     // The last one may have come just now.
-    let settled = monotonic_ns() + 2 * HAND_OVER.as_nanos() as u64;
+    let settled = monotonic_ns() + 2 * stage.cluster.stretch(HAND_OVER).as_nanos() as u64;
     // What a member had in its hands when a queue moved may be handed to another one too.
     let joined = Event::Fault { t: began, until: settled, what: "members joined".into() };
     producer.await_history("more messages", PATIENCE, |h| h.acked_after(settled) >= COUNT)?;
@@ -266,7 +269,7 @@ fn three_become_one(stage: &Stage) -> Result<()> {
     let killed = monotonic_ns();
     files.push(members.remove(1).kill()?);
     producer.await_history("messages after the kill", PATIENCE, |h| h.acked_after(killed) >= COUNT)?;
-    await_taken_over(&producer.history()?, &group, &members, &files, DEAD)?;
+    await_taken_over(&producer.history()?, &group, &members, &files, stage.cluster.stretch(DEAD))?;
     report(&format!("{group}: takeover after {} ms at most", (monotonic_ns() - killed) / 1_000_000));
 
     let hung = monotonic_ns();
@@ -275,7 +278,7 @@ fn three_become_one(stage: &Stage) -> Result<()> {
     await_taken_over(&producer.history()?, &group, &members, &files, HANGING)?;
     report(&format!("{group}: takeover from a member that hung after {} ms", (monotonic_ns() - hung) / 1_000_000));
     files.push(producer.stop()?);
-    await_taken_over(&History::read(&files)?, &group, &members, &files, DEAD)?;
+    await_taken_over(&History::read(&files)?, &group, &members, &files, stage.cluster.stretch(DEAD))?;
     files.push(members.remove(0).kill()?);
     for member in members {
         files.push(member.stop()?);
@@ -355,7 +358,7 @@ pub fn ordered_consumers_keep_the_order(stage: &Stage, second_from_the_start: bo
         member.await_history("its share", PATIENCE, |h| !queues_after(h, began).is_empty())?;
     }
     // A Java client does not note the message that it has in its hands when its queue moves, so the next member is handed it, too.
-    let settled = monotonic_ns() + HAND_OVER.as_nanos() as u64;
+    let settled = monotonic_ns() + stage.cluster.stretch(HAND_OVER).as_nanos() as u64;
     let joined = Event::Fault { t: joining, until: settled, what: "a member joined".into() };
     producer.await_history("messages with nothing going on", PATIENCE, |h| h.acked_after(settled) >= PHASE)?;
 
@@ -382,9 +385,29 @@ pub fn ordered_consumers_keep_the_order(stage: &Stage, second_from_the_start: bo
 
     let suspends = |event: &Event| matches!(event, Event::Mark { what, .. } if what == "suspended");
     ensure!(History::read(&files)?.events.iter().any(suspends), "{topic}: no queue was suspended");
-    let mut faults = vec![fault("the leader was killed", killed, REDELIVERY), fault("a member left", left, HAND_OVER)];
+    let mut faults = vec![
+        fault("the leader was killed", killed, REDELIVERY),
+        fault("a member left", left, stage.cluster.stretch(HAND_OVER)),
+    ];
     faults.extend(second_from_the_start.then_some(joined));
     judge_order(stage, &topic, &group, &files, &faults)
+}
+
+/// Ordered consumption while nothing fails: one member locks all queues, and gets bodies that their producer has compressed.
+///
+/// # Errors
+/// When a message is missing, altered or out of order.
+pub fn compressed_messages_come_in_order(stage: &Stage) -> Result<()> {
+    const COUNT: usize = 100;
+    let (topic, group, count) = (stage.name("in-order"), stage.name("in-turn"), COUNT.to_string());
+    stage.create_everywhere(&topic)?;
+    let mut producer = stage.produce(&topic, &topic, "ordered", &[("count", &count), ("size", LONG)])?;
+    let mut member = stage.consume(&group, &topic, &group, &[("order", "1")])?;
+    producer.await_mark("done", PATIENCE)?;
+    member.await_history("every message", PATIENCE, |h| h.delivered_ids().len() == COUNT)?;
+    let found = packings(stage, &topic)?;
+    ensure!(found == BTreeSet::from([Some(Packing::Zlib)]), "{topic}: bodies are stored as {found:?}");
+    judge_order(stage, &topic, &group, &[producer.stop()?, member.stop()?], &[])
 }
 
 /// The order is the group's: its members are one consumer to the checker.
@@ -496,7 +519,10 @@ pub fn lives_through_the_death_of_leaders(stage: &mut Stage, libraries: &[Librar
             let silence = Duration::from_nanos(producer.history()?.longest_silence(killed, monotonic_ns()));
             report(&format!("{topic}: longest silence after kill -9 of a leader {} ms", silence.as_millis()));
             let polls_fast = *library != Library::Go;
-            ensure!(!polls_fast || silence < SILENCE_MAX, "{topic}: no acknowledgement for {silence:?} after a kill");
+            ensure!(
+                !polls_fast || silence < stage.cluster.stretch(SILENCE_MAX),
+                "{topic}: no acknowledgement for {silence:?} after a kill"
+            );
         }
         faults.push(fault("a leader was killed", killed, REDELIVERY));
         stage.cluster.restart(leader.id)?;
@@ -668,7 +694,7 @@ pub fn no_call_fails_when_one_of_several_leaders_dies(stage: &Stage) -> Result<(
     stage.create_everywhere(&topic)?;
     // The defaults: two more tries within the 3 s of a call, and a route poll every 30 s.
     let priorities = PRIORITIES.to_string();
-    let defaults = [("retries", "2"), ("pause-ms", "2"), ("priorities", priorities.as_str())];
+    let defaults = [("retries", "2"), ("timeout-ms", "3000"), ("pause-ms", "2"), ("priorities", priorities.as_str())];
     let mut producer = stage.produce(&stage.name("groups-producer"), &topic, "sync", &defaults)?;
     producer.await_history("messages", PATIENCE, |h| h.acked() >= PHASE)?;
     let brokers = stage.cluster.brokers()?;

@@ -10,6 +10,7 @@ use crate::cluster::{Cluster, PATIENCE, POLL};
 use crate::history::{Event, History};
 use crate::load;
 use crate::peer::{Library, Peer};
+use crate::scenario::LARGE_MESSAGES;
 use crate::wire::{Connection, code};
 
 /// A running cluster, and peers on one library.
@@ -35,7 +36,7 @@ impl Stage {
     /// # Errors
     /// When it does not start.
     pub fn start_with(library: Library, groups: usize) -> Result<Stage> {
-        Stage::over(library, Cluster::start_with(&["--groups", &groups.to_string()])?)
+        Stage::over(library, Cluster::start_with(&[["--groups", &groups.to_string()], LARGE_MESSAGES].concat())?)
     }
 
     /// Plays on a cluster that is there.
@@ -160,8 +161,7 @@ impl Stage {
     /// # Errors
     /// When they are not done in time.
     pub fn send(&self, process: &str, topic: &str, mode: &str, count: u64) -> Result<PathBuf> {
-        // A client that has just started on a busy machine may need more than its usual 3 s for the first one.
-        let options = [("count", &*count.to_string()), ("words", "1"), ("timeout-ms", "20000")];
+        let options = [("count", &*count.to_string()), ("words", "1")];
         let mut peer = self.produce(process, topic, mode, &options)?;
         peer.await_mark("done", PATIENCE)?;
         let file = peer.stop()?;

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
+use crate::checker::BROKEN_PROMISE;
 use crate::cluster::{Cluster, PATIENCE, POLL};
 use crate::history::{Event, History};
 use crate::load;
@@ -84,12 +85,12 @@ pub fn check(cluster: &Cluster, topic: &str, files: &[PathBuf]) -> Result<Settle
         }
     }
     for (id, count) in &visible {
-        ensure!(is_committed(id), "{id} was rolled back, and is there");
-        ensure!(*count == 1, "{id} is there {count} times");
+        ensure!(is_committed(id), "{BROKEN_PROMISE}: {id} was rolled back, and is there");
+        ensure!(*count == 1, "{BROKEN_PROMISE}: {id} is there {count} times");
     }
     let half = notes(&history, "half");
     let lost: Vec<&&str> = half.iter().filter(|id| is_committed(id) && !visible.contains_key(**id)).take(5).collect();
-    ensure!(lost.is_empty(), "committed, and not there: {lost:?}");
+    ensure!(lost.is_empty(), "{BROKEN_PROMISE}: committed, and not there: {lost:?}");
     let (failed, asked) = (notes(&history, "failed").len(), notes(&history, "asked").len());
     Ok(Settled { half: half.len(), failed, asked, visible: visible.len() })
 }

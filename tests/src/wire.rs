@@ -103,6 +103,7 @@ pub fn frame_of(header: &[u8], body: &[u8]) -> Vec<u8> {
 pub struct Connection {
     stream: TcpStream,
     next_opaque: i32,
+    patience: Duration,
     peer: String,
 }
 
@@ -112,15 +113,24 @@ impl Connection {
         &self.peer
     }
 
-    /// Connects to `host:port`.
+    /// Connects to `host:port`, where a server must answer, however slow the machine is.
     pub fn open(address: &str) -> Result<Connection> {
+        Connection::open_with(address, crate::cluster::PATIENCE)
+    }
+
+    /// Connects to a server that may hang or be cut off. Calls give up as soon as those of the official clients do.
+    pub fn open_impatient(address: &str) -> Result<Connection> {
+        Connection::open_with(address, ANSWER_TIMEOUT)
+    }
+
+    fn open_with(address: &str, patience: Duration) -> Result<Connection> {
         let parsed: SocketAddr = address.parse().with_context(|| format!("not an address: {address}"))?;
-        let stream = TcpStream::connect_timeout(&parsed, Duration::from_secs(1))
-            .with_context(|| format!("no one at {address}"))?;
+        let stream =
+            TcpStream::connect_timeout(&parsed, patience / 3).with_context(|| format!("no one at {address}"))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
-        Ok(Connection { stream, next_opaque: 1, peer: address.to_owned() })
+        stream.set_read_timeout(Some(patience))?;
+        stream.set_write_timeout(Some(patience))?;
+        Ok(Connection { stream, next_opaque: 1, patience, peer: address.to_owned() })
     }
 
     /// Sends a request and waits for its answer.
@@ -138,14 +148,14 @@ impl Connection {
 
     /// Waits for the answer numbered `opaque`, passing over pushes.
     pub fn answer_to(&mut self, opaque: i32) -> Result<Answer> {
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let deadline = Instant::now() + self.patience;
         while Instant::now() < deadline {
             let answer = self.read()?.with_context(|| format!("{} closed the connection", self.peer))?;
             if answer.flag & 1 == 1 && answer.opaque == opaque {
                 return Ok(answer);
             }
         }
-        bail!("{} did not answer within {ANSWER_TIMEOUT:?}", self.peer)
+        bail!("{} did not answer within {:?}", self.peer, self.patience)
     }
 
     /// The next frame, or `None` when the server closed the connection.

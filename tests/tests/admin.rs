@@ -1,7 +1,5 @@
 //! `ledgermq admin` against a cluster of real processes: what an operator looks for and mends, by the JSON that programs get.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;

@@ -4,15 +4,17 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener};
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_tests::checker::{Expect, check};
+use ledgermq_tests::checker::{BROKEN_PROMISE, Expect, check};
 use ledgermq_tests::cluster::{Cluster, NODES, PATIENCE, POLL, alive, report};
 use ledgermq_tests::history::Event;
 use ledgermq_tests::load::{self, Load, Plan};
 use ledgermq_tests::program;
 use ledgermq_tests::replicas;
+use ledgermq_tests::scenario::LARGE_MESSAGES;
+use ledgermq_tests::together;
 use ledgermq_tests::wire::{Answer, Connection, code, frame, frame_of, send_fields};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -136,6 +138,11 @@ fn refused_requests() -> Vec<Case> {
             frame(code::SEND_BATCH, 1, &batch, &[0, 0, 0, 99, 0]),
             Reaction::Refused(&[1, 13, 29], ""),
         ),
+        case(
+            "heartbeat of 121 bytes with objects as keys, 30 deep",
+            frame(code::HEART_BEAT, 1, &[], format!("{}1:1{}}}", "{".repeat(30), "}:1".repeat(29)).as_bytes()),
+            Reaction::Refused(&[1, 29], "inside such a key"),
+        ),
         case("heartbeat that is no JSON", frame(code::HEART_BEAT, 1, &[], b"{{{"), Reaction::Refused(&[1, 29], "")),
         case(
             "topic to be created with too many queues",
@@ -203,19 +210,31 @@ fn assert_undisturbed(cluster: &mut Cluster, load: Load, topic: &str) -> Result<
 }
 
 fn start(topic: &str, dir: &Path) -> Result<(Cluster, Load, Vec<u32>)> {
-    let cluster = Cluster::start()?;
+    let cluster = Cluster::start_with(&[["--groups", "1"], LARGE_MESSAGES].concat())?;
     let plan = Plan { topic: topic.into(), producers: 2, size: 512 };
-    let load = Load::start(cluster.namesrv(), dir, &plan)?;
+    let load = Load::start_patient(cluster.namesrv(), dir, &plan)?;
     load.await_acked(50)?;
     let pids = cluster.nodes()?.iter().map(|n| n.pid).collect();
     Ok((cluster, load, pids))
 }
 
-/// Would break: one odd client that takes a server down, or gets an answer that its library cannot understand.
+/// Would break: healthy clients, by what others send beside them.
 #[test]
-fn broken_and_refused_requests_are_answered_by_their_codes_or_closed() {
+fn bad_input_hurts_nobody() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, load, pids) = start("healthy", dir.path()).unwrap();
+    together::play(&[
+        ("mutated frames", &|| twenty_thousand_mutated_frames_hurt_nobody(&cluster)),
+        ("refusals", &|| broken_and_refused_requests_are_answered_by_their_codes_or_closed(&cluster)),
+        ("cut frames", &|| frames_arrive_in_single_bytes_and_by_the_thousand(&cluster)),
+    ])
+    .unwrap();
+    assert!(pids.iter().all(|pid| alive(*pid).unwrap()), "{BROKEN_PROMISE}: a node ended");
+    assert_undisturbed(&mut cluster, load, "healthy").unwrap();
+}
+
+/// Would break: one odd client that takes a server down, or gets an answer that its library cannot understand.
+fn broken_and_refused_requests_are_answered_by_their_codes_or_closed(cluster: &Cluster) -> Result<()> {
     let leader = cluster.await_leader(None).unwrap();
     let follower = cluster.follower().unwrap();
     let servers = [("leader", leader.address()), ("follower", follower.address()), ("namesrv", cluster.namesrv())];
@@ -239,16 +258,13 @@ fn broken_and_refused_requests_are_answered_by_their_codes_or_closed() {
             let _ = connection.stream().write_all(&case.bytes);
         }
     }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
-    assert!(pids.iter().all(|pid| alive(*pid).unwrap()), "a node ended");
-    assert_undisturbed(&mut cluster, load, "healthy").unwrap();
+    ensure!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+    Ok(())
 }
 
 /// Would break: reading that depends on how the bytes are cut.
-#[test]
-fn frames_arrive_in_single_bytes_and_by_the_thousand() {
+fn frames_arrive_in_single_bytes_and_by_the_thousand(cluster: &Cluster) -> Result<()> {
     const FRAMES: i32 = 1_000;
-    let cluster = Cluster::start().unwrap();
     let leader = cluster.await_leader(None).unwrap();
     for address in [leader.address(), cluster.namesrv()] {
         let mut connection = Connection::open(address).unwrap();
@@ -262,10 +278,12 @@ fn frames_arrive_in_single_bytes_and_by_the_thousand() {
         seen.sort_unstable();
         assert!(seen.into_iter().eq(0..FRAMES), "{address}: an answer is missing");
     }
+    Ok(())
 }
 
 /// Would break: memory that grows by what clients announce or leave lying, not by what the budget allows.
 #[test]
+#[ignore = "drill: figures"]
 fn memory_stays_bounded_whatever_clients_announce_and_send() {
     const ANNOUNCERS: usize = 1_000;
     const ANNOUNCED_RISE_MAX: u64 = 100 << 20;
@@ -296,8 +314,6 @@ fn memory_stays_bounded_whatever_clients_announce_and_send() {
                 let body = vec![b'x'; MESSAGE_MAX - 1024];
                 let fields = send_fields("tests", "large", (n % 4) as i32, "");
                 let mut connection = Connection::open(&address)?;
-                connection.stream().set_read_timeout(Some(PATIENCE))?;
-                connection.stream().set_write_timeout(Some(PATIENCE))?;
                 connection.write(&frame(code::SEND_V2, 1, &fields, &body))?;
                 Ok(connection.read()?.context("closed")?.code)
             })
@@ -321,14 +337,11 @@ fn memory_stays_bounded_whatever_clients_announce_and_send() {
 }
 
 /// Would break: a decoder that panics, or a log that grows by a line for each bad frame.
-#[test]
-fn twenty_thousand_mutated_frames_hurt_nobody() {
+fn twenty_thousand_mutated_frames_hurt_nobody(cluster: &Cluster) -> Result<()> {
     const SEED: u64 = 20_261_124;
     const CONNECTIONS: usize = 1_000;
     const FRAMES: usize = 20;
     const LOG_MAX: u64 = 1 << 20;
-    let dir = tempfile::tempdir().unwrap();
-    let (mut cluster, load, pids) = start("unhurt", dir.path()).unwrap();
     let leader = cluster.await_leader(None).unwrap();
     let log_before = cluster.log(leader.id).unwrap().len() as u64;
     let topic = ("topic", "mutants".to_owned());
@@ -376,16 +389,14 @@ fn twenty_thousand_mutated_frames_hurt_nobody() {
         // The server may close at the first bad frame.
         let _ = stream.write_all(&bytes);
         let _ = stream.shutdown(Shutdown::Write);
-        let _ = stream.set_read_timeout(Some(Duration::from_secs(20)));
         let mut answers = Vec::new();
         if let Err(e) = stream.read_to_end(&mut answers) {
             assert!(e.kind() == std::io::ErrorKind::ConnectionReset, "seed {SEED}, connection {n}: {e}");
         }
     }
-    assert!(pids.iter().all(|pid| alive(*pid).unwrap()), "seed {SEED}: a node ended");
     let log = cluster.log(leader.id).unwrap().len() as u64 - log_before;
     assert!(log < LOG_MAX, "bad frames wrote {log} bytes of log");
-    assert_undisturbed(&mut cluster, load, "unhurt").unwrap();
+    Ok(())
 }
 
 /// Runs a server that must refuse to start, and gives its words.
@@ -395,7 +406,7 @@ fn refusal(command: &mut Command) -> Result<String> {
         .stdout(std::process::Stdio::piped())
         .stderr(std::process::Stdio::piped())
         .spawn()?;
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + PATIENCE;
     while child.try_wait()?.is_none() {
         if Instant::now() > deadline {
             child.kill()?;

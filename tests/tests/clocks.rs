@@ -61,6 +61,7 @@ fn judge_store_times(cluster: &Cluster, topic: &str, began: SystemTime) -> Resul
 
 /// Would break: store times that go back, and all that is due by them.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_clock_that_jumps_by_an_hour_does_not_lead() {
     const TOPIC: &str = "clocks";
     const HOUR: i64 = 3_600;

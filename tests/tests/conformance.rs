@@ -7,14 +7,14 @@ use ledgermq_tests::rocketmq::Rocketmq;
 /// Would break: our client with our own brokers.
 #[test]
 fn our_client_does_all_of_it_with_ledgermq() {
-    let options =
-        ["--groups", "3", "--set", "transaction_timeout_ms=1000", "--set", "transaction_check_interval_ms=2000"];
+    let options = [&["--groups", "3", "--segment-mib", "16"][..], &crate::transactions::ASKING_SOON].concat();
     let cluster = Cluster::start_with(&options).unwrap();
     conformance::judge(cluster.namesrv()).unwrap();
 }
 
 /// Would break: our client for users of Apache RocketMQ; and whatever both sides of ours take for the protocol, and is not.
 #[test]
+#[ignore = "drill: starts Apache's brokers"]
 fn our_client_does_all_of_it_with_apache_rocketmq() {
     let rocketmq = Rocketmq::start().unwrap();
     conformance::judge(rocketmq.namesrv()).unwrap();

@@ -1,8 +1,6 @@
 //! A node is killed at its N-th sync, write and rename, under load and while it starts: whatever was half done then, the next
 //! start must make a whole of it.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
 use std::fs::File;
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -27,6 +25,7 @@ const OPTIONS: [&str; 4] = ["--groups", "1", "--segment-mib", "1"];
 /// Would break: a file that is believed to be there, or whole, when its name or bytes were on their way at the moment of death.
 /// Leader and follower die in turn.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_node_that_dies_at_its_nth_call_loses_nothing() {
     let mut drill = Drill::start("nth-call", Cluster::start_with(&OPTIONS).unwrap()).unwrap();
     let mut deaths = 0;
@@ -105,6 +104,7 @@ fn start_and_die(cluster: &Cluster, node: u64, calls: &str, nth: u64) -> Result<
 
 /// Would break: a start that cannot be begun anew: recovery that dies half-way at each of its syncs, writes and renames.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_start_that_dies_half_way_is_begun_anew() {
     let mut drill = Drill::start("nth-start", Cluster::start_with(&OPTIONS).unwrap()).unwrap();
     let mut deaths = 0;

@@ -1,10 +1,8 @@
 //! A topic that stores each message once, as official clients and tools know it: answers are lost, leaders die.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeMap;
 
-use ledgermq_tests::checker::{Expect, check};
+use ledgermq_tests::checker::{BROKEN_PROMISE, Expect, check};
 use ledgermq_tests::cluster::{Cluster, PATIENCE, report};
 use ledgermq_tests::drill;
 use ledgermq_tests::history::{Event, History, monotonic_ns};
@@ -48,6 +46,7 @@ fn create(mqadmin: &mut Mqadmin) -> String {
 /// some sixteen messages at a time, while leaders die and other topics are busy: no message is there twice, and each is
 /// where its answer says.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn each_message_is_stored_once_though_answers_are_lost_and_leaders_die() {
     let kills = drill::rounds(1).unwrap();
     let mut stage = Stage::over(Library::Java5, Cluster::start_with(&["--groups", "3"]).unwrap()).unwrap();
@@ -113,8 +112,9 @@ fn each_message_is_stored_once_though_answers_are_lost_and_leaders_die() {
         lossy.lost(),
         stored.len()
     ));
+    assert_eq!(twice, 0, "{BROKEN_PROMISE}: messages are stored twice");
     // What the others had under way at their end may be there or not.
-    assert_eq!((history.acked(), twice), (count, 0));
+    assert_eq!(history.acked(), count);
     assert!(lossy.lost() * LOST_ONE_IN >= count as u64, "{} answers were lost", lossy.lost());
     let result = check(&history, &Expect::default());
     assert!(result.clean(), "{result}");

@@ -16,8 +16,8 @@ use ledgermq_tests::wire::Connection;
 use ledgermq_tests::{drill, program, replicas, transactions};
 use serde_json::Value;
 
-/// By how much a message may come late on two busy cores, in ms.
-const LATE_MAX_MS: u64 = 3_000;
+/// By how much a message may come late.
+const LATE_MAX: Duration = Duration::from_secs(3);
 
 const LIBRARIES: [Library; 3] = [Library::Java5, Library::Java4, Library::Go];
 
@@ -30,41 +30,71 @@ const UPDATE_CONFIG: i32 = 25;
 /// Each way to say it, short and longer.
 const PLAN: &str = "level=1*10,level=2*5,ms=700*10,sec=2*5,at=1500*10";
 
-fn all_ways(library: Library, plan: &str) -> Result<()> {
-    let stage = Stage::start(library)?;
+/// Delays by level and by time: no message comes early, and each is stored once. Returns how late the latest one came.
+pub(crate) fn messages_come_at_their_time(stage: &Stage) -> Result<Duration> {
     let (topic, group) = (stage.name("later"), stage.name("waiters"));
     stage.create_everywhere(&topic)?;
-    let mut peer = stage.later(&stage.name("all-ways"), &topic, &group, plan, &[])?;
+    let mut peer = stage.later(&stage.name("all-ways"), &topic, &group, PLAN, &[])?;
     await_complete(&mut peer, PATIENCE)?;
     let files = [peer.stop()?];
     let notes = Notes::of(&History::read(&files)?)?;
     let latest = notes.check_times()?;
-    report(&format!("{}: {} delayed messages, the latest {latest} ms late", library.name(), notes.sent.len()));
-    assert!(latest < LATE_MAX_MS);
-    assert_eq!(check_stored(&stage, &topic, &files)?, notes.sent.len());
+    report(&format!(
+        "drill: {}: {} delayed messages, the latest {latest} ms late",
+        stage.library().name(),
+        notes.sent.len()
+    ));
+    check_stored(stage, &topic, &files)?;
+    Ok(Duration::from_millis(latest))
+}
+
+/// A message that always fails comes three times, and then lies with the dead letters.
+pub(crate) fn failures_end_as_dead_letters(stage: &Stage) -> Result<()> {
+    let (topic, group) = (stage.name("poison"), stage.name("failing"));
+    stage.create_everywhere(&topic)?;
+    // A client finds a retry topic that is made after its start only 20 to 30 s later.
+    stage.create_everywhere(&format!("%RETRY%{group}"))?;
+    let fails = [("fail", "9"), ("max-times", "2"), ("retry-level", "1")];
+    let mut peer = stage.later(&group, &topic, &group, "ms=10*3", &fails)?;
+    peer.await_mark("done", PATIENCE)?;
+    ensure!(await_dead_letters(&stage.cluster, &group, &peer, GIVING_UP)?.len() == 3);
+    let notes = Notes::of(&History::read(&[peer.stop()?])?)?;
+    for id in notes.sent.keys() {
+        let tries: BTreeSet<u32> = notes.got[id].iter().map(|(tries, _)| *tries).collect();
+        ensure!(tries == BTreeSet::from([0, 1, 2]), "{id} came after {tries:?} tries");
+    }
     Ok(())
 }
 
-/// Would break: levels and times of the client that comes with RocketMQ 5.
-#[test]
-fn java_5_gets_delayed_messages_at_their_time() {
-    all_ways(Library::Java5, PLAN).unwrap();
+/// A recalled message waits no more. Its handle has told when it would have come.
+pub(crate) fn recalled_messages_wait_no_more(stage: &Stage) -> Result<()> {
+    let (topic, group) = (stage.name("recalled"), stage.name("recalling"));
+    stage.create_everywhere(&topic)?;
+    let mut peer = stage.later(&group, &topic, &group, "at=3600000*5,level=18*5", &[("recall", "1")])?;
+    peer.await_mark("done", PATIENCE)?;
+    let notes = Notes::of(&History::read(&[peer.stop()?])?)?;
+    ensure!(notes.recalled.len() == 10, "{notes:?}");
+    notes.check_times()?;
+    // The messages of other scenarios wait for seconds only.
+    let waiting = || stage.cluster.figure(stage.cluster.await_leader(None)?.id, "ledgermq_delayed_messages");
+    await_that("no message waits", PATIENCE, || Ok(waiting()? == 0)).map(drop)
 }
 
-/// Would break: the client that most installations still run.
+/// Would break: delayed messages that come late.
 #[test]
-fn java_4_gets_delayed_messages_at_their_time() {
-    all_ways(Library::Java4, PLAN).unwrap();
-}
-
-/// Would break: levels and times of the Go client.
-#[test]
-fn go_gets_delayed_messages_at_their_time() {
-    all_ways(Library::Go, PLAN).unwrap();
+#[ignore = "drill: figures"]
+fn no_client_gets_delayed_messages_late() {
+    let mut stage = Stage::start(LIBRARIES[0]).unwrap();
+    for library in LIBRARIES {
+        stage.play_on(library);
+        let latest = messages_come_at_their_time(&stage).unwrap();
+        assert!(latest < stage.cluster.stretch(LATE_MAX), "{library:?}: {latest:?} late");
+    }
 }
 
 /// Would break: taking back what was sent too early. Only the client 5.x can.
 #[test]
+#[ignore = "drill: each recall must beat a delay of seconds"]
 fn what_java_5_recalls_never_comes() {
     let stage = Stage::start(Library::Java5).unwrap();
     let (topic, group) = (stage.name("recalled"), stage.name("recalling"));
@@ -99,6 +129,7 @@ fn admin(cluster: &Cluster, words: &[&str]) -> Result<Value> {
 /// an operator gives it, whoever leads. The delays of the tries are seconds of the broker's own choice, so the clients share a cluster
 /// and the time.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn what_fails_comes_again_later_and_later_and_ends_as_a_dead_letter() {
     let mut stage = Stage::start(LIBRARIES[0]).unwrap();
     let fails = [("fail", "9"), ("max-times", "2"), ("dead", "1"), ("ordered", "1")];
@@ -159,7 +190,8 @@ fn check_tries(stage: &Stage, group: &str, mut peer: Peer) -> Result<()> {
     for (id, got) in &notes.got {
         let first: BTreeMap<u32, u64> = got.iter().rev().copied().collect();
         let gaps: Vec<u64> = (0..2).map(|tries| first[&(tries + 1)] - first[&tries]).collect();
-        let fits = |gap: u64, delay: u64, late: u64| (delay..delay + late).contains(&gap);
+        let stalls = cluster.stretch(Duration::ZERO).as_millis() as u64;
+        let fits = |gap: u64, delay: u64, late: u64| (delay..delay + late + stalls).contains(&gap);
         assert!(fits(gaps[0], 10_000, polls) && fits(gaps[1], 30_000, late), "{id}: {gaps:?} ms");
         assert_eq!(got.len(), 4, "{id}: {got:?}");
     }
@@ -197,6 +229,7 @@ fn in_order(group: &str) -> String {
 /// whatever its way, each message must end as a dead letter, and none before its third try. Consumers in order give up by themselves: Java
 /// sends the message anew, Go gives it back to the node that has stored it, which is the dead one.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn what_fails_while_the_leader_dies_ends_as_a_dead_letter_all_the_same() {
     let mut stage = Stage::start(LIBRARIES[0]).unwrap();
     // The first tries take seven seconds, as do all tries in order: all clients are giving messages back when the leader dies.
@@ -276,6 +309,7 @@ fn survive_a_leader(stage: &mut Stage, libraries: &[Library], first: &str) -> Re
 
 /// Would break: a message that is delivered by two leaders, or by none; one that was taken back, and that the next leader delivers.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn java_5_gets_each_delayed_message_once_and_none_that_it_recalled_when_the_leader_dies() {
     let mut stage = Stage::start(Library::Java5).unwrap();
     let (topic, group) = (stage.name("recalled"), stage.name("recalling"));
@@ -296,6 +330,7 @@ fn java_5_gets_each_delayed_message_once_and_none_that_it_recalled_when_the_lead
 /// share the wait, and delay levels of 10 and 30 s have their time. Go starts in no time: it comes last, so that both are sending
 /// when the leader dies.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn go_and_java_4_get_each_delayed_message_once_when_the_leader_dies() {
     let mut stage = Stage::start(Library::Go).unwrap();
     survive_a_leader(&mut stage, &[Library::Java4, Library::Go], "level=4*25,level=3*25,").unwrap();
@@ -306,6 +341,7 @@ fn go_and_java_4_get_each_delayed_message_once_when_the_leader_dies() {
 /// topic whose first messages are gone. The wait takes 40 s, and 20 s more for each further round of the long drills, with a dead leader
 /// in each.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
     /// Half messages of a producer that dies before it has decided.
     const HALVES: usize = 50;
@@ -390,7 +426,7 @@ fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
             latest = late;
         }
     }
-    assert!(latest < LATE_MAX_MS, "{latest} ms late");
+    assert!(Duration::from_millis(latest) < stage.cluster.stretch(LATE_MAX), "{latest} ms late");
     new_groups_begin_where_they_want(&mut stage, "filling").unwrap();
     // The state that is compared has the first offset of each queue in it.
     replicas::judge(&mut stage.cluster).unwrap();
@@ -453,6 +489,7 @@ fn new_groups_begin_where_they_want(stage: &mut Stage, topic: &str) -> Result<()
 /// have those that the dead one was given, and take those of new clients: whoever is there when a leader dies loses some, as clients
 /// send them once.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn messages_are_traced_from_producer_to_consumer_whoever_leads() {
     let mut stage = Stage::start(LIBRARIES[0]).unwrap();
     let mut ids = BTreeSet::new();

@@ -1,7 +1,5 @@
 //! Doubt and damage on real disks: groups that answer before their syncs, nodes that lose their power, bits that flip.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -9,7 +7,7 @@ use std::time::Duration;
 
 use ledgermq_tests::alone;
 use ledgermq_tests::checker::{Expect, check};
-use ledgermq_tests::cluster::{Cluster, NODES, PATIENCE, alive, await_that, report, signal};
+use ledgermq_tests::cluster::{Cluster, NODES, PATIENCE, USUAL_SEGMENTS, alive, await_that, report, signal};
 use ledgermq_tests::fault::Disks;
 use ledgermq_tests::load::{self, Load, Plan};
 use ledgermq_tests::wire::Connection;
@@ -35,6 +33,7 @@ fn judge(cluster: &Cluster, topic: &str, files: &[PathBuf], name: &str) {
 
 /// Would break: an answer before the page cache has it. Every process dies at once, again and again.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn all_processes_die_and_nothing_is_lost_that_was_answered_from_page_caches() {
     let mut cluster = Cluster::start().unwrap();
     go_async(&cluster);
@@ -58,6 +57,7 @@ fn all_processes_die_and_nothing_is_lost_that_was_answered_from_page_caches() {
 /// Would break: a node that has lost its page cache, and with it what it acknowledged, and helps to elect a leader that lacks
 /// it. One node after the other loses its power, and right after it comes back its leader is gone for a while.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_node_that_loses_its_page_cache_costs_nothing_that_was_acknowledged() {
     const ROUNDS: u64 = 6;
     let _alone = alone::share().unwrap();
@@ -102,8 +102,9 @@ fn a_node_that_loses_its_page_cache_costs_nothing_that_was_acknowledged() {
 /// Would break: damage that is served, spreads, or stays. Bits flip in a full segment and in the one that is written, on the
 /// leader and on a follower, while they run and while they are stopped.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn flipped_bits_are_mended_from_another_member() {
-    let mut cluster = Cluster::start().unwrap();
+    let mut cluster = Cluster::start_with(&USUAL_SEGMENTS).unwrap();
     for node in 1..=NODES {
         cluster.configure(node, "scrub_bytes_per_second = 20971520", "scrub_bytes_per_second = 1073741824").unwrap();
         cluster.configure(node, "scrub_pause_ms = 600000", "scrub_pause_ms = 100").unwrap();

@@ -1,9 +1,8 @@
 //! `ledgermq drill` against a cluster of real processes: a fault that a node plays, one that ends its process, and one that cannot be had;
 //! and whether the figures that it tells are those of somebody who shares no code with it.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::process::Command;
+use std::time::Duration;
 
 use ledgermq_tests::cluster::{Cluster, GROUP, PATIENCE, report};
 use ledgermq_tests::history::{Event, monotonic_ns};
@@ -24,6 +23,7 @@ fn drill(cluster: &Cluster, kind: &str) -> Command {
 
 /// Would break: the tool by which an operator convinces himself, and others, of what the cluster promises.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn drills_strike_heal_and_judge() {
     let cluster = Cluster::start_alone_with(&["--groups", "3"]).unwrap();
     for (kind, fault) in [("partition", "cut_off"), ("bad-disk", "bad_disk")] {
@@ -52,13 +52,14 @@ const QUEUE: &str = "3";
 /// Strikes of each kind; the median counts, since the observer asks for routes by a clock of its own.
 const STRIKES: usize = 3;
 
-/// By how much an observer may differ from a drill: by so many ms, or by a fifth.
-const DIFFERENCE_MAX_MS: f64 = 200.0;
+/// By how much an observer may differ from a drill: by so much, or by a fifth.
+const DIFFERENCE_MAX: Duration = Duration::from_millis(200);
 
 /// Would break: the trust in a drill's figures, which our own client has measured with our own clock. RocketMQ's client, which
 /// sends to one queue of the struck group and repeats nothing, is without an answer as long as the drill says, and RocketMQ's tools
 /// name the same new leader.
 #[test]
+#[ignore = "drill: figures"]
 fn the_client_and_the_tools_of_rocketmq_see_what_a_drill_sees() {
     let stage = Stage::over(Library::Java5, Cluster::start_alone().unwrap()).unwrap();
     let cluster = &stage.cluster;
@@ -66,7 +67,7 @@ fn the_client_and_the_tools_of_rocketmq_see_what_a_drill_sees() {
     stage.create_everywhere(&topic).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut mqadmin = Mqadmin::start(cluster.namesrv(), dir.path()).unwrap();
-    let options = [("queue", QUEUE), ("poll-ms", "100"), ("pause-ms", "5")];
+    let options = [("queue", QUEUE), ("poll-ms", "100"), ("pause-ms", "5"), ("timeout-ms", "3000")];
     let mut observer = stage.produce("observer", &topic, "pinned", &options).unwrap();
     let mut heard_since = |from: u64| {
         let heard = |event: &Event| matches!(event, Event::Ok { t, .. } if *t > from);
@@ -97,9 +98,10 @@ fn the_client_and_the_tools_of_rocketmq_see_what_a_drill_sees() {
             let until = monotonic_ns();
             seen.push(heard_since(until).longest_silence(from, until) as f64 / 1e6);
         }
-        report(&format!("{kind}: silent for {told:.0?} ms by the drill, {seen:.0?} ms by RocketMQ's client"));
+        report(&format!("drill: {kind}: silent for {told:.0?} ms by the drill, {seen:.0?} ms by RocketMQ's client"));
         let (told, seen) = (median(told), median(seen));
-        assert!((seen - told).abs() <= DIFFERENCE_MAX_MS.max(told / 5.0), "{kind}: {seen} and {told}");
+        let difference_max_ms = cluster.stretch(DIFFERENCE_MAX).as_millis() as f64;
+        assert!((seen - told).abs() <= difference_max_ms.max(told / 5.0), "{kind}: {seen} and {told}");
     }
     observer.stop().unwrap();
 }

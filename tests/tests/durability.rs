@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ledgermq_tests::alone;
-use ledgermq_tests::checker::{Expect, Report, check};
+use ledgermq_tests::checker::{BROKEN_PROMISE, Expect, Report, check};
 use ledgermq_tests::cluster::{Cluster, NODES, Node, PATIENCE, POLL, alive, await_that, report};
 use ledgermq_tests::drill::{self, Drill};
 use ledgermq_tests::fault::{ALL_SYNCS, Disks, FileSystem, Strace};
@@ -51,6 +51,7 @@ fn lone_sends(leader: &Node, delayed: &[&Node], name: &str) -> Result<Vec<Durati
 
 /// Would break: an acknowledgement before the sync of a majority, or one that waits for more than a majority.
 #[test]
+#[ignore = "drill: figures"]
 fn a_lone_send_waits_for_the_sync_of_a_majority_and_for_no_more() {
     let cluster = Cluster::start_alone().unwrap();
     let leader = cluster.await_leader(None).unwrap();
@@ -58,16 +59,17 @@ fn a_lone_send_waits_for_the_sync_of_a_majority_and_for_no_more() {
     lone_send(&mut Connection::open(leader.address()).unwrap(), "lone", "first").unwrap();
 
     let slow = Duration::from_micros(DELAY_US);
-    let quick = Duration::from_millis(250);
     for (name, delayed) in [("the leader", &leader), ("a follower", &followers[0])] {
         let times = lone_sends(&leader, &[delayed], name).unwrap();
-        assert!(times.iter().all(|time| *time < quick), "{name}: {times:?}");
+        // One send at least must beat the delayed sync, however slow the machine is.
+        let quick = cluster.stretch(slow / 2);
+        assert!(times.iter().all(|time| *time < quick) && times.iter().any(|time| *time < slow), "{name}: {times:?}");
     }
     let settings =
         [("both followers", [&followers[0], &followers[1]]), ("leader and follower", [&leader, &followers[1]])];
     for (name, delayed) in settings {
         let times = lone_sends(&leader, &delayed, name).unwrap();
-        assert!(times.iter().all(|time| *time >= slow), "{name}: {times:?}");
+        assert!(times.iter().all(|time| *time >= slow), "{BROKEN_PROMISE}: {name}: {times:?}");
     }
     assert_eq!(cluster.leader().unwrap().id, leader.id, "a slow disk is no reason for an election");
 }
@@ -89,7 +91,7 @@ impl PowerCut {
     }
 
     fn start_on(system: FileSystem) -> Result<PowerCut> {
-        let alone = alone::hold()?;
+        let alone = alone::share()?;
         let disks = Disks::with(system)?;
         let cluster = Cluster::start_in(disks.dir())?;
         Ok(PowerCut { cluster, disks, histories: Vec::new(), folder: tempfile::tempdir()?, _alone: alone })
@@ -144,14 +146,22 @@ impl Drop for PowerCut {
 /// Messages acknowledged before each power cut.
 const BEFORE_POWER_CUT: u64 = 2_000;
 
+/// Would break: the syncs on a real file system, which the simulator does not run. All nodes lose their power at once, under load.
+#[test]
+fn nothing_acknowledged_is_lost_in_one_power_cut() {
+    cut_all(FileSystem::Ext4, 1).unwrap();
+}
+
 /// Would break: P1. All nodes lose their power at once, under load, again and again.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn nothing_acknowledged_is_lost_when_all_nodes_lose_their_power_at_once() {
     cut_all(FileSystem::Ext4, 5).unwrap();
 }
 
 /// Would break: P1 on the file system that many servers have: what XFS keeps of a file without a sync is not what ext4 keeps.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn nothing_acknowledged_is_lost_when_all_nodes_lose_their_power_at_once_on_xfs() {
     cut_all(FileSystem::Xfs, 2).unwrap();
 }
@@ -180,6 +190,7 @@ fn cut_all(system: FileSystem, rounds: usize) -> Result<()> {
 
 /// Would break: a node that comes back with less than it acknowledged to its leader. Leader and follower lose their power in turn.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_node_that_loses_its_power_alone_comes_back_with_all_that_it_acknowledged() {
     let _alone = alone::hold().unwrap();
     let disks = Disks::new().unwrap();
@@ -206,6 +217,7 @@ fn a_node_that_loses_its_power_alone_comes_back_with_all_that_it_acknowledged() 
 
 /// Would break: the proof. With every sync turned into a no-op the same drill must end red, or a green one says nothing.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn the_same_power_cut_loses_messages_when_syncs_do_nothing() {
     const RUNS: usize = 3;
     // strace stops each system call of each node, so that a run acknowledges less in its time.
@@ -227,7 +239,7 @@ fn the_same_power_cut_loses_messages_when_syncs_do_nothing() {
         match power.recover().and_then(|()| power.judge(0)) {
             Err(why) => report(&format!("run {run} without syncs is red: {why:#}")),
             Ok(result) => {
-                report(&format!("run {run} without syncs: {result}"));
+                report(&format!("run {run} without syncs: {result}").replace(BROKEN_PROMISE, "as it must be"));
                 assert!(
                     !result.clean(),
                     "run {run}: a power cut without syncs lost nothing, so the drill proves nothing"
@@ -241,7 +253,7 @@ fn the_same_power_cut_loses_messages_when_syncs_do_nothing() {
 /// others go on.
 #[test]
 fn a_failed_sync_ends_the_node_and_loses_nothing() {
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load =
         Load::start(cluster.namesrv(), dir.path(), &Plan { topic: "eio".into(), producers: 4, size: 1024 }).unwrap();
@@ -268,13 +280,14 @@ fn a_failed_sync_ends_the_node_and_loses_nothing() {
 /// Would break: a disk that fills up. The leader gives way to a member with room and no send fails; where nobody has room sends are
 /// refused with the cause, and nothing is lost; with room they are taken again within seconds, by themselves.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_full_disk_moves_the_leadership_and_then_refuses_sends_with_the_cause() {
     /// Left free: below the mark of one group with segments of 64 MiB (384 MiB), and enough for what is under way.
     const LEFT_BYTES: u64 = 200 << 20;
     let _alone = alone::hold().unwrap();
     let disks = Disks::new().unwrap();
     // Nothing old goes to make room.
-    let options = ["--groups", "1", "--set", "retention_forced=false"];
+    let options = ["--groups", "1", "--segment-mib", "64", "--set", "retention_forced=false"];
     let mut cluster = Cluster::start_in_with(disks.dir(), &options).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load =
@@ -320,7 +333,10 @@ fn a_full_disk_moves_the_leadership_and_then_refuses_sends_with_the_cause() {
         if sent.is_ok() {
             break;
         }
-        assert!(room_again.elapsed() < Duration::from_secs(10), "sends are refused though there is room: {sent:?}");
+        assert!(
+            room_again.elapsed() < cluster.stretch(Duration::from_secs(10)),
+            "sends are refused though there is room: {sent:?}"
+        );
         std::thread::sleep(POLL);
     }
     report(&format!(
@@ -332,6 +348,7 @@ fn a_full_disk_moves_the_leadership_and_then_refuses_sends_with_the_cause() {
 
 /// Would break: sends that are refused, or a leader that gives way, although old messages could make room on a disk that fills up.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn old_messages_make_room_before_sends_are_refused() {
     /// Free on each disk when the load goes on: more than is kept free, less than it writes.
     const LEFT_BYTES: u64 = 110 << 20;

@@ -1,7 +1,5 @@
 //! The examples of the client library, as its readers try them: against a cluster of ours, and against Apache RocketMQ.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -85,6 +83,7 @@ fn every_example_does_what_it_says() {
 
 /// Would break: the library for users of Apache RocketMQ.
 #[test]
+#[ignore = "drill: starts Apache's brokers"]
 fn every_example_does_so_with_apache_rocketmq() {
     let rocketmq = Rocketmq::start().unwrap();
     run_all(rocketmq.namesrv(), 1);

@@ -24,10 +24,11 @@ const BETWEEN_FAULTS: u64 = 500;
 
 /// Would break: the main promise. Leaders are killed under load, one after the other, and restarted.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
     const KILLS: usize = 20;
-    // The election time-out is 600-950 ms; the rest is for two busy cores.
-    const SILENCE_MAX_MS: u64 = 5_000;
+    // Several election time-outs of 600 to 950 ms.
+    const SILENCE_MAX: Duration = Duration::from_secs(5);
     let mut cluster = Cluster::start_alone().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("leaders", 6)).unwrap();
@@ -52,14 +53,18 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
         kills.iter().map(|(from, until)| history.longest_silence(*from, *until) / 1_000_000).collect();
     silences.sort_unstable();
     let result = check(&history, &Expect::default());
-    report(&format!("{result}\nlongest silences after kill -9 of a leader, ms: {silences:?}"));
+    report(&format!("{result}\ndrill: longest silences after kill -9 of a leader, ms: {silences:?}"));
     assert!(result.clean(), "{result}");
-    assert!(silences.iter().all(|silence| *silence < SILENCE_MAX_MS), "{silences:?}");
+    assert!(
+        silences.iter().all(|silence| Duration::from_millis(*silence) < cluster.stretch(SILENCE_MAX)),
+        "{silences:?}"
+    );
     replicas::judge(&mut cluster).unwrap();
 }
 
 /// Would break: a follower's death must cost nobody anything: no send fails, none waits for long.
 #[test]
+#[ignore = "drill: figures"]
 fn no_send_fails_when_a_follower_is_killed() {
     let mut cluster = Cluster::start_alone().unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -77,7 +82,10 @@ fn no_send_fails_when_a_follower_is_killed() {
     assert!(result.clean(), "{result}");
     assert_eq!(result.sends, result.acked, "a send failed: {:?}", failures(&history));
     let silence = history.longest_silence(from, until) / 1_000_000;
-    assert!(silence < 500, "no acknowledgement for {silence} ms after a follower's death");
+    assert!(
+        Duration::from_millis(silence) < cluster.stretch(Duration::from_millis(500)),
+        "no acknowledgement for {silence} ms after a follower's death"
+    );
     replicas::judge(&mut cluster).unwrap();
 }
 
@@ -87,6 +95,7 @@ fn failures(history: &History) -> Vec<&Event> {
 
 /// Would break: coming back from nothing. All nodes die at once under load, and serve again soon after their start.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
     const ROUNDS: usize = 2;
     let mut cluster = Cluster::start_alone().unwrap();
@@ -104,7 +113,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
         cluster.await_leader(None).unwrap();
         let took = begin.elapsed();
         report(&format!("served {took:?} after the first start"));
-        assert!(took < Duration::from_secs(15), "served only {took:?} after the start");
+        assert!(took < cluster.stretch(Duration::from_secs(15)), "served only {took:?} after the start");
     }
     load.await_acked(BETWEEN_FAULTS).unwrap();
     let history = load::history(&cluster, "all-nodes", &load.stop().unwrap()).unwrap();
@@ -116,6 +125,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
 /// Would break: a leader that was away and does not know it. It must acknowledge nothing of its own afterwards, and must not
 /// tell an old maximum offset.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_leader_that_was_paused_neither_acknowledges_nor_answers_from_the_past() {
     const ROUNDS: usize = 3;
     let mut cluster = Cluster::start_alone().unwrap();
@@ -148,6 +158,7 @@ fn a_leader_that_was_paused_neither_acknowledges_nor_answers_from_the_past() {
 
 /// Would break: any place between two system calls of the log where a crash leaves something that recovery misreads.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn nothing_acknowledged_is_lost_when_a_node_is_killed_inside_any_of_its_writes() {
     const POINTS: [usize; 16] = [1, 2, 3, 4, 5, 6, 7, 8, 10, 13, 17, 21, 29, 40, 60, 90];
     const WRITES: &str = "pwrite64,pwritev,pwritev2,fdatasync,rename,renameat,renameat2,ftruncate,fallocate";
@@ -174,7 +185,7 @@ fn nothing_acknowledged_is_lost_when_a_node_is_killed_inside_any_of_its_writes()
 /// pass again when it is flipped back.
 #[test]
 fn one_flipped_bit_fails_the_comparison_of_replicas() {
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("flip", 2)).unwrap();
     load.await_acked(BETWEEN_FAULTS).unwrap();
@@ -228,6 +239,7 @@ fn flip(file: &Path, at: usize) -> Result<()> {
 /// Would break: half a send that is stored, or a broken connection that disturbs another. Connections are cut in the middle
 /// of frames and before answers, again and again.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn connections_cut_in_the_middle_store_nothing_twice_and_disturb_nobody() {
     const CUTS: u64 = 400;
     let mut cluster = Cluster::start_alone().unwrap();
@@ -270,6 +282,7 @@ fn connections_cut_in_the_middle_store_nothing_twice_and_disturb_nobody() {
 /// Would break: a leader whose disk hangs and who goes on leading, slow in everything that its own disk is needed for. It hands
 /// over by itself; the others' disks acknowledge meanwhile, and no send fails.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn a_leader_with_a_hanging_disk_hands_over_and_no_send_fails() {
     const HANG_US: u32 = 8_000_000;
     let mut cluster = Cluster::start_alone().unwrap();

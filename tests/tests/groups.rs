@@ -25,6 +25,7 @@ fn failures(history: &History) -> Vec<&Event> {
 /// Would break: all nodes at work. Three groups are led by three nodes from the start; a dead node's group is taken over, and it
 /// gets it back some time after it came back; a drill over all groups loses nothing, and each group's replicas are one.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn three_groups_are_led_by_three_nodes_and_a_node_that_comes_back_leads_again() {
     const SPREAD: [(u64, usize); 3] = [(1, 1), (2, 1), (3, 1)];
     let mut cluster = Cluster::start_alone_with(&["--groups", "3"]).unwrap();
@@ -52,7 +53,7 @@ fn three_groups_are_led_by_three_nodes_and_a_node_that_comes_back_leads_again() 
 /// kill and a stop.
 #[test]
 fn a_single_node_serves_alone_and_says_that_it_is_for_development() {
-    let mut cluster = Cluster::start_alone_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let mut cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
     let log = std::fs::read_to_string(cluster.dir().join("dev.log")).unwrap();
     assert!(log.contains("for development only"), "{log}");
     let dir = tempfile::tempdir().unwrap();
@@ -70,6 +71,7 @@ fn a_single_node_serves_alone_and_says_that_it_is_for_development() {
 /// Would break: a rolling restart that nobody notices. The leader is told to stop under load: no send fails, neither of clients
 /// that learn the new leader by polling nor of an official one, and the process leaves by itself once nobody needs it.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn no_send_fails_when_a_leader_is_told_to_stop() {
     let mut cluster = Cluster::start_alone().unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -81,6 +83,7 @@ fn no_send_fails_when_a_leader_is_told_to_stop() {
         ("mode", "sync"),
         ("poll-ms", "2000"),
         ("pause-ms", "1"),
+        ("timeout-ms", "3000"),
     ];
     let mut java = Peer::start(Library::Java5, "Produce", "java", dir.path(), &options).unwrap();
     java.await_history("messages", PATIENCE, |h| h.acked() > 200).unwrap();
@@ -118,6 +121,7 @@ fn no_send_fails_when_a_leader_is_told_to_stop() {
 /// Would break: the same for clients with their defaults, which keep an address for up to 30 s: the old process passes their sends
 /// on until none of them needs it.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn no_send_of_an_official_client_with_its_defaults_fails_when_a_leader_is_told_to_stop() {
     let mut cluster = Cluster::start_alone().unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -129,6 +133,7 @@ fn no_send_of_an_official_client_with_its_defaults_fails_when_a_leader_is_told_t
             ("topic", topic.as_str()),
             ("mode", "sync"),
             ("pause-ms", "2"),
+            ("timeout-ms", "3000"),
         ];
         let peer = Peer::start(library, "Produce", library.name(), dir.path(), &options).unwrap();
         (library, topic, peer)
@@ -165,6 +170,7 @@ fn no_send_of_an_official_client_with_its_defaults_fails_when_a_leader_is_told_t
 /// Would break: name servers that matter. One dies, then all; clients that run go on. All come back under load, and a leader that
 /// dies afterwards is still found.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn clients_go_on_while_name_servers_die_and_come_back() {
     let mut cluster = Cluster::start_alone_with(&["--groups", "1", "--namesrvs", "3"]).unwrap();
     assert_eq!(cluster.namesrv().split(';').count(), 3, "{}", cluster.namesrv());
@@ -177,6 +183,7 @@ fn clients_go_on_while_name_servers_die_and_come_back() {
         ("mode", "sync"),
         ("poll-ms", "500"),
         ("pause-ms", "1"),
+        ("timeout-ms", "3000"),
     ];
     let mut java = Peer::start(Library::Java5, "Produce", "java", dir.path(), &options).unwrap();
     let go_on = |what: &str, load: &Load, java: &mut Peer| {

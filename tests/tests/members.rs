@@ -172,12 +172,13 @@ fn members_take_over_from_each_other_and_follow_the_leader() {
     let left: Vec<(i32, u64)> = (0..QUEUES).filter_map(|queue| Some((queue, last(queue)?))).collect();
     assert!(!left.is_empty());
     load.await_acked(BETWEEN_FAULTS).unwrap();
-    let took = await_that("the others take over", TAKEOVER_MAX, || {
+    let took = await_that("the others take over", PATIENCE, || {
         members.iter_mut().try_for_each(Member::look)?;
         let others = || members[1..].iter().flat_map(|member| &member.places);
         Ok(left.iter().all(|(queue, last)| others().any(|(of, at)| of == queue && at > last)))
     })
     .unwrap();
+    assert!(took < cluster.stretch(TAKEOVER_MAX), "the others took over after {took:?}");
     report(&format!("every queue is consumed again, {took:?} after {BETWEEN_FAULTS} further messages"));
 
     let leader = cluster.await_leader(None).unwrap();
@@ -206,6 +207,7 @@ fn members_take_over_from_each_other_and_follow_the_leader() {
 /// Would break: consumption in order while members come and go and the leader dies. A queue is read by one member at a time, from
 /// exactly where the one before it stopped: no message comes twice, and a queue changes hands a few times only.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn ordered_members_hand_queues_over_without_a_message_twice() {
     let cluster = Cluster::start_with(&["--groups", "1"]).unwrap();
     let dir = tempfile::tempdir().unwrap();

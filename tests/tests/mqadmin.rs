@@ -1,7 +1,5 @@
 //! RocketMQ's `mqadmin` against a cluster of real processes, by the values that it prints.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -546,6 +544,7 @@ fn offsets_by_hand(mqadmin: &mut Mqadmin, topic: &str, group: &str, leader: &str
 /// Would break: orders that a failover forgets, and queries behind it; clients at work whose topic gets more queues, fewer, and none to
 /// send to. The leader dies when it has answered the last order, under clients that do not know yet that their topic has more queues.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn what_mqadmin_changed_and_sent_outlives_the_leader() {
     /// Clients may be handed again for so long what they had in hand when the leader died.
     const REDELIVERY: Duration = Duration::from_secs(40);

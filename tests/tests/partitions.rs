@@ -37,6 +37,7 @@ impl Scene {
 
 /// Would break: a leader that is cut off and does not notice, whichever way it is cut. Clients still reach it.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_leader_cut_off_from_the_others_is_replaced() {
     let mut scene = Scene::start("cut-leader").unwrap();
     for _ in 0..drill::rounds(1).unwrap() {
@@ -62,6 +63,7 @@ fn a_leader_cut_off_from_the_others_is_replaced() {
 
 /// Would break: a leader that vanishes without a word: no connection is reset, its clients hang.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_leader_that_vanishes_is_replaced() {
     let mut scene = Scene::start("vanished-leader").unwrap();
     for _ in 0..drill::rounds(2).unwrap() {
@@ -82,6 +84,7 @@ fn a_leader_that_vanishes_is_replaced() {
 
 /// Would break: a group that a follower with a bad line throws over. It stays under the same leader, and no send fails.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_follower_that_is_cut_off_disturbs_nobody() {
     let mut scene = Scene::start("cut-follower").unwrap();
     let leader = scene.drill.cluster.await_leader(None).unwrap().id;
@@ -114,6 +117,7 @@ fn a_follower_that_is_cut_off_disturbs_nobody() {
 
 /// Would break: a minority that acknowledges, or that does not come back by itself. Both followers vanish; later the line is mended.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn without_a_quorum_nothing_is_acknowledged_and_service_comes_back_by_itself() {
     let mut scene = Scene::start("no-quorum").unwrap();
     for _ in 0..drill::rounds(1).unwrap() {
@@ -137,6 +141,7 @@ fn without_a_quorum_nothing_is_acknowledged_and_service_comes_back_by_itself() {
 
 /// Would break: a lossy, slow or reordering network.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn packets_that_are_lost_late_and_out_of_order_cost_no_message() {
     let mut scene = Scene::start("bad-lines").unwrap();
     for _ in 0..drill::rounds(1).unwrap() {

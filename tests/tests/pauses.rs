@@ -14,6 +14,7 @@ fn others(cluster: &Cluster, id: u64) -> Result<Vec<Node>> {
 
 /// Would break: waking up in another time. Leaders and followers sleep for 2 s, and for 20 s in the long drills.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn sleepers_wake_up_and_nothing_is_lost() {
     let mut drill = Drill::start("sleepers", Cluster::start_alone().unwrap()).unwrap();
     let sleeps: &[u64] = if drill::long() { &[2, 20] } else { &[2] };
@@ -42,6 +43,7 @@ fn sleepers_wake_up_and_nothing_is_lost() {
 /// Would break: the recipe that lost other systems their messages. Two sleep and the third dies; they wake up; then the one that came
 /// back and another one sleep.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn pauses_and_deaths_together_lose_nothing() {
     let mut drill = Drill::start("pauses-and-deaths", Cluster::start_alone().unwrap()).unwrap();
     for round in 0..drill::rounds(2).unwrap() {

@@ -2,19 +2,15 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::checker::{Expect, check};
-use ledgermq_tests::cluster::{Cluster, NODES, await_that};
+use ledgermq_tests::cluster::{Cluster, NODES, PATIENCE, await_that};
 use ledgermq_tests::load::{self, Load, Plan};
 use ledgermq_tests::{program, replicas};
 
 /// Messages that must be acknowledged before and after each fault.
 const BETWEEN_FAULTS: u64 = 500;
-
-/// A look at the files every 2 s, on busy cores.
-const TAKEN_UP_WITHIN: Duration = Duration::from_secs(30);
 
 /// What a node says when it uses new certificates.
 const TAKEN_UP: &str = "new connections of peers use the new certificates";
@@ -40,17 +36,18 @@ fn renew_and_await(cluster: &Cluster) -> Result<()> {
     renew(cluster.dir())?;
     for (node, before) in (1..=NODES).zip(before) {
         let what = format!("node {node} takes up its new certificates");
-        await_that(&what, TAKEN_UP_WITHIN, || Ok(taken_up(cluster, node)? != before))?;
+        await_that(&what, PATIENCE, || Ok(taken_up(cluster, node)? != before))?;
     }
     Ok(())
 }
 
 /// Would break: replication over TLS that loses, reorders or stalls where a connection is lost and made again.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn nothing_acknowledged_is_lost_when_leaders_are_killed_over_tls() {
     let mut cluster = Cluster::start_with(&["--groups", "1", "--tls"]).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let load = Load::start(cluster.namesrv(), dir.path(), &plan("tls-leaders")).unwrap();
+    let load = Load::start_patient(cluster.namesrv(), dir.path(), &plan("tls-leaders")).unwrap();
     for _ in 0..5 {
         load.await_acked(BETWEEN_FAULTS).unwrap();
         let leader = cluster.await_leader(None).unwrap();
@@ -68,10 +65,11 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed_over_tls() {
 /// Would break: an operator who has to stop a cluster to renew its certificates. No send fails while they are replaced, and the
 /// connections of a node that comes back stand on the new ones.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn certificates_are_replaced_under_load_without_a_failed_send() {
     let mut cluster = Cluster::start_with(&["--groups", "1", "--tls"]).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let load = Load::start(cluster.namesrv(), dir.path(), &plan("tls-renewed")).unwrap();
+    let load = Load::start_patient(cluster.namesrv(), dir.path(), &plan("tls-renewed")).unwrap();
     for _ in 0..2 {
         load.await_acked(BETWEEN_FAULTS).unwrap();
         renew_and_await(&cluster).unwrap();

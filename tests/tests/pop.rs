@@ -89,7 +89,7 @@ fn send_by_priority(stage: &Stage, mqadmin: &mut Mqadmin, topic: &str, groups: &
 
 /// Urgent messages must not wait behind others: of a topic with priorities the most urgent ones are popped first.
 fn what_is_urgent_comes_first(stage: &Stage, topic: &str, group: &str) -> Result<()> {
-    let mut popper = stage.consume(group, topic, group, &[("pop-ms", "60000")])?;
+    let mut popper = stage.consume(group, topic, group, &[("pop-ms", "60000"), ("threads", "1")])?;
     popper.await_history("all of them", PATIENCE, |h| h.delivered_ids().len() == PRIORITIES * OF_EACH)?;
     let history = History::read(&[popper.stop()?])?;
     let mut came = Vec::new();
@@ -99,7 +99,7 @@ fn what_is_urgent_comes_first(stage: &Stage, topic: &str, group: &str) -> Result
             came.push(number % PRIORITIES);
         }
     }
-    // The client has many threads, which do not write in the order in which they got their messages.
+    // The answers to two pops may overtake each other inside the client.
     for (some, priority) in came.chunks(OF_EACH).zip((0..PRIORITIES).rev()) {
         let fit = some.iter().filter(|of| **of == priority).count();
         ensure!(fit > OF_EACH / 2, "only {fit} of {OF_EACH} messages have priority {priority} in their turn: {came:?}");
@@ -107,11 +107,19 @@ fn what_is_urgent_comes_first(stage: &Stage, topic: &str, group: &str) -> Result
     Ok(())
 }
 
+/// POP while nothing fails: `mqadmin` sets the mode, and a member gets every message, the most urgent ones first.
+pub(crate) fn urgent_messages_are_popped_first(stage: &Stage) -> Result<()> {
+    let (topic, group, dir) = (stage.name("urgent"), stage.name("urgent-poppers"), tempfile::tempdir()?);
+    send_by_priority(stage, &mut Mqadmin::start(stage.cluster.namesrv(), dir.path())?, &topic, &[&group])?;
+    what_is_urgent_comes_first(stage, &topic, &group)
+}
+
 /// Would break: POP, by the client that has it. Two members pull, and are told at work to pop: then they share all queues. One
 /// dies with messages in hand. Then the other one is told to pull again, also at work, and the leader dies when it has said so.
 /// Everything must be consumed, and again only what was in hand. Beside them another group pops by a tag, and must get exactly
 /// what has it; and one fails: what it was handed twice must be a dead letter, although the leader dies in between.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn java_5_pops_while_members_leaders_and_modes_change() {
     let mut stage = Stage::start(Library::Java5).unwrap();
     let (topic, group) = (stage.name("popped"), stage.name("poppers"));

@@ -189,6 +189,7 @@ fn table_bytes(folder: &Path) -> Result<u64> {
 /// the second leader, after all nodes died at once, and after a clean stop. A run of the index is in RocksDB when they die,
 /// and the record of it is lost.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn messages_are_found_after_deaths_of_the_leader_and_of_all_nodes() {
     let mut cluster = Cluster::start().unwrap();
     let first = cluster.await_leader(None).unwrap();

@@ -220,6 +220,7 @@ fn id(node: &Node) -> String {
 
 /// Would break: moving a cluster to other machines while it serves.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn all_three_nodes_are_replaced_one_by_one() {
     let scene = Scene::start(3).unwrap();
     // Each node's number is its Raft id: `dev` gives out both in order.
@@ -234,6 +235,7 @@ fn all_three_nodes_are_replaced_one_by_one() {
 
 /// Would break: growing and shrinking, and every refusal that keeps an operator from stopping his group.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_group_grows_to_five_and_shrinks_to_three() {
     let scene = Scene::start(3).unwrap();
     scene.refused(&["remove", "3"], "two voters").unwrap();
@@ -266,6 +268,7 @@ fn a_group_grows_to_five_and_shrinks_to_three() {
 
 /// Would break: a cluster that began as one node for a trial, and one that is taken down to it.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn one_node_becomes_three_five_three_and_one() {
     let scene = Scene::start(1).unwrap();
     for voters in [[2_u64, 3], [4, 5]] {
@@ -292,6 +295,7 @@ fn one_node_becomes_three_five_three_and_one() {
 
 /// Would break: a group that has lost a machine for good.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn a_dead_node_is_replaced() {
     let scene = Scene::start(3).unwrap();
     let follower = scene.cluster.follower().unwrap();
@@ -310,6 +314,7 @@ fn a_dead_node_is_replaced() {
 
 /// Would break: a replacement that is cut short by the death of the leader.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn the_leader_dies_in_the_middle_of_a_replacement() {
     let scene = Scene::start(3).unwrap();
     let old = scene.cluster.follower().unwrap();
@@ -357,6 +362,7 @@ fn one_room_is_read_alone(scene: &Scene, broker: &str) -> Result<()> {
 
 /// Would break: a cluster that is to carry more than its groups can, and one whose brokers tell their machine rooms.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_group_is_added_to_a_running_cluster() {
     // Before the other one by name: of several brokers the Go client reads the first, however the room's is called.
     const NEW: &str = "attic@broker-d";

@@ -1,7 +1,5 @@
 //! Request-reply by official clients against a cluster of real processes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::time::Duration;
 
 use ledgermq_tests::cluster::{PATIENCE, report};
@@ -26,16 +24,15 @@ struct Talk {
 }
 
 impl Talk {
-    fn begin(stage: &mut Stage, library: Library, more: &[(&str, &str)]) -> Talk {
-        stage.play_on(library);
+    fn begin(stage: &Stage, more: &[(&str, &str)]) -> Talk {
         let topic = stage.name("asked");
         // One message makes the topic, in one group alone: the replies come to others, too.
-        stage.send(&stage.name("seed"), &topic, "sync", 1).unwrap();
+        stage.send(&stage.name("asked-seed"), &topic, "sync", 1).unwrap();
         let responder = stage.name("responder");
         let mut responder = stage.respond(&responder, &topic, &responder, more).unwrap();
         responder.await_history("the first message", PATIENCE, |h| h.delivered_ids().len() == 1).unwrap();
         let asker = stage.request(&stage.name("asker"), &topic, &[more, &[("pause-ms", "10")]].concat()).unwrap();
-        Talk { library, responder, asker }
+        Talk { library: stage.library(), responder, asker }
     }
 
     /// Ends the talk: the histories of who asked and who answered.
@@ -59,18 +56,26 @@ fn failures(history: &History, since: u64) -> Vec<&Event> {
     history.events.iter().filter(failed).take(3).collect()
 }
 
+/// A library asks, and is answered by its own kind, from the first request on.
+pub(crate) fn every_request_is_answered(stage: &Stage) -> anyhow::Result<()> {
+    let mut talk = Talk::begin(stage, &[]);
+    talk.asker.await_history("answers", PATIENCE, |h| h.acked() >= PHASE)?;
+    let (library, asked, answered) = talk.end();
+    let name = library.name();
+    assert_eq!(failures(&asked, 0), Vec::<&Event>::new(), "{name}: a request was not answered");
+    assert_eq!(failures(&answered, 0), Vec::<&Event>::new(), "{name}: a reply was refused");
+    Ok(())
+}
+
 /// Would break: asking a service through the broker. Each library asks, and is answered by its own kind, from the first request on,
 /// while the topic that carries the requests is led by one node and replies come to all of three.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn every_request_is_answered_from_the_first_one_on() {
     let mut stage = Stage::start_with(Library::Java5, 3).unwrap();
     for library in LIBRARIES {
-        let mut talk = Talk::begin(&mut stage, library, &[]);
-        talk.asker.await_history("answers", PATIENCE, |h| h.acked() >= PHASE).unwrap();
-        let (library, asked, answered) = talk.end();
-        let name = library.name();
-        assert_eq!(failures(&asked, 0), Vec::<&Event>::new(), "{name}: a request was not answered");
-        assert_eq!(failures(&answered, 0), Vec::<&Event>::new(), "{name}: a reply was refused");
+        stage.play_on(library);
+        every_request_is_answered(&stage).unwrap();
     }
     replicas::judge(&mut stage.cluster).unwrap();
 }
@@ -78,9 +83,13 @@ fn every_request_is_answered_from_the_first_one_on() {
 /// Would break: services through a failover. The leader of requests and replies dies; once clients know the next one, every request
 /// is answered again, and none ever with another one's answer.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn requests_are_answered_again_after_the_death_of_the_leader() {
     let mut stage = Stage::start(Library::Java5).unwrap();
-    let mut talks = LIBRARIES.map(|library| Talk::begin(&mut stage, library, &[("poll-ms", "1000")]));
+    let mut talks = LIBRARIES.map(|library| {
+        stage.play_on(library);
+        Talk::begin(&stage, &[("poll-ms", "1000"), ("timeout-ms", "3000")])
+    });
     for talk in &mut talks {
         talk.asker.await_history("answers", PATIENCE, |h| h.acked() >= PHASE).unwrap();
     }
@@ -101,7 +110,7 @@ fn requests_are_answered_again_after_the_death_of_the_leader() {
             silence.as_millis(),
             failures(&answered, killed)
         ));
-        assert!(silence < SILENCE_MAX, "{}: no answer for {silence:?}", talk.library.name());
+        assert!(silence < stage.cluster.stretch(SILENCE_MAX), "{}: no answer for {silence:?}", talk.library.name());
     }
     let recovered = monotonic_ns();
     for talk in &mut talks {

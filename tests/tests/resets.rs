@@ -1,7 +1,5 @@
 //! Groups of official clients that are put elsewhere by `mqadmin`, on line and off line, against a cluster of real processes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
@@ -192,6 +190,7 @@ fn groups_go_where_they_are_put(library: Library, ways: &[Way]) {
 
 /// Would break: doing yesterday's work once more, by the client's own tools.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn a_group_of_java_5_goes_where_it_is_put() {
     groups_go_where_they_are_put(Library::Java5, &[PULLING, ORDERED, POPPING]);
 }
@@ -199,12 +198,14 @@ fn a_group_of_java_5_goes_where_it_is_put() {
 /// Would break: the same with the client that most installations still run, which commits what it had in hand for ten seconds after
 /// it was told.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn a_group_of_java_4_goes_where_it_is_put() {
     groups_go_where_they_are_put(Library::Java4, &[PULLING, ORDERED]);
 }
 
 /// Would break: the same with Go.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn a_group_of_go_goes_where_it_is_put() {
     groups_go_where_they_are_put(Library::Go, &[PULLING, ORDERED]);
 }
@@ -277,6 +278,7 @@ fn a_group_at_work_goes_where_our_own_command_puts_it() {
 /// begins anew at once, so its groups are put back last; the others do so ten seconds after they were told. One group of each has left,
 /// and comes back.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn a_reset_outlives_the_leader_that_made_it() {
     // What was in hand of the dead leader comes again soon.
     const POPPING_SOON: Way = (POPPING.0, &[("pop-ms", "6000")]);

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ledgermq_tests::checker::BROKEN_PROMISE;
 use ledgermq_tests::cluster::{Cluster, Node, PATIENCE, POLL, await_that, report};
 use ledgermq_tests::history::{Event, History, queue_number};
 use ledgermq_tests::load::{self, Load, Plan, QUEUES};
-use ledgermq_tests::wire::{Connection, code};
-use ledgermq_tests::{program, replicas};
+use ledgermq_tests::wire::{self, Connection, code};
+use ledgermq_tests::{payload, program, replicas};
 
 /// Bytes of a segment.
 const SEGMENT: u64 = 1 << 20;
@@ -117,7 +118,10 @@ fn check_kept(history: &History, broker: &str, begins: &[u64]) -> Result<usize> 
         let queue = queue_number(broker, queue as i32);
         let offsets: Vec<u64> = read.keys().filter(|(of, _)| *of == queue).map(|(_, offset)| *offset).collect();
         ensure!(offsets.first().is_none_or(|first| first == begin), "queue {queue} begins at {begin}: {offsets:?}");
-        ensure!(offsets.windows(2).all(|pair| pair[0] + 1 == pair[1]), "queue {queue} has a gap: {offsets:?}");
+        ensure!(
+            offsets.windows(2).all(|pair| pair[0] + 1 == pair[1]),
+            "{BROKEN_PROMISE}: queue {queue} has a gap: {offsets:?}"
+        );
     }
     let mut kept = 0;
     for (call, queue, offset) in acked {
@@ -127,7 +131,10 @@ fn check_kept(history: &History, broker: &str, begins: &[u64]) -> Result<usize> 
         }
         kept += 1;
         let there = read.get(&(queue, offset));
-        ensure!(there == sent.get(&call), "{call:?}, acknowledged as {queue}#{offset}, is lost or another");
+        ensure!(
+            there == sent.get(&call),
+            "{BROKEN_PROMISE}: {call:?}, acknowledged as {queue}#{offset}, is lost or another"
+        );
     }
     Ok(kept)
 }
@@ -219,8 +226,50 @@ fn a_log_that_is_kept_short_loses_nothing_that_it_keeps() {
     ));
 }
 
+/// Would break: a log that grows without clients until the disk is full, because more bytes wait than `retention_bytes` allows. The
+/// copies of the waiting messages must not push the newest other messages out either.
+#[test]
+fn a_log_comes_to_rest_when_more_waits_than_is_to_be_kept() {
+    const SENDS: u64 = 700;
+    const BODY_BYTES: u64 = 64 << 10;
+    /// Eight looks of the leader. A slow machine makes fewer of them, which fails no check below.
+    const AT_REST: Duration = Duration::from_secs(2);
+    let mut cluster = Cluster::start_with(&["--groups", "1", "--segment-mib", "1"]).unwrap();
+    let leader = cluster.await_leader(None).unwrap();
+    let mut connection = Connection::open(leader.address()).unwrap();
+    let waiting = SENDS * 3 / 7;
+    for n in 0..SENDS {
+        let properties = if n % 7 < 3 { "TIMER_DELAY_SEC\u{1}3600\u{2}" } else { "" };
+        let fields = wire::send_fields("tests", "resting", 0, properties);
+        let body = payload::make(&n.to_string(), BODY_BYTES as usize);
+        connection.call(code::SEND_V2, &fields, &body).unwrap().success("a send").unwrap();
+    }
+    let figure = |name| cluster.figure(leader.id, name).unwrap();
+    let sent_end = figure("ledgermq_log_end_bytes");
+    let bound = format!("ledgermq.retention_bytes={KEPT}");
+    connection.call(UPDATE_CONFIG, &[], bound.as_bytes()).unwrap().success("UPDATE_BROKER_CONFIG").unwrap();
+
+    // Headers and the unused ends of segments add less than a quarter.
+    let copies_bytes = waiting * BODY_BYTES * 5 / 4;
+    let mut moved = (sent_end, Instant::now());
+    await_that("the log is short and rests", PATIENCE, || {
+        let end = figure("ledgermq_log_end_bytes");
+        ensure!(end - sent_end <= copies_bytes, "the log grew by {} bytes without clients", end - sent_end);
+        if end != moved.0 {
+            moved = (end, Instant::now());
+        }
+        Ok(end - log_begin(&leader)? <= KEPT + copies_bytes && moved.1.elapsed() >= AT_REST)
+    })
+    .unwrap();
+    assert_eq!(figure("ledgermq_delayed_messages"), waiting);
+    let kept_bytes = load::drain(&cluster, "resting").unwrap().len() as u64 * BODY_BYTES;
+    assert!((KEPT / 4..=KEPT).contains(&kept_bytes), "{kept_bytes} bytes of other messages are kept");
+    replicas::judge(&mut cluster).unwrap();
+}
+
 /// Would break: a member that was down comes back, and what it needs is gone.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn a_member_that_is_down_holds_the_log_back() {
     let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -252,6 +301,7 @@ fn a_member_that_is_down_holds_the_log_back() {
 
 /// Would break: messages that go before they are as old as is said, or that stay for ever.
 #[test]
+#[ignore = "drill: figures"]
 fn messages_are_kept_for_so_long_and_not_much_longer() {
     /// For how long.
     const KEPT_MS: i64 = 3_000;
@@ -274,7 +324,8 @@ fn messages_are_kept_for_so_long_and_not_much_longer() {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64;
         ages.push(now - earliest);
     }
-    let fits = |age: &i64| (KEPT_MS - EARLY_MS..KEPT_MS + LATE_MS).contains(age);
+    let stalls_ms = cluster.stretch(Duration::ZERO).as_millis() as i64;
+    let fits = |age: &i64| (KEPT_MS - EARLY_MS - stalls_ms..KEPT_MS + LATE_MS + stalls_ms).contains(age);
     assert!(ages.iter().all(fits), "the first message is {ages:?} ms old, {KEPT_MS} ms are to be kept");
     report(&format!("the first message kept is {ages:?} ms old"));
     load.stop().unwrap();

@@ -1,8 +1,6 @@
 //! Bits that flip in every kind of file of a node: each is mended, or does no harm, or ends the node with an error that names
 //! the file; what was acknowledged is never lost.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -92,6 +90,7 @@ fn files(dir: &Path, prefix: &str, suffix: &str) -> Vec<PathBuf> {
 
 /// Would break: damage that is taken for truth, or a node that cannot say what is wrong with it.
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_flipped_bit_in_any_file_is_mended_or_named() {
     let mut scene = Scene::start().unwrap();
     let leader = scene.cluster.await_leader(None).unwrap().id;

@@ -4,6 +4,7 @@
 //! `LEDGERMQ_SIM_SEEDS` and `LEDGERMQ_SIM_FIRST_SEED` choose the seeds; `LEDGERMQ_SIM_PLANT` (in a build with
 //! `planted-bugs`) plants a bug that must then be found; `LEDGERMQ_SIM_PRINT` prints every event.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use ledgermq_dledger::sim::{self, Failure, SimConfig, Stats, plant_from_env, seeds_from_env};
@@ -16,12 +17,10 @@ const SEEDS: u64 = 300;
 const TWICE: u64 = 50;
 
 /// What a run of many seeds must have met, or it proves nothing.
-const SOMETIMES: [&str; 29] = [
-    "snapshot installed",
+const SOMETIMES: [&str; 26] = [
     "leader change",
     "conflict truncation",
     "torn tail",
-    "torn job",
     "power cut of all",
     "segment roll",
     "membership change",
@@ -41,22 +40,36 @@ const SOMETIMES: [&str; 29] = [
     "half message rolled back",
     "half message carried",
     "half message parked",
-    "half message asked about again",
     "message popped",
     "message popped again",
     "popped message acknowledged",
     "late acknowledgement",
 ];
 
-fn run(seed: u64) -> Result<Stats, Failure> {
-    let config = SimConfig::new("cargo test -p ledgermq-tests --test simulation every_seed -- --nocapture");
+/// The same for thousands of seeds. Some hundred fresh ones may miss these by chance.
+const RARELY: [&str; 3] = ["snapshot installed", "torn job", "half message asked about again"];
+
+pub(crate) fn run(seed: u64) -> Result<Stats, Failure> {
+    let config = SimConfig::new("scripts/test.sh simulation::every_seed");
     sim::run(seed, BrokerHost::new, &config)
 }
 
 /// Acknowledged messages would be lost, replicas differ, or a group stay without a leader.
 #[test]
 fn every_seed_holds() {
-    let seeds = seeds_from_env(SEEDS);
+    hold(seeds_from_env(SEEDS));
+}
+
+/// The same for schedules that few seeds have.
+#[test]
+#[ignore = "drill: a long series of seeds"]
+fn thousands_of_seeds_hold() {
+    let seeds = seeds_from_env(10 * SEEDS);
+    println!("drill: seeds {seeds:?}");
+    hold(seeds);
+}
+
+fn hold(seeds: Range<u64>) {
     let count = seeds.end - seeds.start;
     if let Some(bug) = plant_from_env() {
         let failure = seeds.into_iter().find_map(|seed| run(seed).err());
@@ -68,9 +81,9 @@ fn every_seed_holds() {
     let (total, failures) = sim::survey(seeds, run, |failure| println!("{failure}"));
     println!("{count} seeds in {:.1} s: {total}", began.elapsed().as_secs_f64());
     assert!(failures.is_empty(), "{} seeds failed, the first: {}", failures.len(), failures[0]);
-    if count >= SEEDS {
-        let missing = total.missing(&SOMETIMES);
-        assert!(missing.is_empty(), "no {missing:?} in {count} seeds: hollow");
+    for (least, events) in [(SEEDS, &SOMETIMES[..]), (10 * SEEDS, &RARELY[..])] {
+        let missing = total.missing(events);
+        assert!(count < least || missing.is_empty(), "no {missing:?} in {count} seeds: hollow");
     }
 }
 

@@ -9,7 +9,7 @@ use ledgermq_tests::sim::{BrokerHost, Wish};
 const SEEDS: u64 = 20;
 
 fn play(plan: &Plan, script: impl Fn(u64, &mut World<BrokerHost>) -> Result<(), Violation>) -> Stats {
-    let config = SimConfig::new("cargo test -p ledgermq-tests --test simulation_scenarios");
+    let config = SimConfig::new("scripts/test.sh simulation_scenarios");
     let mut total = Stats::default();
     for seed in 1..=SEEDS {
         let played = sim::scenario(seed, plan.clone(), BrokerHost::new, &config, |world| {

@@ -67,6 +67,7 @@ fn is_pulling(node: &Node) -> bool {
 
 /// Would break: a follower that was away for too long never comes back, or comes back with something else.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn a_follower_behind_the_log_comes_back_by_a_snapshot_under_load() {
     let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -91,6 +92,7 @@ fn a_follower_behind_the_log_comes_back_by_a_snapshot_under_load() {
 
 /// Would break: a pull or an installation that dies half-way, on either side.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn taker_and_giver_are_killed_while_a_snapshot_is_taken() {
     let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -138,6 +140,7 @@ fn raft(cluster: &Cluster, args: &[&str]) -> Result<Value> {
 
 /// Would break: a machine that is lost for good could not be replaced once old messages have been given up.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn an_empty_node_takes_the_place_of_a_lost_one_behind_the_logs_begin() {
     an_empty_node_replaces_a_lost_one(&OPTIONS).unwrap();
 }
@@ -174,6 +177,7 @@ fn an_empty_node_replaces_a_lost_one(options: &[&str]) -> Result<()> {
 /// Would break: a folder of state that is lost or damaged while its log is there, which has been cut, would be the end of the
 /// replica.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn a_replica_without_its_state_takes_anothers() {
     let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -28,16 +28,32 @@ const LIBRARIES: [Library; 3] = [Library::Java5, Library::Java4, Library::Go];
 /// For how long the survivors want not to be asked, in seconds: longer than the broker would wait by itself.
 const IMMUNE_S: u64 = 3;
 
+/// Options of a cluster that asks about open transactions after seconds.
+pub(crate) const ASKING_SOON: [&str; 4] =
+    ["--set", "transaction_timeout_ms=1000", "--set", "transaction_check_interval_ms=2000"];
+
+/// Transactions while nothing fails: some are decided at once, and the broker asks about the others.
+pub(crate) fn consumers_see_what_was_committed(stage: &Stage) -> Result<()> {
+    let topic = stage.name("transactions");
+    stage.create_everywhere(&topic)?;
+    let mut producer = stage.transact(&topic, &topic, 50, &[])?;
+    producer.await_mark("done", PATIENCE)?;
+    await_settled(&stage.cluster)?;
+    let settled = check(&stage.cluster, &topic, &[producer.stop()?])?;
+    ensure!(settled.asked > 0 && (1..settled.half).contains(&settled.visible), "{topic}: {settled:?}");
+    Ok(())
+}
+
 /// Would break: what was committed and never comes, or comes twice; what was rolled back and comes all the same. In each round every
 /// client has a producer that is killed, whose transactions another one of its group decides, and the leader is killed in the middle.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn consumers_see_what_producers_have_committed_whoever_dies() {
     transactions(drill::rounds(1).unwrap(), if drill::long() { LONG } else { SHORT }).unwrap();
 }
 
 fn transactions(rounds: usize, count: usize) -> Result<()> {
-    let options =
-        ["--groups", "1", "--set", "transaction_timeout_ms=1000", "--set", "transaction_check_interval_ms=2000"];
+    let options = [&["--groups", "1"][..], &ASKING_SOON].concat();
     let mut stage = Stage::over(LIBRARIES[0], Cluster::start_with(&options)?)?;
     let mut files = LIBRARIES.map(|_| Vec::new());
     let immune = IMMUNE_S.to_string();
@@ -117,6 +133,7 @@ fn end_victim(mut victim: Peer, count: usize) -> Result<PathBuf> {
 /// operator has its producer asked again, by RocketMQ's library or by our command, or gives the word himself: then consumers
 /// get what he has committed, and nothing that he has rolled back.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn what_nobody_decides_is_parked_until_an_operator_ends_it_or_has_it_asked_about_again() {
     parked_and_ended().unwrap();
 }

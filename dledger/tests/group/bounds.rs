@@ -12,7 +12,7 @@ use ledgermq_dledger::replica::Supply;
 use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{LogPos, Outcome};
 
-use crate::rig::{One, elect, exchange, others, pass, place, three};
+use super::rig::{One, elect, exchange, others, pass, place, three};
 
 const ALL: [u64; 3] = [1, 2, 3];
 

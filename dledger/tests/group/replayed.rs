@@ -10,7 +10,7 @@ use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::{FrameKind, LogPos, Outcome, ReadError, Role};
 use raft::eraftpb::MessageType;
 
-use crate::rig::{One, elect, exchange, others, pass, place, three, word};
+use super::rig::{One, elect, exchange, others, pass, place, three, word};
 
 const ALL: [u64; 3] = [1, 2, 3];
 

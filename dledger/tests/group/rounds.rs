@@ -11,7 +11,7 @@ use ledgermq_dledger::{MemberInfo, Outcome, Unfit};
 use raft::eraftpb::MessageType;
 use uuid::Uuid;
 
-use crate::rig::{One, elect, exchange, others, place, three, word};
+use super::rig::{One, elect, exchange, others, place, three, word};
 
 /// In one round a leader hears an answer that makes it send an entry, and the append of its successor that replaces this
 /// entry: what happens after a pause of the process. The entry has no frame any more, and the replica must not stop.

@@ -9,7 +9,7 @@ use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{GroupId, replica, salvage};
 use uuid::Uuid;
 
-use crate::rig::{Nothing, Plain};
+use super::rig::{Nothing, Plain};
 
 /// There is no other survivor: whenever this one is killed, the recovery must be possible once more.
 #[test]

@@ -9,7 +9,7 @@ use ledgermq_dledger::snapshot::{MANIFEST_FILE, Manifest, Pull};
 use ledgermq_dledger::{LogPos, log_io};
 use raft::eraftpb::MessageType;
 
-use crate::rig::{by_wire, elect, exchange, others, place, three, word};
+use super::rig::{by_wire, elect, exchange, others, place, three, word};
 
 /// A new term reaches the disk in front of the snapshot that comes in the same round. Had it named the new state, a
 /// start in between would have thrown the old one away, and apply would look for the new one where it is not.

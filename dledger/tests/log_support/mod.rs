@@ -1,5 +1,5 @@
 //! A replica's folder on some file system, and a model of what its log must hold.
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part")]
+#![allow(unreachable_pub, reason = "the module is shared by the tests of one executable")]
 
 pub mod model;
 pub mod recycle;

@@ -7,7 +7,7 @@ set -eu
 cd "$(dirname "$0")"
 vectors=../vectors
 
-LEDGERMQ_WRITE_VECTORS=1 cargo test --quiet -p ledgermq-protocol --test official_vectors ours_are_the_bytes_that_java_read
+LEDGERMQ_WRITE_VECTORS=1 cargo test --quiet -p ledgermq-protocol --test protocol ours_are_the_bytes_that_java_read
 build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
 mvn -q -f pom.xml dependency:build-classpath -Dmdep.outputFile="$build/classpath"

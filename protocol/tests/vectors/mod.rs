@@ -1,5 +1,4 @@
 //! Access to the golden vectors beside this file: JSON objects of names to texts, or to bytes in hex.
-#![allow(dead_code, reason = "each test file uses the part that it needs")]
 
 use std::collections::BTreeMap;
 

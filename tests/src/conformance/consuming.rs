@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{GRACE, Ground, Listening, group_of, text};
+use crate::checker::BROKEN_PROMISE;
 use crate::cluster::PATIENCE;
 
 /// Messages of a scenario: the same number in each of four or twelve queues.
@@ -44,7 +45,7 @@ pub(super) async fn keys_keep_their_order(ground: Arc<Ground>) -> Result<()> {
     }
     let wanted: Vec<String> = (0..STEPS).map(|step| step.to_string()).collect();
     for key in KEYS {
-        ensure!(steps.get(key) == Some(&wanted), "the steps of {key} came as {:?}", steps.get(key));
+        ensure!(steps.get(key) == Some(&wanted), "{BROKEN_PROMISE}: the steps of {key} came as {:?}", steps.get(key));
     }
     listening.end().await
 }

@@ -27,18 +27,18 @@ pub(super) async fn failures_come_again_and_die(ground: Arc<Ground>) -> Result<(
         .with_retry_delays(Duration::from_millis(100), Duration::from_millis(100))
         .with_local_attempts(2)
         .with_max_attempts(3);
+    let producer = ground.client.producer(ProducerConfig::new(ground.name("failures")))?;
+    let queue = producer.queues(&topic).await?.remove(0);
+    for body in ["dying", "weak"].into_iter().chain(["good"; 20]) {
+        producer.send_to(&Message::new(&topic, body).with_key(body), &queue).await?;
+    }
+    // All messages are there before the first one fails: slow sends would race against its delay.
+    let begin = Instant::now();
     let mut listening = Listening::begin(&ground.client, config, |message| match text(message).as_deref() {
         Ok("dying") => Verdict::Later,
         Ok("weak") if message.attempt() < 3 => Verdict::Later,
         _ => Verdict::Consumed,
     })?;
-    let producer = ground.client.producer(ProducerConfig::new(ground.name("failures")))?;
-    let queue = producer.queues(&topic).await?.remove(0);
-    // The first ones fail while the last ones are sent.
-    let begin = Instant::now();
-    for body in ["dying", "weak"].into_iter().chain(["good"; 20]) {
-        producer.send_to(&Message::new(&topic, body).with_key(body), &queue).await?;
-    }
     // Two attempts of each that fails.
     let first = listening.take(24).await?;
     let good = first.iter().filter(|message| message.attempt() == 1).count();
@@ -103,7 +103,7 @@ pub(super) async fn delays_are_kept(ground: Arc<Ground>) -> Result<()> {
         let (at, delay) = sent.remove(body.as_str()).with_context(|| format!("{body} came twice"))?;
         let after = at.elapsed();
         ensure!(after + TOO_EARLY_MAX > delay, "{body} came after {after:?}");
-        ensure!(after < delay + TOO_LATE_MAX, "{body} came after {after:?}");
+        ensure!(after < delay + ground.gauge.stretch(TOO_LATE_MAX), "{body} came after {after:?}");
     }
     listening.end().await
 }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use ledgermq_client::{Delivery, Message, ProducerConfig, PullConsumerConfig, Verdict};
 
 use super::{GRACE, Ground, group_of, text};
+use crate::checker::BROKEN_PROMISE;
 use crate::cluster::PATIENCE;
 
 /// Bodies from this length on are compressed on their way.
@@ -31,7 +32,7 @@ pub(super) async fn messages_arrive_whole(ground: Arc<Ground>) -> Result<()> {
         let receipt = producer.send(&message).await?;
         ensure!(receipt.unique_key == message.unique_key(), "the receipt is for {}", receipt.unique_key);
         let before = sent.insert((receipt.queue, receipt.queue_offset), (n, message, body));
-        ensure!(before.is_none(), "two messages have one place");
+        ensure!(before.is_none(), "{BROKEN_PROMISE}: two messages have one place");
     }
     let consumer = ground.client.pull_consumer(PullConsumerConfig::new(&topic))?;
     for queue in consumer.queues(&topic).await? {
@@ -39,9 +40,9 @@ pub(super) async fn messages_arrive_whole(ground: Arc<Ground>) -> Result<()> {
         let mut messages = consumer.stream(&queue, 0);
         for ((_, offset), (n, message, body)) in places {
             let got = tokio::time::timeout(PATIENCE, messages.next()).await?.context("the client has ended")??;
-            ensure!(got.queue_offset() == *offset, "{} lies at {}", got.id(), got.queue_offset());
-            ensure!(got.id() == message.unique_key(), "at {offset} lies {}", got.id());
-            ensure!(text(&got)? == *body, "message {n} has another body");
+            ensure!(got.queue_offset() == *offset, "{BROKEN_PROMISE}: {} lies at {}", got.id(), got.queue_offset());
+            ensure!(got.id() == message.unique_key(), "{BROKEN_PROMISE}: at {offset} lies {}", got.id());
+            ensure!(text(&got)? == *body, "{BROKEN_PROMISE}: message {n} has another body");
             ensure!(got.tag() == Some(&format!("tag-{n}")), "message {n} has the tag {:?}", got.tag());
             ensure!(got.keys().eq([format!("key-{n}")]), "message {n} has other keys");
             ensure!(got.property("number") == Some(&n.to_string()), "message {n} has lost a property");
@@ -62,9 +63,13 @@ pub(super) async fn a_batch_lies_together(ground: Arc<Ground>) -> Result<()> {
         let mut messages = consumer.stream(&receipt.queue, receipt.queue_offset);
         for (n, body) in bodies.iter().enumerate() {
             let got = tokio::time::timeout(PATIENCE, messages.next()).await?.context("the client has ended")??;
-            ensure!(text(&got)? == *body, "{} lies where {body} should", text(&got)?);
-            ensure!(got.queue_offset() == receipt.queue_offset + n as i64, "{body} lies at {}", got.queue_offset());
-            ensure!(got.id() == batch[n].unique_key(), "{body} has the id {}", got.id());
+            ensure!(text(&got)? == *body, "{BROKEN_PROMISE}: {} lies where {body} should", text(&got)?);
+            ensure!(
+                got.queue_offset() == receipt.queue_offset + n as i64,
+                "{BROKEN_PROMISE}: {body} lies at {}",
+                got.queue_offset()
+            );
+            ensure!(got.id() == batch[n].unique_key(), "{BROKEN_PROMISE}: {body} has the id {}", got.id());
         }
     }
     Ok(())

@@ -25,7 +25,8 @@ import org.apache.rocketmq.common.message.MessageQueue;
 /**
  * Consumes with DefaultMQPushConsumer until the leash is cut, and writes every delivery. Models: clustering and
  * broadcasting; with order, one listener at a time per queue; with pop-ms, the invisible time, it leaves it to the broker how it
- * gets its messages; with threshold it holds hardly more than so many of a queue, and pulls no others meanwhile.
+ * gets its messages; with threshold it holds hardly more than so many of a queue, and pulls no others meanwhile. With threads, so
+ * many listeners run at a time.
  *
  * <p>With strategies, a list, the process is in a group for each, GROUP-STRATEGY, whose members share queues that way: circle,
  * hash, or, for the queues of --broker alone, room (what its name says before an '@') and config (by their names).
@@ -75,6 +76,7 @@ public final class Consume {
         consumer.setMessageModel(Enum.valueOf(consumer.getMessageModel().getDeclaringClass(), model));
         consumer.setAllocateMessageQueueStrategy(strategy(strategy, options));
         pop(consumer, options);
+        consumer.setConsumeThreadMin(options.number("threads", consumer.getConsumeThreadMin()));
         int workMs = options.number("work-ms", 0);
         consumer.subscribe(options.text("topic"), options.selector());
         if (options.number("order", 0) != 0) {

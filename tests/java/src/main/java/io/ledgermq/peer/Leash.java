@@ -1,12 +1,16 @@
 package io.ledgermq.peer;
 
 import java.io.IOException;
+import java.util.Arrays;
+import java.util.concurrent.locks.LockSupport;
 
 /**
  * Ties this process to the test that started it: when standard input ends, work is to stop. A test that dies closes it
  * too, so that no peer outlives its test.
  */
 final class Leash {
+    private static final long WAKE_INTERVAL_NS = 100_000_000;
+
     private volatile boolean cut;
 
     Leash() {
@@ -22,9 +26,21 @@ final class Leash {
             synchronized (this) {
                 notifyAll();
             }
+            wakeClientsThatEnd();
         }, "leash");
         watcher.setDaemon(true);
         watcher.start();
+    }
+
+    /** A client that ends waits for a thread of its own, which looks up only every three seconds. */
+    private static void wakeClientsThatEnd() {
+        while (true) {
+            LockSupport.parkNanos(WAKE_INTERVAL_NS);
+            Thread[] threads = new Thread[2 * Thread.activeCount()];
+            Arrays.stream(threads, 0, Thread.enumerate(threads))
+                .filter(thread -> thread.getName().equals("NettyEventExecutor"))
+                .forEach(Thread::interrupt);
+        }
     }
 
     boolean cut() {

@@ -11,6 +11,8 @@ import org.apache.rocketmq.remoting.exception.RemotingException;
 
 /** The command line: {@code --name value} pairs. */
 final class Options {
+    /** Longest wait for an answer. The client's own 3 s are too few for a first call on a busy machine: it loads its classes then. */
+    static final int PATIENCE_MS = 30_000;
     private static final int FIRST_CALLS_MAX = 5;
 
     private final Map<String, String> values = new HashMap<>();
@@ -53,6 +55,10 @@ final class Options {
     void connect(ClientConfig client, String instance, int pollMs) {
         client.setNamesrvAddr(text("namesrv"));
         client.setInstanceName(instance);
+        client.setMqClientApiTimeout(PATIENCE_MS);
+        if (client instanceof DefaultMQProducer producer) {
+            producer.setSendMsgTimeout(number("timeout-ms", PATIENCE_MS));
+        }
         client.setPollNameServerInterval(number("poll-ms", pollMs));
         String namespace = values.get("namespace");
         if (namespace != null) {

@@ -63,7 +63,6 @@ public final class Produce {
             options.connect(producer, producers.isEmpty() ? process : process + "-" + way, 30_000);
             producer.setRetryTimesWhenSendFailed(retries);
             producer.setRetryTimesWhenSendAsyncFailed(retries);
-            producer.setSendMsgTimeout(options.number("timeout-ms", 3_000));
             producer.setDefaultTopicQueueNums(options.number("queues", 4));
             producers.add(producer);
         }

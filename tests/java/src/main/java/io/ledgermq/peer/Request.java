@@ -24,7 +24,7 @@ public final class Request {
         options.connect(producer, process, 30_000);
         Options.start(producer);
         history.mark("started");
-        int timeoutMs = options.number("timeout-ms", 3_000);
+        int timeoutMs = options.number("timeout-ms", Options.PATIENCE_MS);
         for (int n = 0; !leash.cut(); n++) {
             Payload payload = Payload.of(process + "-" + n, SIZE);
             history.invoke(n, payload, topic, 1);

@@ -1,8 +1,6 @@
 //! A group message by message: orders of events that real threads and the simulator rarely meet, and mistakes that other
 //! replicated logs have made.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-
 mod bounds;
 mod replayed;
 mod rig;

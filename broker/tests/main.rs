@@ -1,0 +1,8 @@
+//! The seeds of the fuzzers, run through the broker's decoders.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod command_corpus;
+mod command_law;
+mod filter_corpus;
+mod filter_law;

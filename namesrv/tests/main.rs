@@ -1,0 +1,7 @@
+//! Tests of a running name server, over sockets.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod bad_input;
+mod peer;
+mod routes;

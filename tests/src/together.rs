@@ -1,0 +1,68 @@
+//! Scenarios that share a cluster. Each has topics and groups of its own, and none injects a fault.
+//!
+//! `LEDGERMQ_SCENARIO` chooses scenarios by a part of their names (`scripts/test.sh --scenario`).
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use anyhow::{Result, anyhow, ensure};
+
+use crate::cluster::report;
+
+/// Scenarios that run at a time. They mostly wait, but each may start several JVMs.
+const AT_A_TIME: usize = 3;
+
+/// A name, and what to play.
+pub type Scenario<'a> = (&'a str, &'a (dyn Fn() -> Result<()> + Sync));
+
+/// The scenarios that `LEDGERMQ_SCENARIO` asks for; all of them without it.
+///
+/// # Errors
+/// When no name fits: a run without scenarios would be green.
+pub fn chosen<'a, T: Copy>(scenarios: &[(&'a str, T)]) -> Result<Vec<(&'a str, T)>> {
+    let part = std::env::var("LEDGERMQ_SCENARIO").unwrap_or_default();
+    let chosen: Vec<_> = scenarios.iter().copied().filter(|(name, _)| name.contains(&part)).collect();
+    let names: Vec<&str> = scenarios.iter().map(|(name, _)| *name).collect();
+    ensure!(!chosen.is_empty(), "this test has no scenario {part:?}: choose among {names:?}");
+    Ok(chosen)
+}
+
+/// Plays the chosen scenarios beside each other, each to its end. They start in the given order, so put long ones first.
+///
+/// # Errors
+/// Naming each scenario that failed.
+pub fn play(scenarios: &[Scenario<'_>]) -> Result<()> {
+    let (chosen, next) = (chosen(scenarios)?, AtomicUsize::new(0));
+    let work = || {
+        let mut failed = Vec::new();
+        while let Some((name, scenario)) = chosen.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let began = Instant::now();
+            match catch_unwind(AssertUnwindSafe(scenario)).unwrap_or_else(|_| Err(anyhow!("it panicked, see above"))) {
+                Ok(()) => report(&format!("scenario {name}: passed in {:.1} s", began.elapsed().as_secs_f64())),
+                Err(error) => failed.push(format!("scenario {name}: {error:#}")),
+            }
+        }
+        failed
+    };
+    let failed = std::thread::scope(|scope| {
+        let threads = [(); AT_A_TIME].map(|()| scope.spawn(work));
+        threads.map(|thread| thread.join().expect("panics of scenarios are caught")).concat()
+    });
+    ensure!(failed.is_empty(), "{} of {} scenarios failed:\n{}", failed.len(), chosen.len(), failed.join("\n"));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Would break: every test that shares a cluster. A failed scenario would go unseen, or hide the next one.
+    #[test]
+    fn each_failed_scenario_is_named() {
+        let (good, bad, wild) = (|| Ok(()), || Err(anyhow!("no")), || panic!("no"));
+        play(&[("a", &good)]).unwrap();
+        let error = play(&[("a", &bad), ("b", &good), ("c", &good), ("d", &wild)]).unwrap_err().to_string();
+        assert!(["2 of 4", "scenario a: no", "scenario d: "].iter().all(|words| error.contains(words)), "{error}");
+    }
+}

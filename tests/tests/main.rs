@@ -1,0 +1,42 @@
+//! Tests of the whole product: clusters of real processes, official clients, and the simulator with the real state machine.
+//!
+//! A test with `#[ignore = "drill: …"]` is run by `scripts/drills.sh` alone. `docs/testing.md` says what belongs where.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test fails by panicking, and prints its counts")]
+
+mod admin;
+mod bad_input;
+mod bench;
+mod clocks;
+mod conformance;
+mod crash_points;
+mod dedup;
+mod delays;
+mod doubt;
+mod drill;
+mod durability;
+mod examples;
+mod failover;
+mod go;
+mod groups;
+mod java;
+mod main_paths;
+mod members;
+mod mqadmin;
+mod partitions;
+mod pauses;
+mod peer_tls;
+mod planted;
+mod pop;
+mod queries;
+mod replacing;
+mod replies;
+mod resets;
+mod retention;
+mod rot;
+mod scripts;
+mod simulation;
+mod simulation_scenarios;
+mod snapshots;
+mod sql92;
+mod transactions;

@@ -1,0 +1,108 @@
+//! The scripts that people run. As tests they are tried again, hunted and listed like all others.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ledgermq_tests::checker::BROKEN_PROMISE;
+use ledgermq_tests::cluster::{self, report};
+use ledgermq_tests::{alone, program};
+
+fn path(script: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts").join(script)
+}
+
+/// Runs a script to its end. Returns whether it succeeded, and its words.
+fn run(script: &str, ledgermq: &Path, options: &[&str]) -> (bool, String) {
+    let output = program::output(Command::new(path(script)).args(options).env("LEDGERMQ_BIN", ledgermq)).unwrap();
+    (output.status.success(), program::words(&output))
+}
+
+fn quickstart(ledgermq: &Path, options: &[&str]) -> (bool, String) {
+    let _alone = alone::share().unwrap();
+    let (port, _ports) = cluster::claim_ports().unwrap();
+    let dir = tempfile::Builder::new().prefix("ledgermq-test-").tempdir().unwrap();
+    let place = ["--base-port", &port.to_string(), "--dir", dir.path().to_str().unwrap()];
+    run("quickstart.sh", ledgermq, &[&place, options].concat())
+}
+
+/// Would break: the first command of the README, and the main promise: leaders and then all nodes are killed under load.
+#[test]
+fn the_quickstart_loses_nothing() {
+    let (is_green, words) = quickstart(&program::ledgermq().unwrap(), &["--messages", "6000"]);
+    assert!(is_green, "{words}");
+}
+
+/// The drill must end red with this finding. A start that failed is no finding.
+#[cfg(feature = "planted-bugs")]
+fn is_found(finding: &str, options: &[&str]) {
+    let (is_green, words) = quickstart(&program::planted().unwrap(), options);
+    let names_it = |line: &str| line.starts_with("verdict ") && line.contains("RED: ") && line.contains(finding);
+    assert!(!is_green && words.lines().any(names_it), "{words}");
+}
+
+/// Would break: the worth of every green drill. A broker that acknowledges before a quorum has the message must be caught.
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn a_drill_finds_planted_early_acknowledgements() {
+    is_found("lost", &["--plant", "early-ack", "--messages", "20000"]);
+}
+
+/// Would break: the same for a broker that forgets how far consumers are.
+#[cfg(feature = "planted-bugs")]
+#[test]
+#[ignore = "drill: a second planted bug of its kind"]
+fn a_drill_finds_planted_forgetting_of_offsets() {
+    is_found("offset gone back", &["--plant", "offsets-forgotten", "--drill", "rolling-restart"]);
+}
+
+/// Would break: `docker compose up`, and clients on both sides of its network.
+#[test]
+#[ignore = "drill: a series of faults on a Docker engine"]
+fn the_compose_cluster_loses_nothing() {
+    let _alone = alone::share().unwrap();
+    let (is_green, words) = run("compose-test.sh", &program::ledgermq().unwrap(), &[]);
+    assert!(is_green, "{words}");
+    report(&format!("drill: {}", words.lines().rfind(|line| line.ends_with(" lost")).unwrap()));
+}
+
+/// Would break: a decoder, by bytes that no seed has.
+#[test]
+#[ignore = "drill: needs a build of its own; the tests replay the seeds"]
+fn fuzzing_finds_nothing() {
+    let _alone = alone::hold().unwrap();
+    let (is_green, words) = run("fuzz.sh", &program::ledgermq().unwrap(), &["5"]);
+    assert!(!words.contains("found something"), "{BROKEN_PROMISE}: {words}");
+    assert!(is_green, "{words}");
+}
+
+/// Would break: the list of second tries and the table of drills. Both are read off nextest's output, which a new version may change.
+#[test]
+fn second_tries_are_reported_and_forgive_no_broken_promise() {
+    const TESTS: &str = r#"
+        fn is_first() -> bool { std::env::var("NEXTEST_ATTEMPT").unwrap() == "1" }
+        #[test] fn steady() { println!("drill: 7 faults"); }
+        #[test] fn flaky() { assert!(!is_first(), "the first words"); }
+        #[test] fn lossy() { assert!(!is_first(), "PROMISE"); }
+        #[test] fn disorderly() { assert!(!is_first(), "verdict   RED: out of order"); }
+        #[test] fn red() { std::process::abort(); }
+    "#;
+    let dir = tempfile::tempdir().unwrap();
+    let manifest = "[package]\nname = 'sample'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n[workspace]\n";
+    std::fs::write(dir.path().join("Cargo.toml"), manifest).unwrap();
+    std::fs::write(dir.path().join("lib.rs"), TESTS.replace("PROMISE", BROKEN_PROMISE)).unwrap();
+    let results = |show: &str, tests: &str| {
+        let nextest =
+            "cargo nextest run --target-dir target --profile default --color never --no-fail-fast --retries 1";
+        let line = format!("{nextest} --success-output immediate {tests} 2>&1 | awk -v show={show} -f \"$0\"");
+        let mut shell = Command::new("sh");
+        let output = program::output(shell.args(["-c", &line]).arg(path("results.awk")).current_dir(&dir)).unwrap();
+        (output.status.success(), program::words(&output))
+    };
+    let (is_green, words) = results("second-tries", "steady flaky");
+    assert!(is_green && words.contains("sample flaky") && words.contains("the first words"), "{words}");
+    assert!(!words.contains("steady"), "{words}");
+    assert!(!results("second-tries", "lossy").0 && !results("second-tries", "disorderly").0);
+    assert_eq!(results("passed", "flaky red").1, "sample flaky");
+    let (is_green, words) = results("table", "steady red");
+    assert!(!is_green && words.contains("7 faults") && words.contains("1 passed, 1 failed"), "{words}");
+}
