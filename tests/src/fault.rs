@@ -224,6 +224,10 @@ impl Disks {
                 ensure!(Instant::now() < deadline, "disk {node} stays busy: {}", program::words(&output));
                 std::thread::sleep(POLL);
             }
+            // A mount namespace that another test has made may hold a copy of the mount, and with it the dead file system. The
+            // kernel drops such copies when their mount point is removed.
+            std::fs::remove_dir(self.mount_point(node))?;
+            std::fs::create_dir(self.mount_point(node))?;
             self.mount(node)?;
         }
         Ok(())
@@ -266,7 +270,7 @@ fn unmount_of_dead_processes() -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
 
     use super::*;
     use crate::cluster::await_that;
@@ -286,7 +290,13 @@ mod tests {
             disks.cut_power().unwrap();
             assert!(synced.sync_data().is_err(), "a disk without power took a sync");
             drop(synced);
+            // It holds a copy of every mount until its input ends.
+            let mut namespace = Command::new("unshare");
+            namespace.args(["--mount", "sh", "-c", "echo; read line"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut namespace = namespace.spawn().unwrap();
+            namespace.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
             disks.restore_power().unwrap();
+            namespace.wait().unwrap();
             assert_eq!(std::fs::read(point.join("synced")).unwrap(), b"kept");
             assert!(!point.join("unsynced").try_exists().unwrap());
         }
