@@ -598,6 +598,16 @@ mod tests {
         }
     }
 
+    /// The refusal names a number of topics that a group may have.
+    #[test]
+    fn a_group_may_have_exactly_the_most_subscriptions() {
+        let (groups, a, client) = (ConsumerGroups::default(), connection(1), client("a"));
+        let names: Vec<String> = (0..=SUBSCRIPTIONS_PER_GROUP_MAX).map(|n| format!("T{n}")).collect();
+        let topics: Vec<(&str, i64)> = names.iter().map(|name| (name.as_str(), 1)).collect();
+        assert_eq!(groups.join(&a, join(&client, &topics), Instant::now()), Err(JoinError::Subscriptions));
+        assert_eq!(groups.join(&a, join(&client, &topics[1..]), Instant::now()), Ok(()));
+    }
+
     /// Tags are kept as they were sent: one connection with long ones in many groups must not fill the memory.
     #[test]
     fn the_text_of_subscriptions_is_bounded() {

@@ -7,3 +7,4 @@ mod rig;
 mod rounds;
 mod salvaged;
 mod snapshots;
+mod starts;

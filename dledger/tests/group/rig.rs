@@ -26,7 +26,7 @@ const CLUSTER: Uuid = Uuid::from_u128(1);
 const GROUP: GroupId = GroupId(Uuid::from_u128(2));
 
 /// When every replica starts.
-const START: Clock = Clock { mono: Duration::ZERO, wall_ms: 1_700_000_000_000 };
+pub(crate) const START: Clock = Clock { mono: Duration::ZERO, wall_ms: 1_700_000_000_000 };
 
 /// Payloads as they come; an empty one joins the entry before it.
 #[derive(Default)]

@@ -73,6 +73,20 @@ async fn pulls_by_properties() {
     cluster.stop().await;
 }
 
+/// A pull reads its queue in portions. One that stopped after the first would cost a choosy consumer a round trip for each.
+#[tokio::test]
+async fn a_pull_that_is_not_full_looks_beyond_the_first_portion() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    for n in 0..300 {
+        produce(&mut client, n, "t").await;
+    }
+    cluster.nodes[0].replicas[0].read_barrier().await.unwrap();
+    let answer = client.ask(pull_request(&sql_pull("g", 0, "n = 1 OR n = 299", 0))).await;
+    assert_eq!(bodies(&answer), ["m1", "m299"]);
+    cluster.stop().await;
+}
+
 /// Push consumers name their expression in heartbeats only. One that cannot be compiled is told so by each pull, in words.
 #[tokio::test]
 async fn heartbeats_bring_expressions() {
