@@ -6,6 +6,7 @@
 
 mod age;
 mod goal;
+mod shrinkage;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use ledgermq_dledger::log::FirstFrame;
 
 use self::age::{Ages, SteadyClock};
 use self::goal::{Goal, Look, Why};
+use self::shrinkage::Shrinkage;
 use crate::command::{Command, TruncatePrefix};
 use crate::config::Retention;
 use crate::delay::moves::{Before, Waiting};
@@ -71,6 +73,7 @@ pub(super) async fn retain(replica: Arc<Replica>, groups: usize) {
 #[derive(Default)]
 struct Planner {
     ages: Ages,
+    shrinkage: Shrinkage,
     /// The goal, and the settings that it was chosen by. It stays until it is reached: the log grows while messages are carried.
     pursued: Option<(Goal, Retention)>,
     next_count: Option<Instant>,
@@ -89,6 +92,8 @@ impl Planner {
         missing_bytes: u64,
     ) -> Option<Look> {
         let (log, end) = (replica.handle.reader().clone(), replica.tables().applied().end().0);
+        let freed_bytes = self.shrinkage.note(Instant::now(), end.saturating_sub(log.first().1.0));
+        let missing_bytes = missing_bytes.saturating_sub(freed_bytes);
         let kept_ms = i64::try_from(retention.ms).unwrap_or(i64::MAX);
         let young_ms = now_ms.filter(|_| kept_ms > 0).map(|now_ms| now_ms.saturating_sub(kept_ms));
         let mut ages = std::mem::take(&mut self.ages);

@@ -1,0 +1,39 @@
+//! By how much a log has shrunk lately. The measured room on the disks does not show that yet.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// Time until freed bytes show: each member removes its files and looks at its disk, and the leader asks every second.
+const SHOWS_WITHIN: Duration = Duration::from_secs(3);
+
+/// The lengths of a log at the looks of the last seconds.
+#[derive(Default)]
+pub(super) struct Shrinkage {
+    lengths: VecDeque<(Instant, u64)>,
+}
+
+impl Shrinkage {
+    /// Notes the log's length. Returns the bytes by which it is below its recent greatest one.
+    pub(super) fn note(&mut self, now: Instant, log_bytes: u64) -> u64 {
+        // A length has held until the next look, however late that came.
+        while self.lengths.get(1).is_some_and(|(at, _)| now - *at >= SHOWS_WITHIN) {
+            self.lengths.pop_front();
+        }
+        self.lengths.push_back((now, log_bytes));
+        self.lengths.iter().map(|(_, bytes)| bytes.saturating_sub(log_bytes)).max().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A leader that acts twice on one measurement of the disk gives up twice as many messages as it must.
+    #[test]
+    fn freed_bytes_count_until_they_show_or_are_written_again() {
+        let (mut shrinkage, began) = (Shrinkage::default(), Instant::now());
+        for (second, log_bytes, freed) in [(0, 400, 0), (1, 500, 0), (9, 300, 200), (11, 350, 150), (12, 350, 0)] {
+            assert_eq!(shrinkage.note(began + Duration::from_secs(second), log_bytes), freed, "after {second} s");
+        }
+    }
+}
