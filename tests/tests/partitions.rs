@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::alone::{self, Alone};
-use ledgermq_tests::cluster::{Cluster, NODES, report};
+use ledgermq_tests::cluster::{Cluster, NODES, PATIENCE, await_that, report};
 use ledgermq_tests::drill::{self, Drill};
 use ledgermq_tests::network::{CUTS, Network};
+use ledgermq_tests::replicas::raft_status;
 
 /// A drill on hosts of their own. In the order in which it has to be taken down.
 struct Scene {
@@ -160,6 +161,9 @@ fn packets_that_are_lost_late_and_out_of_order_cost_no_message() {
             report(&format!("{share} of all packets lost: {acked} messages acknowledged in 4 s and the calm after it"));
         }
         // Lost packets may have cost the member that is to lead its place; it takes that back by itself, which is no matter of delays.
+        // The node itself is asked first: the route may be from before the losses.
+        let preferred = scene.drill.cluster.node(1).unwrap();
+        await_that("node 1 leads", PATIENCE, || Ok(raft_status(&preferred)?["role"] == "leader")).unwrap();
         scene.drill.cluster.await_led(&[(1, 1)]).unwrap();
         let network = &scene.network;
         scene
