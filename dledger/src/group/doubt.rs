@@ -198,7 +198,8 @@ impl<S: Stamper> GroupCore<S> {
                 return;
             }
             self.doubt.checked = Some(leader);
-            if self.doubt.goal.is_none() && !self.meta.doubts.is_none() {
+            // A leader that cannot read its committed frame tells the chain value 0. No log reaches that goal: the next one counts.
+            if self.doubt.goal.is_none_or(|(_, chain)| chain == 0) && !self.meta.doubts.is_none() {
                 let (index, _) = report.commit;
                 tracing::info!(group = %self.group, leader = message.from, index, "votes again when its log has reached this");
                 self.doubt.goal = Some(report.commit);
