@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -351,6 +351,8 @@ impl<M: StateMachine> Node<M> {
     /// # Errors
     /// [`NodeError::Stop`]: the next start recovers as after a crash.
     pub fn stop(self) -> Result<(), NodeError> {
+        /// A name lookup that hangs must not hold the stop up.
+        const PEERS_END_WITHIN: Duration = Duration::from_secs(5);
         let unclean = |what: &dyn std::fmt::Display| NodeError::Stop(what.to_string());
         // A receiver that is gone means that its thread has ended: the join below tells.
         let _ = self.events.try_send(LoopEvent::Stop);
@@ -362,7 +364,8 @@ impl<M: StateMachine> Node<M> {
         let _ = self.apply_requests.send(ApplyRequest::Stop);
         let writers = self.log_io.join().map_err(|_| unclean(&"log-io panicked"))?;
         let appliers = self.apply.join().map_err(|_| unclean(&"apply panicked"))?;
-        self.runtime.shutdown_background();
+        // The listener closes with the runtime, and the next start needs its address.
+        self.runtime.shutdown_timeout(PEERS_END_WITHIN);
         for mut applier in appliers {
             applier.flush().map_err(|error| unclean(&error))?;
         }
