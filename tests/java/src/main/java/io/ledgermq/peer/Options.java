@@ -2,6 +2,7 @@ package io.ledgermq.peer;
 
 import java.util.HashMap;
 import java.util.Map;
+import java.util.concurrent.Callable;
 import org.apache.rocketmq.client.ClientConfig;
 import org.apache.rocketmq.client.consumer.MessageSelector;
 import org.apache.rocketmq.client.exception.MQClientException;
@@ -63,6 +64,19 @@ final class Options {
         String namespace = values.get("namespace");
         if (namespace != null) {
             client.setNamespace(namespace);
+        }
+    }
+
+    /** Repeats a program's first call until it is answered. The client gives a question for queues 6 s, whatever its settings say. */
+    static <T> T firstCall(Callable<T> call) throws Exception {
+        for (int n = 1; ; n++) {
+            try {
+                return call.call();
+            } catch (MQClientException e) {
+                if (n == FIRST_CALLS_MAX || !(e.getCause() instanceof RemotingException)) {
+                    throw e;
+                }
+            }
         }
     }
 

@@ -63,7 +63,7 @@ public final class Pull {
     private void assign() throws Exception {
         DefaultLitePullConsumer consumer = litePullConsumer();
         consumer.start();
-        Collection<MessageQueue> queues = consumer.fetchMessageQueues(topic);
+        Collection<MessageQueue> queues = Options.firstCall(() -> consumer.fetchMessageQueues(topic));
         consumer.assign(queues);
         // Pulls begin at once, and one that is under way can make the client forget where it was told to go.
         consumer.pause(queues);
@@ -102,7 +102,7 @@ public final class Pull {
         options.connect(consumer, options.text("process"), 30_000);
         consumer.start();
         history.mark("started");
-        for (MessageQueue queue : consumer.fetchSubscribeMessageQueues(topic)) {
+        for (MessageQueue queue : Options.firstCall(() -> consumer.fetchSubscribeMessageQueues(topic))) {
             Thread thread = new Thread(() -> follow(consumer, queue), "queue-" + queue.getQueueId());
             thread.setDaemon(true);
             thread.start();
