@@ -5,9 +5,11 @@
 //! after [`Fs::sync_dir`] of its folder. After an error of a sync nothing may be retried: the kernel marks failed pages
 //! clean, so a second sync would succeed without having written them. Callers end the process instead.
 
+mod direct;
 mod os;
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,9 +61,13 @@ pub trait File: Send + Sync {
     fn write_at(&self, bufs: &[&[u8]], offset: u64) -> io::Result<()>;
     /// Reads into `buf` until it is full or the file ends; returns the number of bytes read.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Like [`File::read_at`], but from the disk: after a failed sync the page cache can show bytes that the disk does
-    /// not have. Costs a disk read; for recovery.
+    /// Like [`File::read_at`], but from the disk (`O_DIRECT`): after a failed sync the page cache can show bytes that the
+    /// disk does not have. The bytes may come from the cache where [`File::can_bypass_cache`] says no.
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Whether [`File::read_uncached_at`] proves what the disk holds. True on tmpfs, which has no disk that could differ.
+    fn can_bypass_cache(&self) -> io::Result<bool>;
+    /// Drops the whole file from the page cache. Dirty pages stay, and so do pages that any process maps.
+    fn drop_cache(&self) -> io::Result<()>;
     /// Has the system read no more than what is asked for from here on. Left to itself it reads ahead by as much as the disk's
     /// settings say, several MiB at times, and a sync that comes behind such a read waits for it.
     fn read_nothing_ahead(&self) -> io::Result<()>;
@@ -94,4 +100,30 @@ pub trait Mapping: Send + Sync {
     /// `len` bytes from `offset` on; an error when they do not lie inside. The real one copies nothing and keeps the
     /// mapping alive until the last slice is dropped; the simulated one copies.
     fn slice(self: Arc<Self>, offset: u64, len: usize) -> io::Result<Bytes>;
+}
+
+/// Bytes that [`copy`] holds at a time.
+const COPY_CHUNK_BYTES: u64 = 1 << 20;
+
+/// Copies a range of `from`, as the page cache shows it, to an offset of `to`. Nothing is synced.
+pub(crate) fn copy(from: &dyn File, range: Range<u64>, to: &dyn File, offset: u64) -> io::Result<()> {
+    let mut chunk = Vec::new();
+    for at in range.clone().step_by(COPY_CHUNK_BYTES as usize) {
+        chunk.resize((range.end - at).min(COPY_CHUNK_BYTES) as usize, 0);
+        if from.read_at(&mut chunk, at)? != chunk.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        to.write_at(&[&chunk], offset + (at - range.start))?;
+    }
+    Ok(())
+}
+
+/// Makes [`File::read_uncached_at`] a proof for a synced range. Without `O_DIRECT` the range is written and synced once more:
+/// a sync alone would skip the pages of an earlier failed sync, because they count as clean.
+pub(crate) fn make_provable(file: &dyn File, range: Range<u64>) -> io::Result<()> {
+    if file.can_bypass_cache()? {
+        return Ok(());
+    }
+    copy(file, range.clone(), file, range.start)?;
+    file.sync_data()
 }

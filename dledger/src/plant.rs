@@ -68,6 +68,8 @@ pub enum Bug {
     DamageCutOff,
     /// The good bytes of a damaged run are fetched and proved, and do not reach the disk.
     RepairUnwritten,
+    /// Recovery takes the page cache for the disk, also after a failed sync.
+    CacheTakenForDisk,
     /// A snapshot is switched to before its files are synced (breaks R8).
     SnapshotNotSynced,
     /// A snapshot carries the members at birth, not those at its index.
@@ -100,7 +102,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 44] = [
+    pub const ALL: [Bug; 45] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -131,6 +133,7 @@ impl Bug {
         Bug::RepairUnproved,
         Bug::DamageCutOff,
         Bug::RepairUnwritten,
+        Bug::CacheTakenForDisk,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,
@@ -180,6 +183,7 @@ impl Bug {
             Bug::RepairUnproved => "repair-unproved",
             Bug::DamageCutOff => "damage-cut-off",
             Bug::RepairUnwritten => "repair-unwritten",
+            Bug::CacheTakenForDisk => "cache-taken-for-disk",
             Bug::SnapshotNotSynced => "snapshot-not-synced",
             Bug::SnapshotForgetsMembers => "snapshot-forgets-members",
             Bug::SnapshotNotReported => "snapshot-not-reported",

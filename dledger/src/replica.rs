@@ -168,6 +168,13 @@ pub fn open<S: Stamper, M: StateMachine>(
         meta.installing = false;
     }
     let layout = meta.constants.layout();
+    if !meta_file.can_bypass_cache().map_err(io)? {
+        tracing::warn!(%group, dir = %dir.display(),
+            "no O_DIRECT here: the scrubber may miss damage, and after each crash this replica abstains until it has caught up; use ext4 or XFS, and mount /proc");
+        if meta.run > 0 && !meta.clean_shutdown {
+            meta.doubts |= Doubts::FAILED_SYNC;
+        }
+    }
     if meta.async_flush && !meta.clean_shutdown {
         // A sync of the last run may have failed, which only the page cache tells, until recovery has read the log from the disk. A
         // start that dies between that and the first meta write of this run must not be followed by one without a doubt.

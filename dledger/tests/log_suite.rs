@@ -292,3 +292,22 @@ fn frame_lengths() {
     assert_eq!(frame_len(8), 56);
     assert_eq!(ledgermq_dledger::log::Header::decode(&[0; 47]), Err(FrameError::Short(47)));
 }
+
+/// `O_DIRECT` takes whole blocks only, and needs a second descriptor of a file that may have lost its name.
+#[test]
+fn uncached_reads_take_any_range() {
+    on_both(|fs, dir| {
+        fs.create_dir_all(dir).unwrap();
+        let file = fs.open(&dir.join("file"), OpenMode::CreateNew).unwrap();
+        let bytes: Vec<u8> = (0..10_000).map(|at| (at % 251) as u8).collect();
+        file.write_at(&[&bytes], 0).unwrap();
+        fs.remove_file(&dir.join("file")).unwrap();
+        for offset in [0, 1, 4095, 4096, 9_999, 10_000, 10_001, 20_000] {
+            for len in [0, 1, 4096, 4097, 20_000] {
+                let mut buf = vec![0; len];
+                let read = file.read_uncached_at(&mut buf, offset as u64).unwrap();
+                assert_eq!(buf[..read], bytes[offset.min(10_000)..(offset + len).min(10_000)], "{offset}+{len}");
+            }
+        }
+    });
+}

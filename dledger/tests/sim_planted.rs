@@ -49,6 +49,7 @@ fn every_planted_bug_is_found() {
         Bug::RepairUnproved,
         Bug::DamageCutOff,
         Bug::RepairUnwritten,
+        Bug::CacheTakenForDisk,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,

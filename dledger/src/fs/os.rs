@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use rustix::fs::{Advice, FallocateFlags};
 
+use super::direct::{Direct, is_on_tmpfs};
 use super::{File, Fs, Mapping, OpenMode};
 use crate::log::mmap;
 
@@ -121,9 +122,21 @@ impl File for OsFile {
     }
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        if let Some(direct) = Direct::open(&self.file)? {
+            return direct.read_at(buf, offset);
+        }
+        // No proof, but the scrubber sees more of the disk this way.
         let len = NonZeroU64::new(buf.len() as u64);
         rustix::fs::fadvise(&self.file, offset, len, Advice::DontNeed)?;
         self.read_at(buf, offset)
+    }
+
+    fn can_bypass_cache(&self) -> io::Result<bool> {
+        Ok(is_on_tmpfs(&self.file)? || Direct::open(&self.file)?.is_some())
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        Ok(rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed)?)
     }
 
     fn read_nothing_ahead(&self) -> io::Result<()> {

@@ -16,7 +16,7 @@ impl Doubts {
     pub const SUSPECT_TAIL: Doubts = Doubts(1);
     /// The machine has lost its page cache under a replica that answers before its syncs.
     pub const LOST_CACHE: Doubts = Doubts(2);
-    /// The page cache showed frames that the disk did not have: a sync of the last run failed.
+    /// A sync of the last run failed, or a file system without `O_DIRECT` cannot show that none did.
     pub const FAILED_SYNC: Doubts = Doubts(4);
     /// The state machine had applied more than the log still holds.
     pub const STATE_AHEAD: Doubts = Doubts(8);

@@ -421,6 +421,11 @@ impl MetaFile {
         self.store(meta)
     }
 
+    /// Whether the file system of this replica can show what its disk holds ([`File::can_bypass_cache`]).
+    pub fn can_bypass_cache(&self) -> io::Result<bool> {
+        self.file.can_bypass_cache()
+    }
+
     fn write_older(&mut self, meta: &Meta) -> io::Result<()> {
         let seq = self.seq + 1;
         self.file.write_at(&[&meta.encode(seq)], self.older * SLOT_LEN as u64)?;

@@ -8,6 +8,7 @@
 //! Recovery only reads. What must be mended (a torn tail zeroed, a half-written blank completed) is in
 //! [`Recovered::mend`] and carried out by [`super::LogWriter::open`]; when recovery refuses, not one byte has changed.
 
+mod cache;
 mod judge;
 mod walk;
 
@@ -23,6 +24,7 @@ use super::scan::{Check, READ_CHUNK, ScanError, Scanner, SegmentFiles};
 use super::scrub::Run;
 use super::segment::{LOG_DIR, parse_segment_name, segment_path};
 use crate::fs::{File, Fs, OpenMode};
+use crate::plant::{self, Bug};
 use crate::types::{FramePos, LogPos};
 
 pub use judge::{EVIDENCE_WINDOW, TORN_JOB_SPAN};
@@ -114,6 +116,9 @@ pub enum RecoveryError {
         /// What does not fit.
         reason: String,
     },
+    /// Readers would get bytes that the disk does not have.
+    #[error("the page cache keeps bytes of {path} that a failed sync did not write; end the program that maps this file, or mount its file system anew, then start again", path = .0.display())]
+    StaleCache(PathBuf),
     /// The meta file contradicts itself.
     #[error("the meta file in {dir} names entry {durable} as durable but entry {first} as the first one kept: it is damaged; remove this replica from the group and rejoin under a new raft id", dir = .dir.display())]
     Meta {
@@ -151,8 +156,10 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
     let mut damage = Vec::new();
     let durable = walk::to_durable(fs, &place, &files, meta, &mut index, &mut damage)?;
 
-    let in_cache = if mode == OpenMode::ReadWrite { tail_in_cache(&place, &files, durable)? } else { durable };
-    let mut scanner = Scanner::new(layout, &files, true, READ_CHUNK);
+    let from_disk = !plant::on(Bug::CacheTakenForDisk);
+    let is_start = mode == OpenMode::ReadWrite && from_disk;
+    let in_cache = is_start.then(|| cache::give_up(&place, &files, durable, meta.clean_shutdown)).transpose()?;
+    let mut scanner = Scanner::new(layout, &files, from_disk, READ_CHUNK);
     let mut mend = Mend::default();
     let mut tail = durable;
     let reason = loop {
@@ -170,6 +177,9 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
             Err(reason) => break reason,
         }
     };
+    if in_cache.is_some_and(|in_cache| in_cache != tail) && cache::tail(&place, &files, durable)? != tail {
+        return Err(RecoveryError::StaleCache(place.path(tail.pos)));
+    }
     let closed = meta.clean_shutdown && tail == durable && meta.stale_until <= tail.end();
     let tail_state = if closed {
         TailState::Clean
@@ -179,7 +189,7 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
         mend.zero = verdict.zero;
         verdict.state
     };
-    let cache_was_ahead = in_cache.index > tail.index;
+    let cache_was_ahead = in_cache.is_some_and(|in_cache| in_cache.index > tail.index);
     Ok(Recovered {
         tail,
         term_runs: index.term_runs(),
@@ -190,17 +200,6 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
         segments: files,
         mend,
     })
-}
-
-/// The last frame behind `durable` as the page cache has it. Everything there has just been synced, so the disk must show
-/// the same; after a failed sync it does not, since the kernel takes the pages for clean.
-fn tail_in_cache(place: &Place<'_>, files: &SegmentFiles, durable: FramePos) -> Result<FramePos, RecoveryError> {
-    let mut scanner = Scanner::new(place.layout, files, false, READ_CHUNK);
-    let mut tail = durable;
-    while let Ok((header, _)) = scanner.next(&tail, Check::Payload).map_err(|error| place.io_error(error))? {
-        tail = header.at();
-    }
-    Ok(tail)
 }
 
 /// Where the segments are: for messages.

@@ -450,7 +450,15 @@ impl LogWriter {
     fn sync_segments(&mut self) -> io::Result<()> {
         for base in &self.dirty {
             let begun = Instant::now();
-            self.segments[base].file.sync_data()?;
+            if let Err(error) = self.segments[base].file.sync_data() {
+                if self.meta.async_flush {
+                    // These frames are acknowledged, and the kernel may evict them before the next start sees them. If this
+                    // write fails too, the page cache is the only evidence left.
+                    self.meta.doubts |= Doubts::FAILED_SYNC;
+                    let _ = self.meta_file.store(&self.meta);
+                }
+                return Err(error);
+            }
             self.counters.synced(begun.elapsed());
         }
         self.dirty.clear();

@@ -121,6 +121,8 @@ struct State {
     next_file: u64,
     names: Names,
     faults: Faults,
+    lacks_direct_reads: bool,
+    cache_pinned: bool,
     off: bool,
     counters: SimCounters,
 }
@@ -197,6 +199,21 @@ impl SimFs {
     /// without writing it: what Linux does.
     pub fn fail_sync(&self, nth: u64, path_part: &str) {
         self.state.lock().faults.sync = Some((nth, path_part.to_owned()));
+    }
+
+    /// Makes this a file system without `O_DIRECT`: every read goes through the page cache.
+    pub fn lack_direct_reads(&self) {
+        self.state.lock().lacks_direct_reads = true;
+    }
+
+    /// While the cache is pinned, [`File::drop_cache`] drops nothing, as if another process mapped all files.
+    pub fn pin_cache(&self, pinned: bool) {
+        self.state.lock().cache_pinned = pinned;
+    }
+
+    /// The kernel needs memory and evicts all clean pages, also those of a failed sync.
+    pub fn evict_cache(&self) {
+        self.state.lock().files.values_mut().for_each(|file| file.content.drop_cache());
     }
 
     /// Makes the `nth` (1 = next) read of a file whose path contains `path_part` fail with EIO.
@@ -468,10 +485,9 @@ impl SimFile {
                 state.counters.faults += 1;
                 return Err(eio());
             }
-            if uncached {
-                file.content.drop_cache(offset, buf.len() as u64);
-            }
-            Ok(file.content.read(buf, offset))
+            let direct = uncached && !state.lacks_direct_reads;
+            let read = if direct { file.content.read_direct(buf, offset) } else { file.content.read(buf, offset) };
+            Ok(read)
         })
     }
 }
@@ -504,6 +520,19 @@ impl File for SimFile {
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read(buf, offset, true)
+    }
+
+    fn can_bypass_cache(&self) -> io::Result<bool> {
+        self.with(|state, _| Ok(!state.lacks_direct_reads))
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        self.with(|state, id| {
+            if !state.cache_pinned {
+                state.files.get_mut(&id).expect("open files have content").content.drop_cache();
+            }
+            Ok(())
+        })
     }
 
     fn read_nothing_ahead(&self) -> io::Result<()> {

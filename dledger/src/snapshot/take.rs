@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::give::crc_of;
 use super::manifest::{MANIFEST_LEN_MAX, MANIFEST_NAME, Manifest, SnapshotId};
 use super::{FileRange, MANIFEST_FILE, REQUEST_BYTES_MAX, REQUEST_RANGES_MAX, SNAP_DIR, STATE_DIR, TAKE_DIR};
-use crate::fs::{File, Fs, OpenMode};
+use crate::fs::{File, Fs, OpenMode, make_provable};
 use crate::log::meta::Meta;
 use crate::log::recovery::{Recovered, RecoveryError, TailState, recover};
 use crate::log::segment::{LOG_DIR, parse_segment_name, segment_path};
@@ -342,6 +342,7 @@ impl Files {
                     }
                     // From the disk: where a sync of an earlier run has failed, the page cache shows what is not there, and this
                     // sync has written nothing.
+                    make_provable(&*file, *from..*size).map_err(io_error(path))?;
                     let read = |buf: &mut [u8], at| file.read_uncached_at(buf, at);
                     let right = file.len().map_err(io_error(path))? == *size
                         && crc_of(&read, *from, *size).map_err(io_error(path))? == *crc;
@@ -381,6 +382,7 @@ impl Files {
             Err(RecoveryError::Damaged { pos, .. }) => {
                 return Err(self.damaged_at(pos)?);
             }
+            Err(RecoveryError::StaleCache(path)) => return Err(self.damaged(path)?),
             Err(RecoveryError::Io { path, source, .. }) => return Err(PullError::Io { path, source }),
             Err(
                 RecoveryError::NotASegment { path, .. }

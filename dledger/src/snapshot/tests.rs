@@ -197,6 +197,27 @@ fn damage_is_found_and_fetched_again() {
     }
 }
 
+/// The second attempt would verify the page cache, and install files that the disk does not have.
+#[test]
+fn a_failed_sync_leaves_no_hole_in_a_snapshot() {
+    let mut from = bed(1, 200);
+    let (giver, manifest) = giver(&mut from);
+    for (direct_reads, file) in [(true, ".sst"), (true, "take/log"), (false, ".sst"), (false, "take/log")] {
+        let mut to = bed(2, 20);
+        if !direct_reads {
+            to.disk.lack_direct_reads();
+            to.disk.pin_cache(true);
+        }
+        let mut taking = begin(&to, &manifest);
+        to.disk.fail_sync(1, file);
+        let staged = (0..3).find_map(|_| pull(&mut taking, &giver, usize::MAX).then(|| taking.finish().ok())?);
+        assert_eq!(to.disk.counters().faults, 1);
+        to.writer.write(&WriteJob { install: Some(Arc::new(staged.unwrap())), ..WriteJob::default() }).unwrap();
+        to.disk.evict_cache();
+        check_installed(&to.disk, &from.disk, &manifest);
+    }
+}
+
 /// A pull that breaks off would begin again from nothing.
 #[test]
 fn a_pull_goes_on_where_it_ended() {

@@ -2,6 +2,8 @@
 //! replicated logs have made.
 
 mod bounds;
+mod caches;
+mod disks;
 mod replayed;
 mod rig;
 mod rounds;

@@ -101,13 +101,21 @@ impl Content {
         self.failed.extend(std::mem::take(&mut self.dirty).into_keys());
     }
 
-    /// Drops clean pages of a range from the cache, so that reads see the disk.
-    pub(super) fn drop_cache(&mut self, offset: u64, len: u64) {
-        let first = offset / SECTOR as u64;
-        let end = (offset + len).div_ceil(SECTOR as u64);
-        let dropped: Vec<u64> = self.failed.range(first..end).copied().collect();
-        for sector in dropped {
-            self.failed.remove(&sector);
+    /// Reads like `O_DIRECT`: dirty sectors are written back first, and the cache keeps what it has.
+    pub(super) fn read_direct(&self, buf: &mut [u8], offset: u64) -> usize {
+        let read = self.read(buf, offset);
+        let (start, end) = (offset as usize, offset as usize + read);
+        for &sector in self.failed.range((start / SECTOR) as u64..end.div_ceil(SECTOR) as u64) {
+            for at in range(sector, end).filter(|at| *at >= start) {
+                buf[at - start] = self.durable.get(at).copied().unwrap_or(0);
+            }
+        }
+        read
+    }
+
+    /// Drops all clean pages from the cache, so that reads see the disk.
+    pub(super) fn drop_cache(&mut self) {
+        for sector in std::mem::take(&mut self.failed) {
             let durable = sector_of(&self.durable, sector);
             let range = range(sector, self.cached.len());
             let len = range.len();

@@ -141,6 +141,8 @@ fn after_a_failed_sync_the_cache_lies() {
     let handle = sim.open(&path, OpenMode::Read).unwrap();
     handle.read_uncached_at(&mut buf, 0).unwrap();
     assert_eq!(buf, [1; 1000]);
+    assert_eq!(sim.contents(&path).unwrap(), [2; 1000], "a direct read leaves the cache alone");
+    handle.drop_cache().unwrap();
     assert_eq!(sim.contents(&path).unwrap(), [1; 1000]);
 }
 

@@ -1,0 +1,97 @@
+//! Starts at which the page cache shows more than the disk has, or has lost what the replica acknowledged.
+
+use std::collections::BTreeMap;
+
+use ledgermq_dledger::group::{Flush, GroupTuning};
+use ledgermq_dledger::log::{Doubts, LogWriter, RecoveryError};
+use ledgermq_dledger::replica::{self, OpenError, OpenReplica, Supply};
+use ledgermq_dledger::sim::disk::{Fate, SimFs};
+use uuid::Uuid;
+
+use super::disks::{disk_of, folder, fs_of};
+use super::rig::{Nothing, Plain, START};
+use crate::log_support::{Entry, SMALL, append, meta, read_all};
+
+const BOOT: Uuid = Uuid::from_u128(7);
+
+fn start(disk: &SimFs, flush: Flush, boot_id: Uuid) -> Result<LogWriter, OpenError> {
+    let identity = meta(SMALL).identity;
+    let params = OpenReplica {
+        fs: &fs_of(disk),
+        dir: &folder(1),
+        expected: (identity.cluster_id, identity.group),
+        boot_id,
+        supply: Supply::Inline,
+        tuning: GroupTuning { flush, ..GroupTuning::default() },
+        seed: 1,
+        clock: START,
+        addresses: BTreeMap::new(),
+    };
+    Ok(replica::open(params, |_, _| Ok((Plain::default(), Nothing::default())))?.writer)
+}
+
+fn write_entry(writer: &mut LogWriter) {
+    writer.write(&append(writer, &writer.view().layout(), &[Entry::new(1, vec![7; 3_000])])).unwrap();
+}
+
+/// A run that syncs one entry, and dies of the sync of a second one.
+fn fail_second_sync(disk: &SimFs, flush: Flush) {
+    let mut writer = start(disk, flush, BOOT).unwrap();
+    assert_eq!(writer.meta().doubts, Doubts::NONE);
+    write_entry(&mut writer);
+    writer.sync().unwrap();
+    write_entry(&mut writer);
+    disk.fail_sync(1, "/log/");
+    writer.sync().unwrap_err();
+    disk.crash();
+}
+
+/// A follower would acknowledge a copy that does not exist, and write on behind a hole.
+#[test]
+fn what_a_start_counts_after_a_failed_sync_is_on_the_disk() {
+    for (direct_reads, counted) in [(true, 1), (false, 2)] {
+        let disk = disk_of(1, SMALL);
+        if !direct_reads {
+            disk.lack_direct_reads();
+            disk.pin_cache(true);
+        }
+        fail_second_sync(&disk, Flush::Sync);
+        let mut writer = start(&disk, Flush::Sync, BOOT).unwrap();
+        assert_eq!((writer.durable().index, writer.meta().doubts), (counted, Doubts::FAILED_SYNC));
+        write_entry(&mut writer);
+        writer.sync().unwrap();
+        disk.power_cut_with(&mut |_| Fate::Lost);
+        assert_eq!(read_all(&start(&disk, Flush::Sync, BOOT).unwrap()).len() as u64, counted + 1);
+    }
+}
+
+#[test]
+fn without_direct_reads_only_a_clean_stop_leaves_no_doubt() {
+    let disk = disk_of(1, SMALL);
+    disk.lack_direct_reads();
+    let writer = start(&disk, Flush::Sync, BOOT).unwrap();
+    let meta = writer.meta().clone();
+    writer.close(&meta).unwrap();
+    assert_eq!(start(&disk, Flush::Sync, BOOT).unwrap().meta().doubts, Doubts::NONE);
+    assert_eq!(start(&disk, Flush::Sync, BOOT).unwrap().meta().doubts, Doubts::FAILED_SYNC);
+}
+
+/// Readers go through the cache, so they would see another log than recovery saw.
+#[test]
+fn a_cache_that_keeps_a_failed_write_refuses_the_start() {
+    let disk = disk_of(1, SMALL);
+    fail_second_sync(&disk, Flush::Sync);
+    disk.pin_cache(true);
+    assert!(matches!(start(&disk, Flush::Sync, BOOT), Err(OpenError::Recovery(RecoveryError::StaleCache(_)))));
+    disk.pin_cache(false);
+    assert_eq!(start(&disk, Flush::Sync, BOOT).unwrap().tail().index, 1);
+}
+
+/// The entry was acknowledged from the cache, and neither disk nor cache has a trace of it.
+#[test]
+fn a_failed_sync_is_remembered_when_its_pages_are_evicted() {
+    let disk = disk_of(1, SMALL);
+    fail_second_sync(&disk, Flush::Async);
+    disk.evict_cache();
+    assert_eq!(start(&disk, Flush::Async, BOOT).unwrap().meta().doubts, Doubts::FAILED_SYNC);
+}
