@@ -51,6 +51,8 @@ pub trait Fs: Send + Sync + 'static {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Makes everything on the file system that holds `path` durable (`syncfs`).
     fn sync_fs(&self, path: &Path) -> io::Result<()>;
+    /// A number for the mount that holds `path`, which no other mount of this boot has; `None` where the system has none.
+    fn mount_id(&self, path: &Path) -> Option<u64>;
     /// Bytes that may still be written on the file system that holds `path`.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
 }

@@ -70,6 +70,8 @@ pub enum Bug {
     RepairUnwritten,
     /// Recovery takes the page cache for the disk, also after a failed sync.
     CacheTakenForDisk,
+    /// A file system that was mounted anew within one boot is taken to have kept its page cache.
+    RemountIgnored,
     /// A snapshot is switched to before its files are synced (breaks R8).
     SnapshotNotSynced,
     /// A snapshot carries the members at birth, not those at its index.
@@ -102,7 +104,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 45] = [
+    pub const ALL: [Bug; 46] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -134,6 +136,7 @@ impl Bug {
         Bug::DamageCutOff,
         Bug::RepairUnwritten,
         Bug::CacheTakenForDisk,
+        Bug::RemountIgnored,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,
@@ -184,6 +187,7 @@ impl Bug {
             Bug::DamageCutOff => "damage-cut-off",
             Bug::RepairUnwritten => "repair-unwritten",
             Bug::CacheTakenForDisk => "cache-taken-for-disk",
+            Bug::RemountIgnored => "remount-ignored",
             Bug::SnapshotNotSynced => "snapshot-not-synced",
             Bug::SnapshotForgetsMembers => "snapshot-forgets-members",
             Bug::SnapshotNotReported => "snapshot-not-reported",

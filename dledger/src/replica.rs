@@ -32,7 +32,7 @@ pub struct OpenReplica<'a> {
     pub dir: &'a Path,
     /// Cluster and group that must be found there.
     pub expected: (Uuid, GroupId),
-    /// Boot of this machine: a change means that the page cache was lost since the last run.
+    /// Boot of this machine: a change means that the page cache was lost since the last run. Nil when unknown.
     pub boot_id: Uuid,
     /// Where new segments come from.
     pub supply: Supply,
@@ -190,12 +190,13 @@ pub fn open<S: Stamper, M: StateMachine>(
     }
     // R9: what the log proves is written down before anything leaves.
     (meta.term, meta.vote, meta.commit_hint) = meta.hard_state(&tail);
-    meta.doubts |= new_doubts(&meta, &recovered, boot_id);
+    let cache_id = cache_id(boot_id, fs.mount_id(dir));
+    meta.doubts |= new_doubts(&meta, &recovered, cache_id);
     if !meta.doubts.is_none() {
         tracing::warn!(%group, doubts = %meta.doubts, ?tail, "abstains from elections until it has caught up");
     }
     meta.async_flush = tuning.flush == Flush::Async;
-    meta.boot_id = boot_id;
+    meta.boot_id = cache_id;
     meta.clean_shutdown = false;
     meta.run += 1;
     let supply = match supply {
@@ -289,8 +290,17 @@ fn remove_generation(fs: &Arc<dyn Fs>, dir: &Path, generation: u64) -> std::io::
     if fs.try_exists(&folder)? { fs.remove_dir_all(&folder) } else { Ok(()) }
 }
 
+/// Names the page cache of a file system, which ends with the boot and with the mount. Nil when either is unknown.
+fn cache_id(boot_id: Uuid, mount_id: Option<u64>) -> Uuid {
+    if plant::on(Bug::RemountIgnored) {
+        return boot_id;
+    }
+    let (high, low) = boot_id.as_u64_pair();
+    mount_id.filter(|_| !boot_id.is_nil()).map_or(Uuid::nil(), |mount_id| Uuid::from_u64_pair(high ^ mount_id, low))
+}
+
 /// What the end of the last run gives reason to doubt.
-fn new_doubts(meta: &Meta, recovered: &Recovered, boot_id: Uuid) -> Doubts {
+fn new_doubts(meta: &Meta, recovered: &Recovered, cache_id: Uuid) -> Doubts {
     let mut doubts = Doubts::NONE;
     if matches!(recovered.tail_state, TailState::TornJob | TailState::Hole) {
         doubts |= Doubts::SUSPECT_TAIL;
@@ -299,7 +309,7 @@ fn new_doubts(meta: &Meta, recovered: &Recovered, boot_id: Uuid) -> Doubts {
         doubts |= Doubts::FAILED_SYNC;
     }
     // After a process death the page cache still has everything; after a power loss only what was synced is left.
-    let cache_lost = meta.boot_id != boot_id && !plant::on(Bug::BootIdIgnored);
+    let cache_lost = (cache_id.is_nil() || meta.boot_id != cache_id) && !plant::on(Bug::BootIdIgnored);
     if meta.async_flush && !meta.clean_shutdown && cache_lost {
         doubts |= Doubts::LOST_CACHE;
     }

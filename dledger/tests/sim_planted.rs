@@ -50,6 +50,7 @@ fn every_planted_bug_is_found() {
         Bug::DamageCutOff,
         Bug::RepairUnwritten,
         Bug::CacheTakenForDisk,
+        Bug::RemountIgnored,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{Advice, FallocateFlags};
+use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags};
 
 use super::direct::{Direct, is_on_tmpfs};
 use super::{File, Fs, Mapping, OpenMode};
@@ -15,6 +15,9 @@ use crate::log::mmap;
 
 /// Buffers handed to one `pwritev`; the kernel takes no more (`IOV_MAX`).
 const IOV_MAX: usize = 1024;
+
+/// From `linux/stat.h`, since Linux 6.8. The older `STATX_MNT_ID` proves nothing: the next mount gets the same number.
+const STATX_MNT_ID_UNIQUE: u32 = 0x4000;
 
 /// The real thing. Linux; needs no state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,6 +81,12 @@ impl Fs for OsFs {
 
     fn sync_fs(&self, path: &Path) -> io::Result<()> {
         Ok(rustix::fs::syncfs(fs::File::open(path)?)?)
+    }
+
+    fn mount_id(&self, path: &Path) -> Option<u64> {
+        let wanted = StatxFlags::from_bits_retain(STATX_MNT_ID_UNIQUE);
+        let stat = rustix::fs::statx(CWD, path, AtFlags::empty(), wanted).ok()?;
+        (stat.stx_mask & STATX_MNT_ID_UNIQUE != 0).then_some(stat.stx_mnt_id)
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {

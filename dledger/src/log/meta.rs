@@ -118,7 +118,7 @@ pub struct Meta {
     pub constants: GroupConstants,
     /// Members at birth, at most [`BIRTH_MEMBERS_MAX`].
     pub birth_members: Vec<Member>,
-    /// Boot of the machine in which this was written; a change means that the page cache was lost.
+    /// Boot and mount in which this was written. A change, or nil, means that the page cache may be lost.
     pub boot_id: Uuid,
     /// Whether the last run ended by itself with everything synced.
     pub clean_shutdown: bool,

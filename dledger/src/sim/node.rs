@@ -152,7 +152,8 @@ impl<H: Host> SimNode<H> {
             fs: &fs,
             dir: &dir,
             expected: ids(seed),
-            boot_id: Uuid::from_u64_pair(0xb007, self.boot),
+            // Every other power cut hits the volume alone, and the machine goes on.
+            boot_id: Uuid::from_u64_pair(0xb007, self.boot / 2),
             supply: Supply::Inline,
             tuning: plan.tuning.clone(),
             seed: election_seed,

@@ -95,3 +95,18 @@ fn a_failed_sync_is_remembered_when_its_pages_are_evicted() {
     disk.evict_cache();
     assert_eq!(start(&disk, Flush::Async, BOOT).unwrap().meta().doubts, Doubts::FAILED_SYNC);
 }
+
+/// A volume that is detached and attached again loses its page cache without a reboot.
+#[test]
+fn a_new_mount_or_an_unknown_boot_is_a_lost_cache() {
+    let cases =
+        [(BOOT, false, Doubts::NONE), (BOOT, true, Doubts::LOST_CACHE), (Uuid::nil(), false, Doubts::LOST_CACHE)];
+    for (boot_id, remounted, doubts) in cases {
+        let disk = disk_of(1, SMALL);
+        write_entry(&mut start(&disk, Flush::Async, boot_id).unwrap());
+        if remounted {
+            disk.power_cut_with(&mut |_| Fate::Lost);
+        }
+        assert_eq!(start(&disk, Flush::Async, boot_id).unwrap().meta().doubts, doubts, "{boot_id}, {remounted}");
+    }
+}
