@@ -72,6 +72,8 @@ pub enum Bug {
     CacheTakenForDisk,
     /// A file system that was mounted anew within one boot is taken to have kept its page cache.
     RemountIgnored,
+    /// A snapshot's last segment gets its length, but no room on the disk (breaks R4).
+    SnapshotLeavesHole,
     /// A snapshot is switched to before its files are synced (breaks R8).
     SnapshotNotSynced,
     /// A snapshot carries the members at birth, not those at its index.
@@ -104,7 +106,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 46] = [
+    pub const ALL: [Bug; 47] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -137,6 +139,7 @@ impl Bug {
         Bug::RepairUnwritten,
         Bug::CacheTakenForDisk,
         Bug::RemountIgnored,
+        Bug::SnapshotLeavesHole,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,
@@ -188,6 +191,7 @@ impl Bug {
             Bug::RepairUnwritten => "repair-unwritten",
             Bug::CacheTakenForDisk => "cache-taken-for-disk",
             Bug::RemountIgnored => "remount-ignored",
+            Bug::SnapshotLeavesHole => "snapshot-leaves-hole",
             Bug::SnapshotNotSynced => "snapshot-not-synced",
             Bug::SnapshotForgetsMembers => "snapshot-forgets-members",
             Bug::SnapshotNotReported => "snapshot-not-reported",

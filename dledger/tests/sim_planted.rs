@@ -51,6 +51,7 @@ fn every_planted_bug_is_found() {
         Bug::RepairUnwritten,
         Bug::CacheTakenForDisk,
         Bug::RemountIgnored,
+        Bug::SnapshotLeavesHole,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,

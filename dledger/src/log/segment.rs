@@ -11,6 +11,7 @@
 //! used again: readers hold slices of mapped segments.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -407,22 +408,33 @@ impl Filler {
 
     fn fill(&self, new: &Path) -> io::Result<()> {
         let file = self.fs.open(new, OpenMode::CreateNew)?;
-        let zeros = vec![0u8; FILL_CHUNK];
         let start = Instant::now();
-        let mut at = 0;
-        while at < self.layout.segment_size {
-            let len = (self.layout.segment_size - at).min(FILL_CHUNK as u64);
-            file.write_at(&[&zeros[..len as usize]], at)?;
-            at += len;
-            if let Some(pace) = &self.pace {
-                if at.is_multiple_of(FILL_SYNC) {
-                    file.sync_data()?;
-                    // Other groups fill theirs on the same disk.
-                    self.leave_room(self.layout.segment_size - at)?;
-                }
-                pace.wait(start, at)?;
+        fill_with_zeros(&*file, 0..self.layout.segment_size, |at| {
+            let Some(pace) = &self.pace else { return Ok(()) };
+            if at.is_multiple_of(FILL_SYNC) {
+                file.sync_data()?;
+                // Other groups fill theirs on the same disk.
+                self.leave_room(self.layout.segment_size - at)?;
             }
-        }
+            pace.wait(start, at)
+        })?;
         file.sync_data()
     }
+}
+
+/// Writes zeros, so that the range has its room on the disk (R4). `reached` hears the offset behind each chunk.
+pub(crate) fn fill_with_zeros(
+    file: &dyn File,
+    range: Range<u64>,
+    mut reached: impl FnMut(u64) -> io::Result<()>,
+) -> io::Result<()> {
+    let zeros = vec![0u8; FILL_CHUNK];
+    let mut at = range.start;
+    while at < range.end {
+        let end = (at + 1).next_multiple_of(FILL_CHUNK as u64).min(range.end);
+        file.write_at(&[&zeros[..(end - at) as usize]], at)?;
+        at = end;
+        reached(at)?;
+    }
+    Ok(())
 }

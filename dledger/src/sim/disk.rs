@@ -278,6 +278,12 @@ impl SimFs {
         content.durable().get(start..start.checked_add(len)?).map(<[u8]>::to_vec)
     }
 
+    /// Bytes inside a file that have no room on the disk yet; 0 when the file does not exist.
+    pub fn hole_bytes(&self, path: &Path) -> u64 {
+        let state = self.state.lock();
+        state.names.file(path).map_or(0, |id| state.files[&id].content.hole_bytes())
+    }
+
     /// Takes back faults that were planted and have not struck.
     pub fn forget_faults(&self) {
         let mut state = self.state.lock();
@@ -330,7 +336,7 @@ impl State {
     }
 
     fn used(&self) -> u64 {
-        self.files.values().map(|file| file.content.cached().len() as u64).sum()
+        self.files.values().map(|file| file.content.cached().len() as u64 - file.content.hole_bytes()).sum()
     }
 }
 
@@ -500,8 +506,7 @@ impl File for SimFile {
     fn write_at(&self, bufs: &[&[u8]], offset: u64) -> io::Result<()> {
         self.changing(|state, id| {
             let len: u64 = bufs.iter().map(|buf| buf.len() as u64).sum();
-            let old_len = state.files[&id].content.cached().len() as u64;
-            let growth = (offset + len).saturating_sub(old_len);
+            let growth = state.files[&id].content.growth(offset, len);
             if growth > 0 && state.faults.capacity.is_some_and(|capacity| state.used() + growth > capacity) {
                 state.counters.faults += 1;
                 return Err(io::ErrorKind::StorageFull.into());
@@ -579,11 +584,7 @@ impl File for SimFile {
 
     fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
         self.changing(|state, id| {
-            let content = &mut state.files.get_mut(&id).expect("open files have content").content;
-            let end = (offset + len).min(content.cached().len() as u64);
-            if offset < end {
-                content.write(&vec![0; (end - offset) as usize], offset);
-            }
+            state.files.get_mut(&id).expect("open files have content").content.punch_hole(offset, len);
             Ok(())
         })
     }

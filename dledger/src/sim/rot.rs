@@ -128,6 +128,11 @@ impl<H: Host> World<H> {
             // Its planned power-off has come: nothing can be read, and it dies with the next call.
             return Ok(());
         }
+        let view = &self.live(id).view;
+        let newest = segment_path(Path::new(DIR), view.layout().base_of(view.published()));
+        if self.node(id).disk.hole_bytes(&newest) > 0 {
+            return Err(Violation::new("segments-have-room", format!("node {id} has a hole in {}", newest.display())));
+        }
         let live = self.live(id);
         match live.view.run_from(live.scrubbed, live.core.commit_index()) {
             Some(run) => {

@@ -19,12 +19,15 @@ use super::{FileRange, MANIFEST_FILE, REQUEST_BYTES_MAX, REQUEST_RANGES_MAX, SNA
 use crate::fs::{File, Fs, OpenMode, make_provable};
 use crate::log::meta::Meta;
 use crate::log::recovery::{Recovered, RecoveryError, TailState, recover};
-use crate::log::segment::{LOG_DIR, parse_segment_name, segment_path};
+use crate::log::segment::{LOG_DIR, fill_with_zeros, parse_segment_name, segment_path};
 use crate::plant::{self, Bug};
 use crate::types::LogPos;
 
 /// Free space that must be left on the disk beside everything that is pulled.
-const FREE_BYTES_MIN: u64 = 64 << 20;
+pub(super) const FREE_BYTES_MIN: u64 = 64 << 20;
+
+/// Zeros between two syncs of the last segment: the logs of other groups wait behind each sync.
+const ZEROS_SYNC_BYTES: u64 = 16 << 20;
 
 /// Why a pull does not go on.
 #[derive(Debug, thiserror::Error)]
@@ -235,7 +238,7 @@ impl Files {
         };
         files.look()?;
         let free = fs.free_bytes(&files.dir).map_err(io_error(&files.dir))?;
-        let needed = files.missing + FREE_BYTES_MIN;
+        let needed = files.missing + files.missing_zeros()? + FREE_BYTES_MIN;
         if free < needed {
             return Err(PullError::NoRoom { path: files.dir, needed, free });
         }
@@ -317,12 +320,21 @@ impl Files {
     /// Up to where a file is there.
     fn there(&self, n: usize) -> Result<u64, PullError> {
         let item = &self.items[n];
-        let len = match self.fs.open(&item.path, OpenMode::Read) {
-            Ok(file) => file.len().map_err(io_error(&item.path))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-            Err(error) => return Err(io_error(&item.path)(error)),
-        };
-        Ok(len.clamp(item.from, item.size))
+        Ok(self.len_of(item)?.clamp(item.from, item.size))
+    }
+
+    /// Bytes of zeros that the last segment still needs behind the end of the log.
+    fn missing_zeros(&self) -> Result<u64, PullError> {
+        let Some(last) = self.items.last().filter(|item| item.crc.is_none()) else { return Ok(0) };
+        Ok(self.manifest.constants.segment_size.saturating_sub(self.len_of(last)?.max(last.size)))
+    }
+
+    fn len_of(&self, item: &Item) -> Result<u64, PullError> {
+        match self.fs.open(&item.path, OpenMode::Read) {
+            Ok(file) => file.len().map_err(io_error(&item.path)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            Err(error) => Err(io_error(&item.path)(error)),
+        }
     }
 
     fn finish(&mut self) -> Result<Staged, PullError> {
@@ -352,7 +364,13 @@ impl Files {
                     }
                 }
                 None => {
-                    file.set_len(self.manifest.constants.segment_size).map_err(io_error(path))?;
+                    let segment_size = self.manifest.constants.segment_size;
+                    if !plant::on(Bug::SnapshotLeavesHole) {
+                        let sync =
+                            |at: u64| if at.is_multiple_of(ZEROS_SYNC_BYTES) { file.sync_data() } else { Ok(()) };
+                        fill_with_zeros(&*file, *size..segment_size, sync).map_err(io_error(path))?;
+                    }
+                    file.set_len(segment_size).map_err(io_error(path))?;
                     if synced {
                         file.sync_data().map_err(io_error(path))?;
                     }

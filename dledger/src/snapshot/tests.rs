@@ -170,6 +170,26 @@ fn a_snapshot_arrives() {
     assert_eq!((again.tail(), again.meta().generation), (from.writer.tail(), 1));
 }
 
+/// The next append would end the node on a full disk, and again after each start.
+#[test]
+fn the_last_segment_has_its_room_on_the_disk() {
+    let mut from = bed(1, 200);
+    let (giver, manifest) = giver(&mut from);
+    let mut to = bed(2, 20);
+    let mut taking = begin(&to, &manifest);
+    assert!(!pull(&mut taking, &giver, 1), "only the manifest is here");
+    to.disk.set_capacity(Some(0));
+    let refused = Pull::begin(&to.fs, Path::new(DIR), to.writer.meta(), manifest.clone()).err();
+    let wanted = taking.progress().1 + LAYOUT.room(manifest.tail.end()) + take::FREE_BYTES_MIN;
+    assert!(matches!(refused, Some(PullError::NoRoom { needed, .. }) if needed == wanted), "{refused:?}");
+
+    to.disk.set_capacity(None);
+    assert!(pull(&mut taking, &giver, usize::MAX));
+    to.writer.write(&WriteJob { install: Some(Arc::new(taking.finish().unwrap())), ..WriteJob::default() }).unwrap();
+    to.disk.set_capacity(Some(0));
+    write(&mut to.writer, 10);
+}
+
 /// Damaged bytes would become a state.
 #[test]
 fn damage_is_found_and_fetched_again() {

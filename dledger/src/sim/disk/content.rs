@@ -22,6 +22,8 @@ pub(super) struct Content {
     dirty: BTreeMap<u64, Vec<Vec<u8>>>,
     /// Sectors whose write-back failed: the cache shows them, the disk lacks them, no later sync writes them.
     failed: BTreeSet<u64>,
+    /// Whole sectors inside the file that take no room until they are written.
+    holes: BTreeSet<u64>,
 }
 
 impl Content {
@@ -37,6 +39,28 @@ impl Content {
         self.dirty.len()
     }
 
+    pub(super) fn hole_bytes(&self) -> u64 {
+        (self.holes.len() * SECTOR) as u64
+    }
+
+    /// Bytes of room that a write would take from the disk.
+    pub(super) fn growth(&self, offset: u64, len: u64) -> u64 {
+        let filled = self.holes.range(offset / SECTOR as u64..(offset + len).div_ceil(SECTOR as u64)).count();
+        (filled * SECTOR) as u64 + (offset + len).saturating_sub(offset.max(self.cached.len() as u64))
+    }
+
+    pub(super) fn punch_hole(&mut self, offset: u64, len: u64) {
+        let (start, end) = (offset as usize, ((offset + len) as usize).min(self.cached.len()));
+        if start < end {
+            self.write(&vec![0; end - start], offset);
+            self.add_holes(start, end);
+        }
+    }
+
+    fn add_holes(&mut self, start: usize, end: usize) {
+        self.holes.extend(start.div_ceil(SECTOR) as u64..(end / SECTOR) as u64);
+    }
+
     pub(super) fn write(&mut self, bytes: &[u8], offset: u64) {
         if bytes.is_empty() {
             return;
@@ -48,6 +72,7 @@ impl Content {
             let old_len = self.cached.len();
             self.touch(old_len.min(start), end);
             self.cached.resize(end, 0);
+            self.add_holes(old_len, start);
         } else {
             self.touch(start, end);
         }
@@ -66,6 +91,7 @@ impl Content {
         let (from, to) = (self.cached.len().min(len), self.cached.len().max(len));
         self.touch(from, to);
         self.cached.resize(len, 0);
+        self.add_holes(from, len);
     }
 
     pub(super) fn flip_bit(&mut self, offset: u64, bit: u8) {
@@ -156,6 +182,7 @@ impl Content {
             let len = range.len();
             result[range].copy_from_slice(&bytes[..len]);
         }
+        self.holes.retain(|sector| result[range(*sector, result.len())] == [0; SECTOR]);
         self.failed.clear();
         self.cached = result.clone();
         self.durable = result;
@@ -165,6 +192,7 @@ impl Content {
     fn touch(&mut self, start: usize, end: usize) {
         for sector in (start / SECTOR) as u64..end.div_ceil(SECTOR) as u64 {
             self.failed.remove(&sector);
+            self.holes.remove(&sector);
             match self.dirty.get_mut(&sector) {
                 None => {
                     self.dirty.insert(sector, Vec::new());

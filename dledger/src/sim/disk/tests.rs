@@ -212,3 +212,16 @@ fn the_power_goes_after_the_given_number_of_changes() {
     sim.crash();
     assert_eq!(&sim.contents(&path).unwrap()[..2], b"ab");
 }
+
+#[test]
+fn a_hole_takes_room_when_it_is_written() {
+    let (sim, path) = disk();
+    let handle = file(&sim, &path, 1024, 1);
+    sim.set_capacity(Some(1536));
+    handle.set_len(8192).unwrap();
+    assert_eq!(sim.free_bytes(&path).unwrap(), 512);
+    handle.write_at(&[b"x"], 2048).unwrap();
+    assert_eq!(handle.write_at(&[b"x"], 4096).unwrap_err().kind(), io::ErrorKind::StorageFull);
+    handle.punch_hole(0, 512).unwrap();
+    handle.write_at(&[b"x"], 4096).unwrap();
+}
