@@ -13,6 +13,7 @@ use crate::doorbell::Inbox;
 use crate::group::{ChangeError, Measures, MemberChange};
 use crate::histogram::Distribution;
 use crate::log::Doubts;
+use crate::log::Reader;
 use crate::log::costs::{LogCosts, LogCounters};
 use crate::log::view::LogView;
 use crate::queue::QueueSender;
@@ -339,6 +340,11 @@ impl<S: Stamper> GroupHandle<S> {
     pub fn scrub_counts(&self) -> (u64, u64, u64) {
         let Published { damaged, mended, scrubbed, .. } = &*self.published;
         (damaged.load(Ordering::Relaxed), mended.load(Ordering::Relaxed), scrubbed.load(Ordering::Relaxed))
+    }
+
+    /// See [`LogView::read_bytes`].
+    pub fn log_read_bytes(&self, reader: Reader) -> u64 {
+        self.view.read_bytes(reader)
     }
 
     /// Wakes the raft loop for what was enqueued.

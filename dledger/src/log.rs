@@ -21,7 +21,7 @@ pub mod segment;
 pub mod view;
 pub mod writer;
 
-pub use costs::{LogCosts, LogCounters};
+pub use costs::{LogCosts, LogCounters, Reader};
 pub use doubts::Doubts;
 pub use frame::{Blank, FrameError, HEADER_LEN, Header, Layout, Placement, frame_len, make_header, payload_crc};
 pub use index::SparseIndex;

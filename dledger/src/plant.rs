@@ -74,6 +74,8 @@ pub enum Bug {
     RemountIgnored,
     /// A snapshot's last segment gets its length, but no room on the disk (breaks R4).
     SnapshotLeavesHole,
+    /// The scrubber reads a whole chunk for each run, however short the run is.
+    ScrubReadsAhead,
     /// A snapshot is switched to before its files are synced (breaks R8).
     SnapshotNotSynced,
     /// A snapshot carries the members at birth, not those at its index.
@@ -106,7 +108,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 47] = [
+    pub const ALL: [Bug; 48] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -140,6 +142,7 @@ impl Bug {
         Bug::CacheTakenForDisk,
         Bug::RemountIgnored,
         Bug::SnapshotLeavesHole,
+        Bug::ScrubReadsAhead,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,
@@ -192,6 +195,7 @@ impl Bug {
             Bug::CacheTakenForDisk => "cache-taken-for-disk",
             Bug::RemountIgnored => "remount-ignored",
             Bug::SnapshotLeavesHole => "snapshot-leaves-hole",
+            Bug::ScrubReadsAhead => "scrub-reads-ahead",
             Bug::SnapshotNotSynced => "snapshot-not-synced",
             Bug::SnapshotForgetsMembers => "snapshot-forgets-members",
             Bug::SnapshotNotReported => "snapshot-not-reported",

@@ -13,12 +13,12 @@ use uuid::Uuid;
 use crate::apply::Applier;
 use crate::fs::Fs;
 use crate::group::{Clock, Flush, GroupCore, GroupError, GroupStart, GroupTuning, at_birth};
-use crate::log::Doubts;
 use crate::log::meta::{GroupConstants, Identity, Member, Meta, MetaError, MetaFile};
 use crate::log::recovery::{Recovered, RecoveryError, TailState, recover};
 use crate::log::segment::SegmentSupply;
 use crate::log::view::{LogView, ViewError};
 use crate::log::writer::LogWriter;
+use crate::log::{Doubts, Reader};
 use crate::plant::{self, Bug};
 use crate::seam::{AppliedState, ApplyError, MemberInfo, Stamper, StateMachine};
 use crate::snapshot::{Giver, install};
@@ -184,6 +184,7 @@ pub fn open<S: Stamper, M: StateMachine>(
     }
     let recovered = recover(fs, dir, &meta)?;
     let (tail, term_runs, tail_state) = (recovered.tail, recovered.term_runs.clone(), recovered.tail_state);
+    let recovery_read_bytes = recovered.read_bytes;
     let mut damage = recovered.damage.clone();
     if tail_state != TailState::Clean {
         tracing::warn!(%group, ?tail_state, ?tail, "cut an unfinished write off the end of the log");
@@ -206,6 +207,8 @@ pub fn open<S: Stamper, M: StateMachine>(
     let supply = supply.map_err(io)?;
     let mut writer = LogWriter::open(fs, dir, meta_file, meta.clone(), recovered, supply).map_err(io)?;
     let view = writer.view();
+    let counted_view = view.counted_for(Reader::Start);
+    counted_view.count_read(recovery_read_bytes);
 
     let layer_error = |reason| OpenError::Layer { group, reason };
     let (mut stamper, mut machine) = layer(&meta, &view).map_err(layer_error)?;
@@ -223,7 +226,7 @@ pub fn open<S: Stamper, M: StateMachine>(
         (stamper, machine) = layer(&meta, &view).map_err(layer_error)?;
     }
     let mut applier = Applier::new(group, machine);
-    if let Err(error) = replay(&mut applier, &view, &meta) {
+    if let Err(error) = replay(&mut applier, &counted_view, &meta) {
         let others = others_than(meta.identity.raft_id, &applier.applied(), &meta);
         match error {
             ReplayError::View(error @ ViewError::Corrupt { .. }) if others => {

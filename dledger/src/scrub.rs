@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::handle::Published;
+use crate::log::Reader;
 use crate::log::scrub::Run;
 use crate::log::view::LogView;
 
@@ -60,6 +61,7 @@ pub(crate) fn run(logs: &[Scrubbed], pace: Option<Scrub>, stop: &Receiver<()>, m
         for (slot, log) in logs.iter().enumerate() {
             let mut pos = log.view.first().1;
             while let Some(run) = log.view.run_from(pos, log.published.commit.load(Ordering::Acquire)) {
+                let read_before = log.view.read_bytes(Reader::Scrub);
                 // Reads that fail are damage as well; a run whose segment was removed meanwhile is not.
                 let whole = log.view.is_whole(&run).unwrap_or(false);
                 if !whole && run.prev.index + 1 >= log.view.first().0 {
@@ -71,7 +73,9 @@ pub(crate) fn run(logs: &[Scrubbed], pace: Option<Scrub>, stop: &Receiver<()>, m
                 }
                 log.published.scrubbed.fetch_add(run.len(), Ordering::Relaxed);
                 pos = run.end.end();
-                if !waited(Duration::from_secs_f64(run.len() as f64 / pace.bytes_per_second as f64)) {
+                // A read that fails counts no bytes, and must not speed the pass up.
+                let cost_bytes = run.len().max(log.view.read_bytes(Reader::Scrub) - read_before);
+                if !waited(Duration::from_secs_f64(cost_bytes as f64 / pace.bytes_per_second as f64)) {
                     return;
                 }
             }

@@ -12,6 +12,7 @@ mod log_frame_law;
 mod log_model;
 mod log_planted;
 mod log_prefix;
+mod log_scrub;
 mod log_suite;
 mod log_support;
 mod log_truncate;

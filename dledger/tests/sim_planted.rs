@@ -52,6 +52,7 @@ fn every_planted_bug_is_found() {
         Bug::CacheTakenForDisk,
         Bug::RemountIgnored,
         Bug::SnapshotLeavesHole,
+        Bug::ScrubReadsAhead,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ledgermq_dledger::log::Reader;
 use ledgermq_dledger::{Role, Unfit};
 
 use super::measures;
@@ -120,7 +121,7 @@ fn metrics(replicas: &[Arc<Replica>]) -> String {
             replica.consumers.group_count() as u64
         }),
     ];
-    let counters: [Figure; 13] = [
+    let counters: [Figure; 16] = [
         (
             "ledgermq_dedup_forgotten_early_total",
             "messages that topics forgot before their time for want of bytes: raise dedup.window.bytes",
@@ -133,6 +134,15 @@ fn metrics(replicas: &[Arc<Replica>]) -> String {
         ),
         ("ledgermq_log_scrubbed_bytes_total", "bytes of log that were read to find damage", |replica| {
             replica.handle.scrub_counts().2
+        }),
+        ("ledgermq_log_scrub_read_bytes_total", "bytes of segments that the scrubber has read", |replica| {
+            replica.handle.log_read_bytes(Reader::Scrub)
+        }),
+        ("ledgermq_log_start_read_bytes_total", "bytes of segments that the start has read", |replica| {
+            replica.handle.log_read_bytes(Reader::Start)
+        }),
+        ("ledgermq_log_repair_read_bytes_total", "bytes of segments read for repairs of any member", |replica| {
+            replica.handle.log_read_bytes(Reader::Repair)
         }),
         ("ledgermq_log_jobs_total", "write jobs with frames since the start", |replica| {
             replica.handle.log_costs().jobs

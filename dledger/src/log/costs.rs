@@ -7,6 +7,21 @@ use std::time::Duration;
 
 use crate::histogram::{Distribution, Histogram};
 
+/// Work whose reads of segments have a budget, and are counted ([`super::LogView::read_bytes`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reader {
+    /// The start of the replica: recovery, replay, and the check of unapplied entries.
+    Start,
+    /// The scrubber.
+    Scrub,
+    /// Repairs of this replica's log, and answers for repairs of other members.
+    Repair,
+}
+
+impl Reader {
+    pub(super) const COUNT: usize = Reader::Repair as usize + 1;
+}
+
 /// The counts, shared by the writer and whoever shows them.
 #[derive(Debug, Default)]
 pub struct LogCounters {

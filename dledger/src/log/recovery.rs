@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::frame::{Blank, Layout};
 use super::index::SparseIndex;
@@ -72,6 +73,8 @@ pub struct Recovered {
     pub segments: BTreeMap<LogPos, Arc<dyn File>>,
     /// What is to be put right.
     pub mend: Mend,
+    /// Bytes of segments that were read for all this.
+    pub read_bytes: u64,
 }
 
 /// Why a log cannot be used. Nothing was changed.
@@ -147,7 +150,7 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
     if meta.durable.index + 1 < meta.first.index {
         return Err(RecoveryError::Meta { dir: dir.to_owned(), durable: meta.durable.index, first: meta.first.index });
     }
-    let place = Place { dir, layout };
+    let place = Place { dir, layout, read_bytes: AtomicU64::new(0) };
     let files = open_segments(fs, &place, meta, mode)?;
     if mode == OpenMode::ReadWrite {
         sync_unproven(fs, &place, &files, meta)?;
@@ -159,7 +162,7 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
     let from_disk = !plant::on(Bug::CacheTakenForDisk);
     let is_start = mode == OpenMode::ReadWrite && from_disk;
     let in_cache = is_start.then(|| cache::give_up(&place, &files, durable, meta.clean_shutdown)).transpose()?;
-    let mut scanner = Scanner::new(layout, &files, from_disk, READ_CHUNK);
+    let mut scanner = place.scanner(&files, from_disk, READ_CHUNK);
     let mut mend = Mend::default();
     let mut tail = durable;
     let reason = loop {
@@ -199,16 +202,23 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
         damage,
         segments: files,
         mend,
+        read_bytes: place.read_bytes.load(Ordering::Relaxed),
     })
 }
 
-/// Where the segments are: for messages.
+/// Where the segments are, and how much was read of them.
 struct Place<'a> {
     dir: &'a Path,
     layout: Layout,
+    read_bytes: AtomicU64,
 }
 
 impl Place<'_> {
+    fn scanner<'s>(&'s self, files: &'s SegmentFiles, uncached: bool, chunk_len: usize) -> Scanner<'s> {
+        let scanner = Scanner::new(self.layout, files, uncached, chunk_len);
+        scanner.settled_until(LogPos(u64::MAX)).counted_in(Some(&self.read_bytes))
+    }
+
     fn path(&self, pos: LogPos) -> PathBuf {
         segment_path(self.dir, self.layout.base_of(pos))
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::frame::{Blank, FrameError, HEADER_LEN, Header, Layout, blank_header};
 use crate::fs::File;
@@ -97,12 +98,34 @@ pub(super) struct Scanner<'a> {
     chunk: Vec<u8>,
     /// Position of the chunk's first byte.
     chunk_at: LogPos,
+    /// See [`Scanner::settled_until`].
+    settled_until: Option<LogPos>,
+    read_bytes: Option<&'a AtomicU64>,
 }
 
 impl<'a> Scanner<'a> {
     /// `uncached` reads from the disk, not from the page cache; `chunk_len` is one of the constants above.
     pub(super) fn new(layout: Layout, files: &'a dyn SegmentSource, uncached: bool, chunk_len: usize) -> Scanner<'a> {
-        Scanner { layout, files, uncached, chunk_len, chunk: Vec::new(), chunk_at: LogPos(0) }
+        Scanner {
+            layout,
+            files,
+            uncached,
+            chunk_len,
+            chunk: Vec::new(),
+            chunk_at: LogPos(0),
+            settled_until: None,
+            read_bytes: None,
+        }
+    }
+
+    /// For bytes that nobody is appending to. A forward scan then reads no byte twice, and reads ahead only up to `end`.
+    pub(super) fn settled_until(self, end: LogPos) -> Scanner<'a> {
+        Scanner { settled_until: Some(end), ..self }
+    }
+
+    /// Adds the bytes of each read to a counter.
+    pub(super) fn counted_in(self, read_bytes: Option<&'a AtomicU64>) -> Scanner<'a> {
+        Scanner { read_bytes, ..self }
     }
 
     /// `len` bytes at `pos`, which must lie inside one segment; `None` when no file reaches there.
@@ -132,18 +155,29 @@ impl<'a> Scanner<'a> {
         if len as u64 > room {
             return Ok(false);
         }
-        let want = (len.max(self.chunk_len) as u64).min(room) as usize;
+        let ahead = self.settled_until.map_or(room, |end| end.0.saturating_sub(pos.0).min(room));
+        let want = len.max(ahead.min(self.chunk_len as u64) as usize);
+        let kept = match self.settled_until {
+            Some(_) if pos >= self.chunk_at => {
+                (self.chunk_at.0 + self.chunk.len() as u64).saturating_sub(pos.0) as usize
+            }
+            _ => 0,
+        };
+        let held = self.chunk.len();
+        self.chunk.copy_within(held - kept.., 0);
         self.chunk.resize(want, 0);
         self.chunk_at = pos;
-        let at = pos.0 - base.0;
-        let read =
-            if self.uncached { file.read_uncached_at(&mut self.chunk, at) } else { file.read_at(&mut self.chunk, at) };
+        let (rest, at) = (&mut self.chunk[kept..], pos.0 - base.0 + kept as u64);
+        let read = if self.uncached { file.read_uncached_at(rest, at) } else { file.read_at(rest, at) };
         let read = read.map_err(|source| {
             self.chunk = Vec::new();
             ScanError { base, at, source }
         })?;
-        self.chunk.truncate(read);
-        Ok(read >= len)
+        if let Some(read_bytes) = self.read_bytes {
+            read_bytes.fetch_add(read as u64, Ordering::Relaxed);
+        }
+        self.chunk.truncate(kept + read);
+        Ok(kept + read >= len)
     }
 
     /// The frame behind `prev`: at its end, or at the next base when the rest of the segment is no frame. Whether a

@@ -4,10 +4,14 @@
 //! are known with their chain values, so bytes from a peer can be proved to be those that were here before: every header is
 //! chained to the one before it, from the known frame on, and the last one must be the known end.
 
+use rustix::io::Errno;
+
+use super::costs::Reader;
 use super::frame::{Blank, Header, Layout};
 use super::scan::{Check, READ_CHUNK, ScanError, Scanner, follows};
 use super::view::{LogView, ViewError};
 use super::writer::FrameBytes;
+use crate::plant::{self, Bug};
 use crate::transport::codec::WireFrame;
 use crate::types::{FramePos, LogPos};
 
@@ -38,6 +42,21 @@ impl Run {
     /// Never.
     pub fn is_empty(&self) -> bool {
         false
+    }
+
+    /// Whether all frames of the run are as they were written. `visit` sees each header up to the first damage.
+    pub(super) fn has_its_frames(
+        &self,
+        scanner: &mut Scanner<'_>,
+        mut visit: impl FnMut(&Header),
+    ) -> Result<bool, ScanError> {
+        let mut at = self.prev;
+        while at.index < self.end.index {
+            let Ok((header, _)) = scanner.next(&at, Check::Payload)? else { return Ok(false) };
+            visit(&header);
+            at = header.at();
+        }
+        Ok(at == self.end)
     }
 
     /// The frames of this run as they must be written, made from what a peer sent; `None` when these are not the frames
@@ -81,25 +100,32 @@ impl LogView {
     }
 
     /// Whether a run is on the disk as it was written. Full segments are read from the disk itself, not from the page cache.
+    /// The reads are counted for [`Reader::Scrub`].
     ///
     /// # Errors
     /// The disk failed, which is damage too.
     pub fn is_whole(&self, run: &Run) -> Result<bool, ViewError> {
-        let layout = self.layout();
-        let uncached = layout.base_of(run.begin) < layout.base_of(self.published());
-        let files = self.files();
-        let mut scanner = Scanner::new(layout, &files, uncached, READ_CHUNK);
-        let check = |scanner: &mut Scanner<'_>| -> Result<bool, ScanError> {
-            let mut at = run.prev;
-            while at.index < run.end.index {
-                match scanner.next(&at, Check::Payload)? {
-                    Ok((header, _)) => at = header.at(),
-                    Err(_) => return Ok(false),
-                }
-            }
-            Ok(at == run.end && run.blank.map_or(Ok(true), |blank| scanner.blank_is_whole(blank))?)
+        let view = self.counted_for(Reader::Scrub);
+        let end = if plant::on(Bug::ScrubReadsAhead) { LogPos(u64::MAX) } else { run.begin + run.len() };
+        let check = |uncached: bool| -> Result<bool, ScanError> {
+            let mut scanner = view.scanner_with(uncached, READ_CHUNK).settled_until(end);
+            Ok(run.has_its_frames(&mut scanner, |_| {})?
+                && run.blank.map_or(Ok(true), |blank| scanner.blank_is_whole(blank))?)
         };
-        check(&mut scanner).map_err(|error| self.io_error(error))
+        let whole = match check(self.is_read_directly(run.begin)) {
+            // A direct read needs a descriptor of its own. The lack of one is no damage.
+            Err(error) if matches!(Errno::from_io_error(&error.source), Some(Errno::MFILE | Errno::NFILE)) => {
+                check(false)
+            }
+            whole => whole,
+        };
+        whole.map_err(|error| self.io_error(error))
+    }
+
+    /// Whether a position lies in a full segment. A direct read of the newest one would hold appends up: it takes the inode's
+    /// lock, which a buffered write needs alone (`ext4_dio_read_iter` and `ext4_buffered_write_iter` in `fs/ext4/file.c`).
+    pub(super) fn is_read_directly(&self, pos: LogPos) -> bool {
+        pos < self.layout().base_of(self.published())
     }
 }
 

@@ -17,11 +17,12 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use self::cold::Cold;
+use super::costs::Reader;
 use super::frame::{HEADER_LEN, Header, Layout};
 use super::index::SparseIndex;
 use super::meta::{FirstFrame, Meta};
 use super::recovery::Recovered;
-use super::scan::{Check, HOP_CHUNK, NotNext, ScanError, Scanner, SegmentFiles, SegmentSource};
+use super::scan::{Check, HOP_CHUNK, NotNext, ScanError, Scanner, SegmentSource};
 use super::scrub::Run;
 use super::segment::{Segment, Spares, segment_path};
 use crate::fs::File;
@@ -121,6 +122,7 @@ struct Shared {
     spares: Arc<Spares>,
     inner: RwLock<Inner>,
     cold: Mutex<Cold>,
+    read_bytes: [AtomicU64; Reader::COUNT],
 }
 
 impl SegmentSource for Shared {
@@ -133,6 +135,8 @@ impl SegmentSource for Shared {
 #[derive(Clone)]
 pub struct LogView {
     shared: Arc<Shared>,
+    /// Whom the reads through this handle are counted for.
+    reader: Option<Reader>,
 }
 
 /// The writer's side.
@@ -156,7 +160,9 @@ impl LogView {
                 spares,
                 inner,
                 cold: Mutex::default(),
+                read_bytes: Default::default(),
             }),
+            reader: None,
         }
     }
 
@@ -225,6 +231,27 @@ impl LogView {
 }
 
 impl LogView {
+    /// A handle whose reads are counted for `reader`.
+    pub(crate) fn counted_for(&self, reader: Reader) -> LogView {
+        LogView { shared: Arc::clone(&self.shared), reader: Some(reader) }
+    }
+
+    /// Bytes of segments that `reader` has read since the replica was opened, from the disk or from the page cache.
+    pub fn read_bytes(&self, reader: Reader) -> u64 {
+        self.shared.read_bytes[reader as usize].load(Ordering::Relaxed)
+    }
+
+    fn counter(&self) -> Option<&AtomicU64> {
+        self.reader.map(|reader| &self.shared.read_bytes[reader as usize])
+    }
+
+    /// Counts bytes that no scanner of this handle has read.
+    pub(crate) fn count_read(&self, bytes: u64) {
+        if let Some(counter) = self.counter() {
+            counter.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
     /// Index and position of the first frame kept.
     pub fn first(&self) -> (u64, LogPos) {
         let first = self.shared.inner.read().first;
@@ -373,7 +400,7 @@ impl LogView {
     /// the damage are there.
     fn load_run(&self, from: FramesFrom, max_bytes: u64, frames: &mut Vec<Frame>) -> Result<(), ViewError> {
         let chunk_len = usize::try_from(max_bytes).unwrap_or(usize::MAX).clamp(HOP_CHUNK, FRAMES_CHUNK);
-        let mut scanner = Scanner::new(self.shared.layout, &*self.shared, false, chunk_len);
+        let mut scanner = self.scanner_with(false, chunk_len);
         let mut bytes = 0;
         let mut prev = match from {
             FramesFrom::Index(index) => {
@@ -411,7 +438,11 @@ impl LogView {
     }
 
     fn scanner(&self) -> Scanner<'_> {
-        Scanner::new(self.shared.layout, &*self.shared, false, HOP_CHUNK)
+        self.scanner_with(false, HOP_CHUNK)
+    }
+
+    pub(super) fn scanner_with(&self, uncached: bool, chunk_len: usize) -> Scanner<'_> {
+        Scanner::new(self.shared.layout, &*self.shared, uncached, chunk_len).counted_in(self.counter())
     }
 
     fn find_with(&self, scanner: &mut Scanner<'_>, index: u64) -> Result<Option<FramePos>, ViewError> {
@@ -485,6 +516,7 @@ impl LogView {
         let at = pos.0 - base.0;
         let Some(file) = self.shared.file(base) else { return Err(self.out_of_range(pos, len as u64)) };
         let mut bytes = vec![0; len];
+        self.count_read(len as u64);
         match file.read_at(&mut bytes, at) {
             Ok(read) if read == len => Ok(bytes.into()),
             Ok(_) => Err(self.io_error(ScanError { base, at, source: io::ErrorKind::UnexpectedEof.into() })),
@@ -535,11 +567,6 @@ impl LogView {
         let is_last = inner.index.segment(self.shared.layout.base_of(end.pos)).is_some_and(|it| it.last == end);
         let is_full = is_last && room < self.shared.layout.segment_size && inner.index.segment(next_base).is_some();
         Some(Run { prev, begin, end, blank: is_full.then_some((end.end(), room)) })
-    }
-
-    /// All segment files, as they are now.
-    pub(super) fn files(&self) -> SegmentFiles {
-        self.shared.inner.read().segments.iter().map(|(base, segment)| (*base, Arc::clone(&segment.file))).collect()
     }
 
     pub(super) fn io_error(&self, error: ScanError) -> ViewError {

@@ -40,6 +40,8 @@ pub struct SimCounters {
     pub dir_syncs: u64,
     /// Calls of reads.
     pub reads: u64,
+    /// Bytes that they returned.
+    pub read_bytes: u64,
     /// Calls that a planted fault failed.
     pub faults: u64,
     /// Process deaths.
@@ -497,6 +499,7 @@ impl SimFile {
             }
             let direct = uncached && !state.lacks_direct_reads;
             let read = if direct { file.content.read_direct(buf, offset) } else { file.content.read(buf, offset) };
+            state.counters.read_bytes += read as u64;
             Ok(read)
         })
     }

@@ -133,13 +133,19 @@ impl<H: Host> World<H> {
         if self.node(id).disk.hole_bytes(&newest) > 0 {
             return Err(Violation::new("segments-have-room", format!("node {id} has a hole in {}", newest.display())));
         }
+        let read_before = self.node(id).disk.counters().read_bytes;
         let live = self.live(id);
         match live.view.run_from(live.scrubbed, live.core.commit_index()) {
             Some(run) => {
                 live.scrubbed = run.end.end();
-                if !live.view.is_whole(&run).unwrap_or(false) {
+                let whole = live.view.is_whole(&run).unwrap_or(false);
+                if !whole {
                     live.core.damaged(run);
                     self.count("damage found");
+                }
+                let read = self.node(id).disk.counters().read_bytes - read_before;
+                if whole && read > run.len() + (run.begin.0 - run.prev.end().0) {
+                    return Err(Violation::new("scrub-budget", format!("node {id} reads {read} bytes for {run:?}")));
                 }
             }
             None => live.scrubbed = LogPos(0),

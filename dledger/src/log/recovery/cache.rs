@@ -1,13 +1,13 @@
 //! The page cache at a start. After a failed sync it shows frames that the disk lacks, and no later sync writes them.
 
-use super::super::scan::{Check, READ_CHUNK, Scanner, SegmentFiles};
+use super::super::scan::{Check, READ_CHUNK, SegmentFiles};
 use super::{Place, RecoveryError};
 use crate::fs::make_provable;
 use crate::types::FramePos;
 
 /// The last frame as the page cache shows it.
 pub(super) fn tail(place: &Place<'_>, files: &SegmentFiles, durable: FramePos) -> Result<FramePos, RecoveryError> {
-    let mut scanner = Scanner::new(place.layout, files, false, READ_CHUNK);
+    let mut scanner = place.scanner(files, false, READ_CHUNK);
     let mut tail = durable;
     while let Ok((header, _)) = scanner.next(&tail, Check::Payload).map_err(|error| place.io_error(error))? {
         tail = header.at();

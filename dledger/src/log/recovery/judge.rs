@@ -40,7 +40,7 @@ pub(super) fn judge(
     stale_until: LogPos,
 ) -> Result<Verdict, RecoveryError> {
     let hole = tail.end();
-    let mut scanner = Scanner::new(place.layout, files, true, READ_CHUNK);
+    let mut scanner = place.scanner(files, true, READ_CHUNK);
     // A header that continues the chain over a torn payload: whatever looks like a frame inside is payload.
     let torn = scanner.next(tail, Check::Header).map_err(|error| place.io_error(error))?.ok();
     let torn = torn.map(|(header, _)| (header.pos, header.at().end()));

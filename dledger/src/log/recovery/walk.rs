@@ -29,7 +29,7 @@ pub(super) fn to_durable(
         return Ok(prev);
     }
     let durable_base = place.layout.base_of(durable.pos);
-    let mut scanner = Scanner::new(place.layout, files, false, HOP_CHUNK);
+    let mut scanner = place.scanner(files, false, HOP_CHUNK);
     for &base in files.keys().take_while(|&&base| base <= durable_base) {
         if base < durable_base
             && let Some(segment) = load_idx(fs, place, base, &prev, &mut scanner)?

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::super::scan::{Check, NotNext, Scanner, SegmentSource};
+use super::super::scan::{NotNext, SegmentSource};
 use super::super::scrub::Run;
 use super::{LogView, ViewError};
 use crate::types::LogPos;
@@ -92,15 +92,9 @@ impl LogView {
     /// The frames of a run, read at once; `None` when they are not as they were written.
     fn load_whole(&self, run: &Run) -> Result<Option<Vec<u8>>, ViewError> {
         self.fetch_next(run);
-        let mut scanner = Scanner::new(self.shared.layout, &*self.shared, false, run.frames_len() as usize);
-        let mut at = run.prev;
-        while at.index < run.end.index {
-            match scanner.next(&at, Check::Payload).map_err(|error| self.io_error(error))? {
-                Ok((header, _)) => at = header.at(),
-                Err(_) => return Ok(None),
-            }
-        }
-        Ok(scanner.into_chunk(run.begin).filter(|_| at == run.end))
+        let mut scanner = self.scanner_with(false, run.frames_len() as usize);
+        let whole = run.has_its_frames(&mut scanner, |_| {}).map_err(|error| self.io_error(error))?;
+        Ok(scanner.into_chunk(run.begin).filter(|_| whole))
     }
 
     /// Has the next [`FETCHED`] bytes fetched when a run reaches into them.
