@@ -76,6 +76,8 @@ pub enum Bug {
     SnapshotLeavesHole,
     /// The scrubber reads a whole chunk for each run, however short the run is.
     ScrubReadsAhead,
+    /// A damaged run is asked for as a whole, also when no answer can hold it.
+    RepairInOnePiece,
     /// A snapshot is switched to before its files are synced (breaks R8).
     SnapshotNotSynced,
     /// A snapshot carries the members at birth, not those at its index.
@@ -108,7 +110,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 48] = [
+    pub const ALL: [Bug; 49] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -143,6 +145,7 @@ impl Bug {
         Bug::RemountIgnored,
         Bug::SnapshotLeavesHole,
         Bug::ScrubReadsAhead,
+        Bug::RepairInOnePiece,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,
@@ -196,6 +199,7 @@ impl Bug {
             Bug::RemountIgnored => "remount-ignored",
             Bug::SnapshotLeavesHole => "snapshot-leaves-hole",
             Bug::ScrubReadsAhead => "scrub-reads-ahead",
+            Bug::RepairInOnePiece => "repair-in-one-piece",
             Bug::SnapshotNotSynced => "snapshot-not-synced",
             Bug::SnapshotForgetsMembers => "snapshot-forgets-members",
             Bug::SnapshotNotReported => "snapshot-not-reported",

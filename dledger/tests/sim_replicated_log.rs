@@ -16,7 +16,7 @@ const SEEDS: u64 = 300;
 const TWICE: u64 = 20;
 
 /// What a run of many seeds must have met, or it proves nothing.
-const SOMETIMES: [&str; 17] = [
+const SOMETIMES: [&str; 18] = [
     "leader change",
     "conflict truncation",
     "torn tail",
@@ -32,6 +32,7 @@ const SOMETIMES: [&str; 17] = [
     "prefix removal",
     "start in doubt",
     "doubt ended",
+    "rot in several places",
     "rot mended",
     "wrong answer to a repair",
 ];

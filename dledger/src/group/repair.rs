@@ -6,12 +6,14 @@
 //!                              ^                                                            |
 //!                              '---- another member, when it is still not whole <-- read again from the disk
 //! ```
+//! A run shrinks from its front. Frames that are whole here are passed, and one piece is fetched at each damaged place. So a
+//! run may have any length, and two members with damage in different places mend each other.
+//!
 //! Nothing is ever cut off for it: the frames around the damage say what must be there. Until it is mended the replica
 //! should not lead ([`Unfit::Damaged`](crate::handle::Unfit)): as a leader it could not bring a lagging member past the
 //! damage. It votes as ever, since its log's end is known.
 
-use std::collections::BTreeMap;
-
+use raft::Storage as _;
 use raft::eraftpb::{Message, MessageType};
 
 use super::{GroupCore, Outputs, WriteTask};
@@ -21,7 +23,7 @@ use crate::log::writer::{FrameBytes, WriteJob};
 use crate::plant::{self, Bug};
 use crate::seam::Stamper;
 use crate::transport::codec::{FRAMES_MAX, PeerMessage, WireFrame};
-use crate::types::{FrameKind, FramePos, RaftId};
+use crate::types::{FramePos, RaftId};
 
 /// The type that carries questions for frames and their answers; raft-rs never sends it.
 pub(crate) const CARRIER: MessageType = MessageType::MsgUnreachable;
@@ -29,8 +31,15 @@ pub(crate) const CARRIER: MessageType = MessageType::MsgUnreachable;
 /// Runs that are mended at a time; the next pass over the log finds the others again.
 const OPEN_MAX: usize = 64;
 
-/// Runs that one tick reads from the disk: the raft loop waits for it.
-const LOOKS_MAX: u32 = 4;
+/// Runs that one tick reads from the disk, and bytes of each: the raft loop waits for it.
+const LOOKS_MAX: usize = 4;
+const LOOK_BYTES: u64 = 512 << 10;
+
+/// Bytes that are asked for at a time, judged by the average frame of the run.
+const PIECE_BYTES: u64 = 512 << 10;
+
+/// Each refusal quarters the piece. After so many it is one frame, and the next question waits [`PATIENCE_TICKS`].
+const QUICK_REFUSALS_MAX: u32 = 8;
 
 /// Ticks after which another member is asked, or what was written is looked at.
 const PATIENCE_TICKS: u32 = 20;
@@ -42,11 +51,8 @@ const ANSWER_BYTES_MAX: u64 = 18 << 20;
 /// Damaged runs, and what was mended.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
-    /// By the index of their first frame.
-    open: BTreeMap<u64, Repair>,
+    open: Vec<Repair>,
     mended: u64,
-    /// Who is asked next.
-    turn: usize,
     to_send: Vec<(Message, Vec<WireFrame>)>,
     jobs: Vec<WriteJob>,
     /// What a planted bug is about to cut off.
@@ -55,11 +61,36 @@ pub(super) struct Repairs {
 
 #[derive(Debug)]
 struct Repair {
+    /// What is not yet known to be whole.
     run: Run,
     /// Ticks until something must happen again.
     wait: u32,
     /// Whether good bytes have been handed to log-io.
     written: bool,
+    /// Useless answers since the run last shrank.
+    refusals: u32,
+    /// Who is asked next. With one turn for all runs, two runs would each ask the same member for ever.
+    turn: usize,
+}
+
+impl Repair {
+    /// Index of the last frame to ask for. A member sends all frames of a question or none.
+    fn piece_end(&self) -> u64 {
+        let Run { prev, end, .. } = self.run;
+        if plant::on(Bug::RepairInOnePiece) {
+            return end.index;
+        }
+        let frames = end.index - prev.index;
+        let piece = (frames.saturating_mul(PIECE_BYTES) / self.run.len()).min(frames);
+        prev.index + (piece >> (2 * self.refusals)).max(1)
+    }
+}
+
+impl Repairs {
+    /// Whether a frame of this run is being mended. Other damage in it is found again afterwards.
+    fn overlap(&self, run: &Run) -> bool {
+        self.open.iter().any(|open| open.run.prev.index < run.end.index && run.prev.index < open.run.end.index)
+    }
 }
 
 impl<S: Stamper> GroupCore<S> {
@@ -73,10 +104,12 @@ impl<S: Stamper> GroupCore<S> {
         !self.repairs.open.is_empty() && self.membership.voters.iter().any(|voter| *voter != self.raft_id)
     }
 
-    /// Damage that was found at the start.
+    /// Begins the repair of a run.
     pub(super) fn note_damage(&mut self, run: Run) {
         tracing::error!(group = %self.group, pos = %run.begin, from = run.prev.index + 1, to = run.end.index, "the log is damaged here: fetching these entries from another member");
-        self.repairs.open.insert(run.prev.index + 1, Repair { run, wait: 0, written: false });
+        // A run of the index begins with its segment, also where a gap reaches back into the segment before.
+        let run = Run { begin: run.prev.end(), ..run };
+        self.repairs.open.push(Repair { run, wait: 0, written: false, refusals: 0, turn: 0 });
     }
 
     /// The entry with this index is committed and cannot be read, so apply waits for it.
@@ -84,7 +117,7 @@ impl<S: Stamper> GroupCore<S> {
         let view = self.raft.store().view();
         let pos = view.near(index).map_or(view.first().1, |at| if at.index == index { at.pos } else { at.end() });
         let run = view.run_from(pos, u64::MAX);
-        if let Some(run) = run.filter(|run| !self.repairs.open.contains_key(&(run.prev.index + 1))) {
+        if let Some(run) = run.filter(|run| !self.repairs.overlap(run)) {
             self.note_damage(run);
         }
     }
@@ -98,21 +131,18 @@ impl<S: Stamper> GroupCore<S> {
         if self.repairs.open.is_empty() {
             return u64::MAX;
         }
-        hold(self.repairs.open.values().map(|repair| &repair.run), self.handed_to_apply)
+        hold(self.repairs.open.iter().map(|repair| &repair.run), self.handed_to_apply)
     }
 
     /// A part of the log is not as it was written. Above the commit index it may just be about to be replaced.
     pub fn damaged(&mut self, mut run: Run) {
         // It may have been looked up before the log was cut behind it.
         run.blank = run.blank.filter(|blank| self.stands(&run.end, *blank));
-        let open = &mut self.repairs.open;
         let committed = self.raft.raft.raft_log.committed;
-        if run.end.index > committed || open.len() >= OPEN_MAX || open.contains_key(&(run.prev.index + 1)) {
+        if run.end.index > committed || self.repairs.open.len() >= OPEN_MAX || self.repairs.overlap(&run) {
             return;
         }
-        let (from, to) = (run.prev.index + 1, run.end.index);
-        tracing::error!(group = %self.group, pos = %run.begin, from, to, "the log is damaged here: fetching these entries from another member");
-        open.insert(from, Repair { run, wait: 0, written: false });
+        self.note_damage(run);
         if plant::on(Bug::DamageCutOff) {
             self.repairs.cut_off = Some(run.prev);
         }
@@ -128,7 +158,7 @@ impl<S: Stamper> GroupCore<S> {
     pub(super) fn damage_replaced(&mut self, keep: &FramePos) {
         // What was proved of the old suffix must not be written over the new one.
         self.repairs.jobs.retain(|job| job.rewrite.last().is_none_or(|last| last.at.index <= keep.index));
-        self.repairs.open.retain(|_, repair| {
+        self.repairs.open.retain_mut(|repair| {
             if repair.run.end.index > keep.index {
                 (repair.run.end, repair.written) = (*keep, false);
             }
@@ -142,58 +172,58 @@ impl<S: Stamper> GroupCore<S> {
 
     /// Another log, verified frame by frame, takes the place of this one.
     pub(super) fn damage_gone(&mut self) {
-        (self.repairs.open, self.repairs.jobs) = (BTreeMap::new(), Vec::new());
+        (self.repairs.open, self.repairs.jobs) = (Vec::new(), Vec::new());
     }
 
     /// One tick: asks, asks another one, or looks at what was written.
     pub(super) fn repair_tick(&mut self) {
-        if self.repairs.open.is_empty() {
-            return;
-        }
-        let mut peers: Vec<RaftId> =
-            self.raft.raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != self.raft_id).collect();
-        peers.sort_unstable();
-        let (first_kept, view) = (self.raft.store().first_kept(), self.raft.store().view().clone());
-        let mut mended_runs = Vec::new();
-        let mut looks = 0;
-        let Repairs { open, mended, turn, to_send, .. } = &mut self.repairs;
-        let (group, from, term) = (self.group, self.raft_id, self.raft.raft.term);
-        open.retain(|index, repair| {
-            if *index < first_kept {
-                return false;
-            }
+        let first_kept = self.raft.store().first_kept();
+        self.repairs.open.retain_mut(|repair| {
             repair.wait = repair.wait.saturating_sub(1);
-            if repair.wait > 0 || looks == LOOKS_MAX {
-                return true;
-            }
-            looks += 1;
-            let Run { begin, end, .. } = repair.run;
-            // Also when nothing was written: a read may have failed for a moment.
-            if view.is_whole(&repair.run).is_ok_and(|whole| whole) {
-                *mended += 1;
-                mended_runs.push(repair.run);
-                tracing::info!(%group, pos = %begin, from = *index, to = end.index, "the log is whole again here");
-                return false;
-            }
-            (repair.written, repair.wait) = (false, PATIENCE_TICKS);
-            if peers.is_empty() {
-                return true;
-            }
-            *turn = (*turn + 1) % peers.len();
-            let mut ask =
-                Message { from, to: peers[*turn], term, index: *index, commit: end.index, ..Message::default() };
-            ask.set_msg_type(CARRIER);
-            to_send.push((ask, Vec::new()));
-            true
+            repair.run.prev.index + 1 >= first_kept
         });
-        // A start that passed over them could not see what they hold.
-        for run in mended_runs.iter().filter(|run| run.end.index > self.applied.index) {
-            let frames = view.iter(run.prev.index + 1).take_while(Result::is_ok).flatten();
-            let found = frames.take_while(|frame| frame.at.index <= run.end.index);
-            let changes = |kind| matches!(kind, FrameKind::ConfChange | FrameKind::ConfChangeV2);
-            let found = found.filter(|frame| changes(frame.kind)).map(|frame| frame.at.index);
-            self.conf_indexes.extend(found.filter(|index| *index > self.handed_to_apply));
+        let due: Vec<Repair> = self.repairs.open.extract_if(.., |repair| repair.wait == 0).take(LOOKS_MAX).collect();
+        for mut repair in due {
+            // Also when nothing was written: a read may have failed for a moment.
+            let passed_bytes = self.pass_whole_frames(&mut repair);
+            if repair.run.prev == repair.run.end {
+                self.repairs.mended += 1;
+                tracing::info!(group = %self.group, to = repair.run.end.index, "the log is whole again here");
+                continue;
+            }
+            if passed_bytes < LOOK_BYTES {
+                self.ask_for_piece(&mut repair);
+            }
+            self.repairs.open.push(repair);
         }
+    }
+
+    /// Takes the whole frames off the front of a run. Returns their bytes.
+    fn pass_whole_frames(&mut self, repair: &mut Repair) -> u64 {
+        let store = self.raft.store();
+        let whole = store.view().whole_front(&repair.run, LOOK_BYTES, |index| store.term(index).ok());
+        // A start that passed over them could not see what they hold.
+        let changes = whole.iter().filter(|header| header.changes_members() && header.index > self.handed_to_apply);
+        self.conf_indexes.extend(changes.map(|header| header.index));
+        let Some(last) = whole.last().map(Header::at) else { return 0 };
+        let passed_bytes = last.end().0 - repair.run.begin.0;
+        (repair.run.prev, repair.run.begin, repair.refusals) = (last, last.end(), 0);
+        passed_bytes
+    }
+
+    /// Asks the next member for the first frames of a run.
+    fn ask_for_piece(&mut self, repair: &mut Repair) {
+        (repair.written, repair.wait) = (false, PATIENCE_TICKS);
+        let raft = &self.raft.raft;
+        let mut peers: Vec<RaftId> = raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != self.raft_id).collect();
+        peers.sort_unstable();
+        let Some(turn) = repair.turn.checked_rem(peers.len()) else { return };
+        repair.turn = turn + 1;
+        let (index, commit) = (repair.run.prev.index + 1, repair.piece_end());
+        let mut ask =
+            Message { from: self.raft_id, to: peers[turn], term: raft.term, index, commit, ..Message::default() };
+        ask.set_msg_type(CARRIER);
+        self.repairs.to_send.push((ask, Vec::new()));
     }
 
     /// A member asks for frames, or sends them.
@@ -215,36 +245,33 @@ impl<S: Stamper> GroupCore<S> {
     }
 
     fn frames_between(&self, from: u64, to: u64) -> Option<Vec<WireFrame>> {
-        let count = usize::try_from(to.checked_sub(from)?).ok().filter(|more| *more < FRAMES_MAX)? + 1;
-        let mut bytes = 0;
-        let mut frames = Vec::new();
-        for frame in self.raft.store().view().iter(from).take(count) {
-            let frame = frame.ok()?;
-            bytes += u64::from(frame.at.len);
-            if bytes > ANSWER_BYTES_MAX {
-                return None;
-            }
-            frames.push(WireFrame { header: Header::of_frame(&frame).to_bytes(), payload: frame.payload });
-        }
-        (frames.len() == count).then_some(frames)
+        to.checked_sub(from).filter(|more| *more < FRAMES_MAX as u64)?;
+        let frames = self.raft.store().view().frames_for_repair(from, to, ANSWER_BYTES_MAX)?.into_iter();
+        Some(frames.map(|it| WireFrame { header: Header::of_frame(&it).to_bytes(), payload: it.payload }).collect())
     }
 
     fn mend(&mut self, message: &Message, sent: &[WireFrame]) {
-        let layout = self.raft.store().layout();
-        let Some(repair) = self.repairs.open.get_mut(&message.index).filter(|repair| !repair.written) else { return };
-        let proved = repair.run.prove(&layout, sent);
+        let store = self.raft.store();
+        let mut waiting = self.repairs.open.iter_mut().filter(|repair| !repair.written);
+        let Some(repair) = waiting.find(|repair| repair.run.prev.index + 1 == message.index) else { return };
+        let proved = repair.run.prove(&store.layout(), sent, |index| store.term(index).ok());
         let proved = if plant::on(Bug::RepairUnproved) { unproved(sent) } else { proved };
         let Some(frames) = proved else {
             tracing::warn!(group = %self.group, peer = message.from, from = message.index, "has not the entries that belong here");
-            // The next one is asked with the next tick.
-            repair.wait = repair.wait.min(1);
+            if repair.refusals < QUICK_REFUSALS_MAX {
+                // The next one is asked with the next tick.
+                (repair.refusals, repair.wait) = (repair.refusals + 1, 0);
+            }
             return;
         };
         (repair.written, repair.wait) = (true, WRITE_TICKS);
+        // The same member is asked for the next piece.
+        repair.turn = repair.turn.saturating_sub(1);
         if plant::on(Bug::RepairUnwritten) {
             return;
         }
-        self.repairs.jobs.push(WriteJob { rewrite: frames, reblank: repair.run.blank, ..WriteJob::default() });
+        let reblank = repair.run.blank.filter(|_| frames.last().is_some_and(|last| last.at == repair.run.end));
+        self.repairs.jobs.push(WriteJob { rewrite: frames, reblank, ..WriteJob::default() });
     }
 
     /// Hands out what is to be said and written.

@@ -259,6 +259,11 @@ impl Header {
         if rest[payload_len..].iter().any(|&byte| byte != 0) { Err(FrameError::Padding) } else { Ok(()) }
     }
 
+    /// Whether the frame carries a membership change.
+    pub(crate) fn changes_members(&self) -> bool {
+        matches!(self.kind, FrameKind::ConfChange | FrameKind::ConfChangeV2)
+    }
+
     /// The value that the next header's checksum is seeded with.
     pub fn chain(&self) -> u32 {
         self.header_crc

@@ -4,7 +4,7 @@
 //! segment's last frame as the seal record. The files can always be rebuilt from the log, so they are never synced;
 //! a checksum finds a torn one. They must never say more than the log does: a truncation deletes them first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::frame::{Layout, payload_crc};
@@ -60,6 +60,11 @@ impl SegmentIndex {
             self.samples.push(at);
         }
         self.last = at;
+    }
+
+    /// Whether `prev` and the first sample are right. They are not while a gap reaches into the segment from the one before.
+    pub(super) fn knows_its_start(&self) -> bool {
+        self.samples.first().is_some_and(|first| first.index == self.prev.index + 1)
     }
 
     /// The bytes of the `.idx` file.
@@ -141,6 +146,8 @@ fn u64_le(bytes: &[u8; 8]) -> u64 {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SparseIndex {
     segments: BTreeMap<LogPos, Arc<SegmentIndex>>,
+    /// Positions of the frames that have unknown frames right in front of them.
+    gap_ends: BTreeSet<LogPos>,
 }
 
 impl SparseIndex {
@@ -157,6 +164,7 @@ impl SparseIndex {
 
     /// Adds a frame behind damage: the frames between it and `prev` are not known.
     pub fn push_behind_gap(&mut self, layout: &Layout, prev: &FramePos, at: FramePos) {
+        self.gap_ends.insert(at.pos);
         let base = layout.base_of(at.pos);
         match self.segments.get_mut(&base) {
             Some(segment) => {
@@ -168,6 +176,31 @@ impl SparseIndex {
                 self.segments.insert(base, Arc::new(SegmentIndex::new(base, *prev, at)));
             }
         }
+    }
+
+    /// Takes in a frame that a repair has verified. Frames of a gap must come in their order; others change nothing.
+    pub(super) fn fill_gap(&mut self, layout: &Layout, prev: &FramePos, at: FramePos) {
+        self.gap_ends.remove(&at.pos);
+        let base = layout.base_of(at.pos);
+        let segment = self.segments.entry(base).or_insert_with(|| Arc::new(SegmentIndex::new(base, *prev, at)));
+        let segment = Arc::make_mut(segment);
+        if at.pos == base {
+            // A gap has one term.
+            (segment.prev, segment.runs[0].0) = (*prev, at.index);
+        }
+        if at.index > segment.last.index {
+            segment.last = at;
+        }
+        let behind = segment.samples.partition_point(|sample| sample.pos <= at.pos);
+        if segment.samples[..behind].last().is_none_or(|sample| at.pos.0 >= sample.pos.0 + STRIDE) {
+            segment.samples.insert(behind, at);
+        }
+    }
+
+    /// Index of the segment with this base, unless a gap hides some of its frames.
+    pub(super) fn segment_without_gaps(&self, base: LogPos) -> Option<&Arc<SegmentIndex>> {
+        let knows_its_end = self.segments.range(base..).nth(1).is_none_or(|(_, next)| next.knows_its_start());
+        self.segment(base).filter(|it| knows_its_end && self.gap_ends.range(base..=it.last.pos).next().is_none())
     }
 
     /// Adds the index of a full segment, read from its file.
@@ -182,7 +215,8 @@ impl SparseIndex {
 
     /// Drops every frame behind `cut`, and every frame when `cut` is the one before the first.
     pub fn truncate(&mut self, cut: &FramePos) {
-        self.segments.retain(|_, segment| segment.prev.index < cut.index);
+        self.gap_ends.retain(|pos| *pos < cut.end());
+        self.segments.retain(|_, segment| segment.samples[0].index <= cut.index);
         let Some(mut entry) = self.segments.last_entry() else { return };
         if entry.get().last.index <= cut.index {
             return;
@@ -203,7 +237,7 @@ impl SparseIndex {
         let candidates = self.segments.values();
         // Bases ascend with indexes; a binary search over the map's keys is not possible by index, so walk from the
         // back: look-ups are mostly near the end, and a log has few segments.
-        let segment = candidates.rev().find(|segment| segment.prev.index < index)?;
+        let segment = candidates.rev().find(|segment| segment.samples[0].index <= index)?;
         let at = segment.samples.partition_point(|sample| sample.index <= index);
         segment.samples.get(at.checked_sub(1)?).copied()
     }

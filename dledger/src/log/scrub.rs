@@ -2,7 +2,8 @@
 //!
 //! A *run* is what lies behind one frame that the index in memory knows, up to the next such frame: some 64 KiB. Both
 //! are known with their chain values, so bytes from a peer can be proved to be those that were here before: every header is
-//! chained to the one before it, from the known frame on, and the last one must be the known end.
+//! chained to the one before it, from the known frame on, and has the term that this log knows for its index. Equal index and
+//! term mean an equal entry (Raft's log matching), so the front of a long run is proved without its end.
 
 use rustix::io::Errno;
 
@@ -59,9 +60,19 @@ impl Run {
         Ok(at == self.end)
     }
 
-    /// The frames of this run as they must be written, made from what a peer sent; `None` when these are not the frames
-    /// that belong here.
-    pub fn prove(&self, layout: &Layout, sent: &[WireFrame]) -> Option<Vec<FrameBytes>> {
+    /// Whether a frame that is chained to the front of the run belongs into it.
+    pub(super) fn admits(&self, at: &FramePos, term_of: impl Fn(u64) -> Option<u64>) -> bool {
+        *at == self.end || (at.index < self.end.index && at.end() <= self.end.pos && term_of(at.index) == Some(at.term))
+    }
+
+    /// The first frames of this run as they must be written, made from what a peer sent; `None` when these are not the frames
+    /// that belong here. `term_of` tells the term of an index in this replica's log.
+    pub fn prove(
+        &self,
+        layout: &Layout,
+        sent: &[WireFrame],
+        term_of: impl Fn(u64) -> Option<u64>,
+    ) -> Option<Vec<FrameBytes>> {
         let mut frames: Vec<FrameBytes> = Vec::with_capacity(sent.len());
         for wire in sent {
             let header = Header::decode(&wire.header).ok()?;
@@ -74,7 +85,7 @@ impl Run {
                 blank: None,
             });
         }
-        frames.last().is_some_and(|last| last.at == self.end).then_some(frames)
+        frames.last().is_some_and(|last| self.admits(&last.at, term_of)).then_some(frames)
     }
 }
 
@@ -150,11 +161,13 @@ mod tests {
         }
         let run = Run { prev: at[1], begin: at[1].end(), end: at[4], blank: None };
         let good = &sent[1..4];
-        let frames = run.prove(&layout, good).expect("these are they");
+        let frames = run.prove(&layout, good, |_| Some(1)).expect("these are they");
         assert_eq!(frames.iter().map(|frame| frame.at).collect::<Vec<_>>(), at[2..=4]);
 
-        for wrong in [&sent[1..3], &sent[1..5], &sent[0..4], &sent[2..4], &[]] {
-            assert!(run.prove(&layout, wrong).is_none());
+        assert_eq!(run.prove(&layout, &sent[1..3], |_| Some(1)).map(|front| front.len()), Some(2));
+        assert!(run.prove(&layout, &sent[1..3], |_| Some(2)).is_none(), "the front of another leader's suffix");
+        for wrong in [&sent[1..5], &sent[0..4], &sent[2..4], &[]] {
+            assert!(run.prove(&layout, wrong, |_| Some(1)).is_none());
         }
         // Another history with the same numbers, lengths and checksums of its own.
         for n in 0..3 {
@@ -163,12 +176,12 @@ mod tests {
             let (_, header, _) = make_header(&layout, &prev, prev.index + 1, 1, FrameKind::Messages, 1, &other);
             let mut mixed = good.to_vec();
             mixed[n] = WireFrame { header, payload: other.into() };
-            assert!(run.prove(&layout, &mixed).is_none(), "frame {n}");
+            assert!(run.prove(&layout, &mixed, |_| Some(1)).is_none(), "frame {n}");
         }
         for bit in 0..48 * 8 {
             let mut mixed = good.to_vec();
             mixed[0].header[bit / 8] ^= 1 << (bit % 8);
-            assert!(run.prove(&layout, &mixed).is_none(), "bit {bit}");
+            assert!(run.prove(&layout, &mixed, |_| Some(1)).is_none(), "bit {bit}");
         }
     }
 }

@@ -5,6 +5,7 @@
 //! inside guards the list of segments and the sparse index; it is held for look-ups, never across a read of the disk.
 
 mod cold;
+mod repair;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -226,7 +227,7 @@ impl LogView {
 
     /// The index file's content for a full segment.
     pub(super) fn encode_idx(&self, base: LogPos) -> Option<Vec<u8>> {
-        self.shared.inner.read().index.segment(base).map(|segment| segment.encode(&self.shared.layout))
+        self.shared.inner.read().index.segment_without_gaps(base).map(|segment| segment.encode(&self.shared.layout))
     }
 }
 
@@ -265,7 +266,7 @@ impl LogView {
         if base == inner.first.pos {
             return Some(inner.first);
         }
-        let prev = inner.index.segment(base)?.prev;
+        let prev = inner.index.segment(base).filter(|segment| segment.knows_its_start())?.prev;
         Some(FirstFrame { index: prev.index + 1, pos: base, prev_term: prev.term, prev_chain: prev.chain })
     }
 

@@ -1,6 +1,7 @@
-//! Bits that flip below the commit index, on one node at a time, and their repair; and peers that send something else than what
+//! Bits that flip below the commit index, in several places of one node at a time, and their repair; and peers that send something else than what
 //! was asked for.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use rand::Rng;
@@ -18,46 +19,71 @@ use crate::log::{Header, Layout};
 use crate::transport::codec::PeerMessage;
 use crate::types::{LogPos, RaftId};
 
-/// A byte that has gone bad.
+/// Bits that flip at once, at most.
+const FLIPS_MAX: usize = 4;
+
+/// The bad bytes of one node.
 #[derive(Debug)]
 pub(super) struct Rot {
     pub(super) node: RaftId,
+    flips: Vec<Flip>,
+}
+
+/// A byte that has gone bad.
+#[derive(Debug)]
+struct Flip {
     run: Run,
     path: PathBuf,
     offset: u64,
     before: u8,
     bad: u8,
+    /// Whether [`Rot::show`] has put the good byte into the cache.
+    hidden: Cell<bool>,
+}
+
+impl Flip {
+    fn undo(&self, disk: &SimFs) {
+        // Its segment may have been given up meanwhile.
+        disk.heal_byte(&self.path, self.offset, self.bad, self.before);
+    }
+
+    fn shows(&self, disk: &SimFs) -> bool {
+        disk.cached(&self.path, self.offset, 1).is_some_and(|byte| byte[0] == self.bad)
+    }
 }
 
 impl Rot {
     /// As if it had never happened.
     pub(super) fn undo(&self, disk: &SimFs) {
-        // Its segment may have been given up meanwhile.
-        disk.heal_byte(&self.path, self.offset, self.bad, self.before);
+        self.flips.iter().for_each(|flip| flip.undo(disk));
     }
 
     /// Whether a reader meets it.
     pub(super) fn shows(&self, disk: &SimFs) -> bool {
-        disk.cached(&self.path, self.offset, 1).is_some_and(|byte| byte[0] == self.bad)
+        self.flips.iter().any(|flip| flip.shows(disk))
     }
 
-    /// Has readers meet it, or not.
+    /// Hides the bad bytes from readers, or brings the hidden ones back.
     pub(super) fn show(&self, disk: &SimFs, shows: bool) {
-        disk.set_cached(&self.path, self.offset, if shows { self.bad } else { self.before });
+        for flip in self.flips.iter().filter(|flip| if shows { flip.hidden.get() } else { flip.shows(disk) }) {
+            flip.hidden.set(!shows);
+            disk.set_cached(&flip.path, flip.offset, if shows { flip.bad } else { flip.before });
+        }
     }
 }
 
 impl<H: Host> World<H> {
     /// A bit flips on a running node whose log was seen to be on its disk, if no other one has. Returns whether it did.
     pub(super) fn rot(&mut self, id: RaftId) -> bool {
-        if !self.may_lose(id) {
-            // What is damaged does not lead before it is mended, by a leader.
-            return false;
-        }
+        // What is damaged does not lead before it is mended, by a leader.
+        self.rot.is_none() && self.may_lose(id) && self.flip(id)
+    }
+
+    fn flip(&mut self, id: RaftId) -> bool {
         let verified = self.checks.verified(id);
         let World { nodes, rot_rng: rng, plan, rot, .. } = self;
         let node = &nodes[id as usize - 1];
-        let Some(live) = node.live.as_ref().filter(|_| rot.is_none() && !node.disk.is_off()) else {
+        let Some(live) = node.live.as_ref().filter(|_| !node.disk.is_off()) else {
             return false;
         };
         let until = live.core.applied_index().min(verified);
@@ -71,10 +97,14 @@ impl<H: Host> World<H> {
         let layout = Layout { segment_size: plan.segment_size };
         let base = layout.base_of(pos);
         let (path, offset) = (segment_path(Path::new(DIR), base), pos.0 - base.0);
+        let flips = &mut rot.get_or_insert(Rot { node: id, flips: Vec::new() }).flips;
+        if flips.iter().any(|flip| flip.path == path && flip.offset == offset) {
+            return false;
+        }
         let before = node.disk.cached(&path, offset, 1).expect("the log lies there")[0];
         let bit = rng.random_range(0..8);
         node.disk.flip_bit(&path, offset, bit);
-        *rot = Some(Rot { node: id, run, path, offset, before, bad: before ^ (1 << bit) });
+        flips.push(Flip { run, path, offset, before, bad: before ^ (1 << bit), hidden: Cell::new(false) });
         self.trace("rot", id, pos.0);
         self.count("rot");
         true
@@ -121,8 +151,12 @@ impl<H: Host> World<H> {
     pub(super) fn scrub(&mut self, id: RaftId, run: u64) -> Result<(), Violation> {
         debug_assert_eq!(run, self.node(id).run);
         self.plan_scrub(id);
-        if self.faults_on && self.rot_rng.random_ratio(1, 30) {
-            self.rot(id);
+        if self.faults_on && self.rot_rng.random_ratio(1, 30) && self.rot(id) {
+            for _ in 0..self.rot_rng.random_range(0..FLIPS_MAX) {
+                if self.flip(id) {
+                    self.count("rot in several places");
+                }
+            }
         }
         if self.node(id).disk.is_off() {
             // Its planned power-off has come: nothing can be read, and it dies with the next call.
@@ -150,21 +184,24 @@ impl<H: Host> World<H> {
             }
             None => live.scrubbed = LogPos(0),
         }
-        let World { nodes, rot, .. } = self;
+        self.forget_mended(id);
+        Ok(())
+    }
+
+    fn forget_mended(&mut self, id: RaftId) {
+        let World { nodes, rot: Some(rot), .. } = self else { return };
+        let node = &nodes[rot.node as usize - 1];
         // What any member has given up already need not be mended, and nobody may have it any more.
         let first = nodes.iter().filter_map(|node| node.live.as_ref()).map(|live| live.view.first().0).max();
-        if let Some(void) = rot.take_if(|rot| Some(rot.run.end.index) < first) {
-            void.undo(&nodes[void.node as usize - 1].disk);
+        rot.flips.extract_if(.., |flip| Some(flip.run.end.index) < first).for_each(|void| void.undo(&node.disk));
+        let open = rot.flips.len();
+        if let Some(live) = node.live.as_ref().filter(|_| node.id == id) {
+            // Not before the good bytes are synced: a power cut would bring the bad one back.
+            let on_disk = |flip: &Flip| node.disk.durable(&flip.path, flip.offset, 1) == Some(vec![flip.before]);
+            rot.flips.retain(|flip| !(on_disk(flip) && live.view.is_whole(&flip.run).unwrap_or(false)));
         }
-        let live = nodes[id as usize - 1].live.as_ref().expect("it runs");
-        let disk = &nodes[id as usize - 1].disk;
-        let gone = |run: &Run| run.end.index < live.view.first().0;
-        // Not before the good bytes are synced: a power cut would bring the bad one back.
-        let on_disk = |rot: &Rot| disk.durable(&rot.path, rot.offset, 1).is_some_and(|byte| byte[0] == rot.before);
-        let mended = |rot: &Rot| gone(&rot.run) || (on_disk(rot) && live.view.is_whole(&rot.run).unwrap_or(false));
-        if rot.take_if(|rot| rot.node == id && mended(rot)).is_some() {
+        if self.rot.take_if(|rot| rot.flips.is_empty()).is_some() && open > 0 {
             self.count("rot mended");
         }
-        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 
 mod bounds;
 mod caches;
+mod damage;
 mod disks;
 mod replayed;
 mod rig;

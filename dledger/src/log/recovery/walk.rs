@@ -97,29 +97,34 @@ fn behind_damage(
         if let Some(at) = at
             && at.term == prev.term
             && (prev.index + 2..=meta.durable.index).contains(&at.index)
-            && leads_to_durable(place, scanner, at, meta)?
         {
-            // Not the very next one: its header does not continue the log, although its checksum may lead to the one behind it.
-            return Ok(Some(at));
+            let reached = end_of_chain(place, scanner, at, meta)?;
+            if reached == meta.durable {
+                // Not the very next one: its header does not continue the log, although its checksum may lead to the one behind it.
+                return Ok(Some(at));
+            }
+            // Each frame of this chain would lead to the same further damage.
+            pos = reached.pos;
         }
         pos = pos + ALIGN;
     }
     Ok(None)
 }
 
-fn leads_to_durable(
+/// The last frame that is chained to `at`, up to the durable index.
+fn end_of_chain(
     place: &Place<'_>,
     scanner: &mut Scanner<'_>,
     mut at: FramePos,
     meta: &Meta,
-) -> Result<bool, RecoveryError> {
+) -> Result<FramePos, RecoveryError> {
     while at.index < meta.durable.index {
         match scanner.next(&at, Check::Header).map_err(|error| place.io_error(error))? {
             Ok((header, _)) => at = header.at(),
-            Err(_) => return Ok(false),
+            Err(_) => break,
         }
     }
-    Ok(at == meta.durable)
+    Ok(at)
 }
 
 /// The index file of a full segment, when it is there, valid, continues `prev`, and its seal record is the header that

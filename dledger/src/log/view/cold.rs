@@ -10,6 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::super::frame::FRAME_LEN_MAX;
+use super::super::index::STRIDE;
 use super::super::scan::{NotNext, SegmentSource};
 use super::super::scrub::Run;
 use super::{LogView, ViewError};
@@ -21,6 +23,9 @@ const KEPT_BYTES_MAX: u64 = 8 << 20;
 /// Bytes that are fetched at a time for who goes through the log. Disks of virtual machines count operations, and let everybody wait who
 /// comes behind the last one that they allow, syncs too. Divides the size of every segment.
 const FETCHED: u64 = 1 << 20;
+
+/// The longest run of an index without gaps. A longer one is left to a repair, which verifies it piece by piece.
+const RUN_BYTES_MAX: u64 = STRIDE + 2 * FRAME_LEN_MAX as u64;
 
 /// Damaged runs that readers have met and that wait to be taken.
 const DAMAGED_RUNS_MAX: usize = 64;
@@ -91,6 +96,9 @@ impl LogView {
 
     /// The frames of a run, read at once; `None` when they are not as they were written.
     fn load_whole(&self, run: &Run) -> Result<Option<Vec<u8>>, ViewError> {
+        if run.frames_len() > RUN_BYTES_MAX {
+            return Ok(None);
+        }
         self.fetch_next(run);
         let mut scanner = self.scanner_with(false, run.frames_len() as usize);
         let whole = run.has_its_frames(&mut scanner, |_| {}).map_err(|error| self.io_error(error))?;
