@@ -78,6 +78,8 @@ pub enum Bug {
     ScrubReadsAhead,
     /// A damaged run is asked for as a whole, also when no answer can hold it.
     RepairInOnePiece,
+    /// A start without a state verifies the whole log before the replica answers.
+    StartReadsAll,
     /// A snapshot is switched to before its files are synced (breaks R8).
     SnapshotNotSynced,
     /// A snapshot carries the members at birth, not those at its index.
@@ -110,7 +112,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 49] = [
+    pub const ALL: [Bug; 50] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -146,6 +148,7 @@ impl Bug {
         Bug::SnapshotLeavesHole,
         Bug::ScrubReadsAhead,
         Bug::RepairInOnePiece,
+        Bug::StartReadsAll,
         Bug::SnapshotNotSynced,
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,
@@ -200,6 +203,7 @@ impl Bug {
             Bug::SnapshotLeavesHole => "snapshot-leaves-hole",
             Bug::ScrubReadsAhead => "scrub-reads-ahead",
             Bug::RepairInOnePiece => "repair-in-one-piece",
+            Bug::StartReadsAll => "start-reads-all",
             Bug::SnapshotNotSynced => "snapshot-not-synced",
             Bug::SnapshotForgetsMembers => "snapshot-forgets-members",
             Bug::SnapshotNotReported => "snapshot-not-reported",

@@ -15,6 +15,7 @@ use crate::fs::Fs;
 use crate::group::{Clock, Flush, GroupCore, GroupError, GroupStart, GroupTuning, at_birth};
 use crate::log::meta::{GroupConstants, Identity, Member, Meta, MetaError, MetaFile};
 use crate::log::recovery::{Recovered, RecoveryError, TailState, recover};
+use crate::log::scrub::{Run, Survey};
 use crate::log::segment::SegmentSupply;
 use crate::log::view::{LogView, ViewError};
 use crate::log::writer::LogWriter;
@@ -22,7 +23,7 @@ use crate::log::{Doubts, Reader};
 use crate::plant::{self, Bug};
 use crate::seam::{AppliedState, ApplyError, MemberInfo, Stamper, StateMachine};
 use crate::snapshot::{Giver, install};
-use crate::types::{GroupId, RaftId};
+use crate::types::{FramePos, GroupId, LogPos, RaftId};
 
 /// Where and how a replica is opened.
 pub struct OpenReplica<'a> {
@@ -185,7 +186,7 @@ pub fn open<S: Stamper, M: StateMachine>(
     let recovered = recover(fs, dir, &meta)?;
     let (tail, term_runs, tail_state) = (recovered.tail, recovered.term_runs.clone(), recovered.tail_state);
     let recovery_read_bytes = recovered.read_bytes;
-    let mut damage = recovered.damage.clone();
+    let gaps = recovered.damage.clone();
     if tail_state != TailState::Clean {
         tracing::warn!(%group, ?tail_state, ?tail, "cut an unfinished write off the end of the log");
     }
@@ -244,7 +245,12 @@ pub fn open<S: Stamper, M: StateMachine>(
     if is_lost(&applier, &meta) {
         tracing::warn!(%group, first = meta.first.index, "the state is gone, and so is the log that it was made of: another member's is needed");
     }
-    damage.extend(view.damaged_behind(&applier.applied().at));
+    let Survey { damage, conf_indexes } = if is_lost(&applier, &meta) && !plant::on(Bug::StartReadsAll) {
+        // Nothing of this log is applied: a snapshot replaces it.
+        Survey { damage: gaps, ..Survey::default() }
+    } else {
+        survey(&counted_view, &applier.applied().at, meta.commit_hint, &tuning, gaps)
+    };
     let identity = meta.identity;
     let giver = Giver::new(fs, dir, group, meta.constants, at_birth(&meta.birth_members), view.clone());
     let start = GroupStart {
@@ -254,6 +260,7 @@ pub fn open<S: Stamper, M: StateMachine>(
         view: view.clone(),
         applied: applier.applied(),
         damage,
+        conf_indexes,
         stamper,
         seed,
         addresses,
@@ -261,6 +268,21 @@ pub fn open<S: Stamper, M: StateMachine>(
     let mut core = GroupCore::new(start, tuning, clock)?;
     core.keep_log_from(applier.machine().keep_from());
     Ok(Replica { core, writer, applier, view, giver, meta, tail_state, identity })
+}
+
+/// Verifies the unapplied entries that Raft may read: those behind the commit index, and the apply lag in front of it with
+/// which a replica may still campaign (`Raft::hup` in raft 0.7 reads them, and panics at an error). Apply verifies older entries
+/// as it reads them, and waits for a repair. `gaps` are the damaged runs that recovery has found.
+fn survey(view: &LogView, applied: &FramePos, commit_hint: u64, tuning: &GroupTuning, mut gaps: Vec<Run>) -> Survey {
+    // The commit index starts in front of unapplied damage.
+    let unapplied = gaps.iter().filter(|gap| gap.end.index > applied.index);
+    let commit = unapplied.map(|gap| gap.prev.index).fold(commit_hint, u64::min);
+    let lag_bytes = if plant::on(Bug::StartReadsAll) { u64::MAX } else { tuning.apply_lag_bytes_max };
+    let from = LogPos(view.near(commit).map_or(0, |at| at.pos.0.saturating_sub(lag_bytes)));
+    let mut survey = view.survey(from.max(applied.pos), applied.index);
+    gaps.retain(|gap| survey.damage.iter().all(|run| run.end != gap.end));
+    survey.damage.append(&mut gaps);
+    survey
 }
 
 /// Whether the log that the state would have to be made of has been given up.

@@ -12,16 +12,14 @@ use std::time::Duration;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry};
 
-use raft::{GetEntriesContext, StateRole, Storage as _};
+use raft::StateRole;
 
 use super::members::{self, ADDRESS_MAX, MEMBERS_MAX};
 use super::{ApplyTask, GroupCore, GroupError, Outputs, conf_state_membership};
 use crate::entry;
 use crate::log::meta::Member;
-use crate::log::scrub::Run;
 use crate::plant::{self, Bug};
 use crate::seam::{MemberInfo, Membership, Stamper};
-use crate::storage::{COLD_READ_MAX, GroupStorage};
 use crate::types::{Frame, RaftId};
 
 /// A member that was not heard of for so long, three heartbeats, counts as gone when a change is judged. One whose connection broke
@@ -464,26 +462,6 @@ fn check_addresses(info: &MemberInfo) -> Result<(), ChangeError> {
         }
     }
     Ok(())
-}
-
-/// Indexes of the membership changes behind `applied` in a recovered log.
-pub(super) fn scan(storage: &GroupStorage, applied: u64, damage: &[Run]) -> Result<BTreeSet<u64>, String> {
-    let last = storage.tail().index;
-    let mut found = BTreeSet::new();
-    let mut next = applied + 1;
-    while next <= last {
-        // What lies there is looked at when it is mended; nothing behind it is committed before.
-        if let Some(run) = damage.iter().find(|run| (run.prev.index + 1..=run.end.index).contains(&next)) {
-            next = run.end.index + 1;
-            continue;
-        }
-        let end = damage.iter().map(|run| run.prev.index + 1).filter(|first| *first > next).min().unwrap_or(last + 1);
-        let entries = storage.entries(next, end, COLD_READ_MAX, GetEntriesContext::empty(false));
-        let entries = entries.map_err(|error| format!("cannot read entries {next}.. of its log: {error}"))?;
-        found.extend(entries.iter().filter(|entry| entry::is_conf_change(entry)).map(|entry| entry.index));
-        next += entries.len() as u64;
-    }
-    Ok(found)
 }
 
 /// The change that an entry of the log holds. It came from a proposal of ours, checked by checksums since.

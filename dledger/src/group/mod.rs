@@ -83,6 +83,8 @@ pub struct GroupStart<S> {
     pub applied: AppliedState,
     /// Damaged parts of the log, to be mended from another member.
     pub damage: Vec<Run>,
+    /// Indexes of unapplied membership changes: at least all behind the commit index, outside of `damage`.
+    pub conf_indexes: BTreeSet<u64>,
     /// The layer above.
     pub stamper: S,
     /// Seed of the election time-outs.
@@ -220,7 +222,8 @@ impl<S: Stamper> GroupCore<S> {
     /// # Errors
     /// [`GroupError::Start`] when the state machine is ahead of the log, or raft-rs refuses the state.
     pub fn new(start: GroupStart<S>, tuning: GroupTuning, clock: Clock) -> Result<Self, GroupError> {
-        let GroupStart { mut meta, tail, term_runs, view, applied, damage, stamper, seed, addresses } = start;
+        let GroupStart { mut meta, tail, term_runs, view, applied, damage, conf_indexes, stamper, seed, addresses } =
+            start;
         let group = meta.identity.group;
         let raft_id = meta.identity.raft_id;
         let refuse = |reason: String| GroupError::Start { group, reason };
@@ -267,7 +270,6 @@ impl<S: Stamper> GroupCore<S> {
                 )));
             }
         }
-        let conf_indexes = membership::scan(&storage, applied.at.index, &damage).map_err(refuse)?;
         let config = RaftConfig {
             id: raft_id,
             election_tick: tuning.election_ticks,

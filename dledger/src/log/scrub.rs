@@ -5,6 +5,8 @@
 //! chained to the one before it, from the known frame on, and has the term that this log knows for its index. Equal index and
 //! term mean an equal entry (Raft's log matching), so the front of a long run is proved without its end.
 
+use std::collections::BTreeSet;
+
 use rustix::io::Errno;
 
 use super::costs::Reader;
@@ -89,6 +91,14 @@ impl Run {
     }
 }
 
+/// What a start finds among the entries that are not applied yet.
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    pub(crate) damage: Vec<Run>,
+    /// Indexes of the membership changes. A repair reports those inside a damaged run.
+    pub(crate) conf_indexes: BTreeSet<u64>,
+}
+
 impl LogView {
     /// The run that begins behind this position, or holds it, among frames up to the index `until`; `None` when there is
     /// none.
@@ -97,17 +107,25 @@ impl LogView {
         (run.end.index <= until && run.end.end() <= self.published()).then_some(run)
     }
 
-    /// The damaged runs that hold entries behind `applied`, or those around it: what a start will read.
-    pub fn damaged_behind(&self, applied: &FramePos) -> Vec<Run> {
-        let mut damaged = Vec::new();
-        let mut pos = applied.pos;
+    /// Verifies the runs from `pos` to the end of the log in one pass, and reports on the entries behind the index `applied`.
+    /// It reads through the page cache, as apply will.
+    pub(crate) fn survey(&self, mut pos: LogPos, applied: u64) -> Survey {
+        let mut survey = Survey::default();
+        let mut scanner = self.scanner_with(false, READ_CHUNK).settled_until(self.published());
         while let Some(run) = self.run_from(pos, u64::MAX) {
-            if run.end.index > applied.index && !self.is_whole(&run).unwrap_or(false) {
-                damaged.push(run);
-            }
             pos = run.end.end();
+            if run.end.index <= applied {
+                continue;
+            }
+            let mut changes = Vec::new();
+            let note = |header: &Header| changes.extend(header.changes_members().then_some(header.index));
+            if run.has_its_frames(&mut scanner, note).unwrap_or(false) {
+                survey.conf_indexes.extend(changes.into_iter().filter(|index| *index > applied));
+            } else {
+                survey.damage.push(Run { blank: None, ..run });
+            }
         }
-        damaged
+        survey
     }
 
     /// Whether a run is on the disk as it was written. Full segments are read from the disk itself, not from the page cache.

@@ -10,4 +10,5 @@ mod rig;
 mod rounds;
 mod salvaged;
 mod snapshots;
+mod start_reads;
 mod starts;

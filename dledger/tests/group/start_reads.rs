@@ -1,0 +1,44 @@
+//! Bytes that a start without a state reads. No group of the node votes or answers meanwhile.
+
+use ledgermq_dledger::group::GroupTuning;
+use ledgermq_dledger::log::Reader;
+
+use super::disks::{ALL, Trio};
+use super::rig::{others, place};
+
+const SEGMENT_BYTES: u64 = 1 << 20;
+const APPLY_LAG_BYTES: u64 = 1 << 20;
+
+/// Recovery reads the newest segment: its front once, and the rest from the cache, from the disk, and for evidence.
+const RECOVERY_BYTES_MAX: u64 = 3 * SEGMENT_BYTES;
+
+/// A group with 16 MB of log, and one of its followers.
+fn long_log() -> (Trio, u64) {
+    let mut trio =
+        Trio::new(SEGMENT_BYTES, GroupTuning { apply_lag_bytes_max: APPLY_LAG_BYTES, ..GroupTuning::default() });
+    trio.commit(800, 20_000);
+    let [follower, _] = others(trio.leader);
+    (trio, follower)
+}
+
+#[test]
+fn a_start_that_rebuilds_its_state_leaves_old_entries_and_their_damage_to_apply() {
+    let (mut trio, follower) = long_log();
+    trio.damage(follower, [20, 300]);
+    let read = trio.restart(follower);
+    assert!(read <= RECOVERY_BYTES_MAX + APPLY_LAG_BYTES, "{read} bytes");
+    let counted = trio.all[place(follower)].view.read_bytes(Reader::Start);
+    assert!((read - read / 20..=read).contains(&counted), "{counted} of {read} bytes are counted");
+    trio.pass_seconds(5, &ALL);
+    trio.assert_sound(follower);
+}
+
+#[test]
+fn a_start_that_needs_a_snapshot_reads_only_the_end_of_its_log() {
+    let (mut trio, follower) = long_log();
+    let one = &mut trio.all[place(follower)];
+    one.writer.remove_before(one.view.segment_starts()[1]).unwrap();
+    let read = trio.restart(follower);
+    assert!(trio.all[place(follower)].core.is_stateless());
+    assert!(read <= RECOVERY_BYTES_MAX, "{read} bytes");
+}
