@@ -9,6 +9,7 @@ mod log_crash;
 mod log_damage;
 mod log_formats;
 mod log_frame_law;
+mod log_holes;
 mod log_model;
 mod log_planted;
 mod log_prefix;

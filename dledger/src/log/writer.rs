@@ -4,6 +4,7 @@
 //! `fdatasync` per touched segment (R2). Several [`LogWriter::write`]s may share one [`LogWriter::sync`]. After any
 //! error it refuses all further work: nothing is retried, the process must end.
 
+mod cut_copy;
 mod install;
 mod job;
 
@@ -98,6 +99,9 @@ impl LogWriter {
             // Before the bytes that raised the doubt are gone, and in both slots: rot in one must not bring a vote back.
             writer.meta.doubts |= Doubts::SUSPECT_TAIL;
             writer.meta_file.store_both(&writer.meta)?;
+            if let Some((pos, len)) = mend.zero {
+                writer.keep_cut_copy(pos + len);
+            }
         }
         if let Some((pos, len)) = mend.zero {
             writer.write_zeros(pos, len)?;

@@ -1,0 +1,52 @@
+//! A copy of the bytes that a start cuts off behind a hole.
+//!
+//! Disks that lie about their flushes lose different pages. Together the members may still have every acknowledged frame, until
+//! each start has zeroed its part. The copies keep these frames for an operator. The program never reads them: a frame behind
+//! a hole has no proof that it was committed.
+
+use std::io;
+use std::path::Path;
+
+use super::LogWriter;
+use crate::fs::{self, OpenMode};
+use crate::log::recovery::EVIDENCE_WINDOW;
+use crate::types::LogPos;
+
+/// A copy lies in the group's folder as `cut-<run>-<position of its first byte>`.
+const PREFIX: &str = "cut-";
+
+/// Copies that are kept. A start that dies while it zeroes leaves a second, poorer copy, which must not replace the first.
+const COPIES_MAX: usize = 3;
+
+/// Free bytes that a copy leaves to the log and the state.
+const LEFT_FREE_BYTES: u64 = 64 << 20;
+
+impl LogWriter {
+    /// Copies the bytes between the tail and `end`. A failure does not hold the start up.
+    pub(super) fn keep_cut_copy(&self, end: LogPos) {
+        let begin = self.tail.end();
+        let path = self.dir.join(format!("{PREFIX}{:020}-{:020}", self.meta.run, begin.0));
+        match self.write_cut_copy(&path, begin, end.min(begin + EVIDENCE_WINDOW)) {
+            Ok(()) => tracing::warn!(path = %path.display(), "kept a copy of the bytes that are cut off the log"),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot copy the bytes that are cut off the log")
+            }
+        }
+    }
+
+    fn write_cut_copy(&self, path: &Path, begin: LogPos, end: LogPos) -> io::Result<()> {
+        if self.fs.free_bytes(&self.dir)? < end.0 - begin.0 + LEFT_FREE_BYTES {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        for old in self.fs.list(&self.dir)?.iter().rev().filter(|name| name.starts_with(PREFIX)).skip(COPIES_MAX - 1) {
+            self.fs.remove_file(&self.dir.join(old))?;
+        }
+        let copy = self.fs.open(path, OpenMode::CreateNew)?;
+        for (&base, segment) in self.segments.range(self.layout.base_of(begin)..end) {
+            let (from, to) = (begin.max(base), end.min(base + self.layout.segment_size));
+            fs::copy(&*segment.file, from.0 - base.0..to.0 - base.0, &*copy, from.0 - begin.0)?;
+        }
+        copy.sync_data()?;
+        self.fs.sync_dir(&self.dir)
+    }
+}

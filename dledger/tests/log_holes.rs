@@ -1,0 +1,64 @@
+//! A hole near the end of the log, with frames behind it.
+
+use ledgermq_dledger::LogPos;
+use ledgermq_dledger::fs::OpenMode;
+use ledgermq_dledger::log::segment::segment_path;
+use ledgermq_dledger::log::{Doubts, TailState};
+use ledgermq_dledger::sim::disk::{SECTOR, SimFs};
+
+use crate::log_support::{Bed, Entry, SMALL, append, reference_bytes, segment_bytes};
+
+fn entries(count: u8) -> Vec<Entry> {
+    (1..=count).map(|n| Entry::new(1, vec![n; 2_500])).collect()
+}
+
+/// Syncs a job. Then the disk loses one sector of the first segment.
+fn sync_and_lose(bed: &Bed, job: &[Entry], sector: u64) {
+    let mut writer = bed.open().unwrap();
+    writer.write(&append(&writer, &bed.layout, job)).unwrap();
+    writer.sync().unwrap();
+    let file = bed.fs.open(&segment_path(&bed.dir, LogPos(0)), OpenMode::ReadWrite).unwrap();
+    file.write_at(&[&[0; SECTOR]], sector * SECTOR as u64).unwrap();
+    file.sync_data().unwrap();
+}
+
+/// Position and bytes of each copy, oldest first.
+fn copies(disk: &SimFs) -> Vec<(usize, Vec<u8>)> {
+    let copy = |path: std::path::PathBuf| {
+        let (_, pos) = path.file_name()?.to_str()?.strip_prefix("cut-")?.split_once('-')?;
+        Some((pos.parse().unwrap(), disk.durable(&path, 0, disk.contents(&path)?.len())?))
+    };
+    disk.paths().into_iter().filter_map(copy).collect()
+}
+
+/// Each start would zero its part of what the members still have together.
+#[test]
+fn disks_that_lost_different_sectors_still_have_everything_after_their_starts() {
+    let job = entries(10);
+    let mut together = vec![0; 2 * SMALL as usize];
+    let mut expected = Vec::new();
+    for sector in [6, 12, 18] {
+        let (disk, bed) = Bed::sim(SMALL);
+        sync_and_lose(&bed, &job, sector);
+        assert!(bed.open().unwrap().tail().index < 4);
+        for (pos, bytes) in copies(&disk).into_iter().chain([(0, segment_bytes(&bed))]) {
+            together[pos..].iter_mut().zip(bytes).for_each(|(all, byte)| *all |= byte);
+        }
+        expected = reference_bytes(&bed.layout, &job);
+    }
+    assert!(together.starts_with(&expected));
+}
+
+#[test]
+fn copies_are_few_and_a_full_disk_starts_without_one() {
+    let (disk, bed) = Bed::sim(SMALL);
+    for sector in [1, 6, 11, 16, 21] {
+        sync_and_lose(&bed, &entries(4), sector);
+    }
+    let kept = copies(&disk);
+    assert_eq!(kept.iter().map(|(pos, _)| pos / 2_500).collect::<Vec<_>>(), [1, 2, 3]);
+    disk.set_capacity(Some(1 << 20));
+    let (writer, state) = bed.open_with_state().unwrap();
+    assert_eq!((state, writer.meta().doubts), (TailState::TornJob, Doubts::SUSPECT_TAIL));
+    assert_eq!(copies(&disk), kept);
+}
