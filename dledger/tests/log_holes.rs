@@ -4,7 +4,7 @@ use ledgermq_dledger::LogPos;
 use ledgermq_dledger::fs::OpenMode;
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::log::{Doubts, TailState};
-use ledgermq_dledger::sim::disk::{SECTOR, SimFs};
+use ledgermq_dledger::sim::disk::{Fate, SECTOR, SimFs, Unsynced};
 
 use crate::log_support::{Bed, Entry, SMALL, append, reference_bytes, segment_bytes};
 
@@ -61,4 +61,22 @@ fn copies_are_few_and_a_full_disk_starts_without_one() {
     let (writer, state) = bed.open_with_state().unwrap();
     assert_eq!((state, writer.meta().doubts), (TailState::TornJob, Doubts::SUSPECT_TAIL));
     assert_eq!(copies(&disk), kept);
+}
+
+/// The reason why a torn job is a doubt. No mark inside the job could tell the two apart: it is written before the sync.
+#[test]
+fn a_torn_job_looks_like_an_acknowledged_job_that_lost_a_sector() {
+    let (acknowledged, bed) = Bed::sim(SMALL);
+    sync_and_lose(&bed, &entries(4), 6);
+
+    let (torn, bed) = Bed::sim(SMALL);
+    let mut writer = bed.open().unwrap();
+    writer.write(&append(&writer, &bed.layout, &entries(4))).unwrap();
+    torn.power_cut_with(&mut |it| {
+        if matches!(it, Unsynced::Sector { sector: 6, .. }) { Fate::Lost } else { Fate::Kept }
+    });
+
+    let files = |disk: &SimFs| disk.paths().iter().map(|path| disk.contents(path)).collect::<Vec<_>>();
+    assert!(files(&torn) == files(&acknowledged));
+    assert_eq!(bed.open().unwrap().meta().doubts, Doubts::SUSPECT_TAIL);
 }

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::disks::{ALL, Trio};
-use super::rig::{others, place, word};
+use super::rig::{exchange, others, place, word};
 use crate::log_support::SMALL;
 
 const MIB: u64 = 1 << 20;
@@ -109,5 +109,28 @@ fn two_members_with_damage_in_different_places_mend_each_other() {
             trio.restart(n);
             assert_eq!(trio.all[place(n)].core.repairs().0, 0);
         }
+    }
+}
+
+/// The hole may be a torn job. Here it hides acknowledged entries that only the absent member still has.
+#[test]
+fn a_member_with_a_hole_and_a_sound_one_wait_for_the_third() {
+    let mut trio = Trio::new(SMALL, GroupTuning::default());
+    trio.commit(1, 100);
+    let (leader, pair) = (trio.leader, others(trio.leader));
+    (0..2).for_each(|ticket| trio.all[place(leader)].propose(ticket, b"on two of three"));
+    exchange(&mut trio.all, &[leader, pair[0]]);
+    let acknowledged = trio.all[place(leader)].writer.tail();
+    assert_eq!(trio.all[place(leader)].core.commit_index(), acknowledged.index);
+    trio.damage(pair[0], [acknowledged.index - 1]);
+    for n in ALL {
+        trio.restart(n);
+    }
+    trio.pass_seconds(60, &pair);
+    assert!(!trio.all.iter().any(|one| one.leads()));
+    trio.pass_seconds(30, &ALL);
+    for n in ALL {
+        trio.assert_sound(n);
+        assert_eq!(trio.all[place(n)].view.find(acknowledged.index).unwrap(), Some(acknowledged));
     }
 }
