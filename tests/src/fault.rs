@@ -1,6 +1,8 @@
 //! Faults, made with the kernel's own tools: strace (delays, errors and no-ops of system calls in a running process) and
 //! power cuts (loop-mounted ext4 or XFS that is shut down without flushing its journal, so that unsynced bytes are gone).
 
+pub mod thin;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

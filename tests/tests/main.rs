@@ -16,6 +16,7 @@ mod doubt;
 mod drill;
 mod durability;
 mod examples;
+mod failed_syncs;
 mod failover;
 mod go;
 mod groups;
