@@ -134,3 +134,13 @@ fn a_member_with_a_hole_and_a_sound_one_wait_for_the_third() {
         assert_eq!(trio.all[place(n)].view.find(acknowledged.index).unwrap(), Some(acknowledged));
     }
 }
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn a_repair_in_one_piece_is_found() {
+    use ledgermq_dledger::plant::{self, Bug};
+    assert!(
+        plant::with(Bug::RepairInOnePiece, || std::panic::catch_unwind(damage_of_any_length_is_mended_within_a_budget))
+            .is_err()
+    );
+}

@@ -42,3 +42,15 @@ fn a_start_that_needs_a_snapshot_reads_only_the_end_of_its_log() {
     assert!(trio.all[place(follower)].core.is_stateless());
     assert!(read <= RECOVERY_BYTES_MAX, "{read} bytes");
 }
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn a_start_that_reads_all_is_found() {
+    use ledgermq_dledger::plant::{self, Bug};
+    assert!(
+        plant::with(Bug::StartReadsAll, || std::panic::catch_unwind(
+            a_start_that_needs_a_snapshot_reads_only_the_end_of_its_log
+        ))
+        .is_err()
+    );
+}
