@@ -88,6 +88,8 @@ pub enum Bug {
     SnapshotNotReported,
     /// The state in a snapshot is newer than its manifest says.
     SnapshotStateAhead,
+    /// A candidate gives up at its time-out, although votes are on their way to slow disks.
+    LateVotesIgnored,
     /// A delayed message may be taken by two entries: what is in flight already is not looked at.
     TimerClaimsIgnored,
     /// The log is given up where delayed messages wait.
@@ -112,7 +114,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 50] = [
+    pub const ALL: [Bug; 51] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -153,6 +155,7 @@ impl Bug {
         Bug::SnapshotForgetsMembers,
         Bug::SnapshotNotReported,
         Bug::SnapshotStateAhead,
+        Bug::LateVotesIgnored,
         Bug::TimerClaimsIgnored,
         Bug::TimersNotCarried,
         Bug::TimersEarly,
@@ -208,6 +211,7 @@ impl Bug {
             Bug::SnapshotForgetsMembers => "snapshot-forgets-members",
             Bug::SnapshotNotReported => "snapshot-not-reported",
             Bug::SnapshotStateAhead => "snapshot-state-ahead",
+            Bug::LateVotesIgnored => "late-votes-ignored",
             Bug::TimerClaimsIgnored => "timer-claims-ignored",
             Bug::TimersNotCarried => "timers-not-carried",
             Bug::TimersEarly => "timers-early",

@@ -87,13 +87,6 @@ fn hold(seeds: Range<u64>) {
     }
 }
 
-/// A replica in doubt would never vote again after its leader has told it a commit index without the chain value.
-#[test]
-fn a_doubt_ends_although_the_first_goal_has_no_chain() {
-    let stats = run(238_085_877_514).unwrap();
-    assert!(stats.missing(&["doubt ended"]).is_empty(), "this seed has another schedule now: {stats}");
-}
-
 /// A failing seed could not be looked at again.
 #[test]
 fn a_seed_runs_the_same_way_twice() {

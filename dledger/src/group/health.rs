@@ -26,6 +26,9 @@ const CLOCK_STEP_MS: i64 = 100;
 /// Fewest clocks, the own one included, that give a verdict: of two nobody knows which is wrong.
 const CLOCKS_MIN: usize = 3;
 
+/// Waits that grow with the latency of a disk stop growing here.
+pub(super) const DISK_LATENCY_MAX: Duration = Duration::from_secs(10);
+
 /// What is known of the others' clocks, and of the own disk.
 #[derive(Debug, Default)]
 pub(super) struct Health {
@@ -34,6 +37,8 @@ pub(super) struct Health {
     wall_ahead: Option<i64>,
     /// Since when log-io has had something to do without finishing anything.
     disk_waits: Option<Duration>,
+    /// How long its last answer took.
+    disk_took: Duration,
 }
 
 /// How far a peer's clock is ahead of the own one, in ms: the most that was seen in the current window and in the one before.
@@ -85,7 +90,17 @@ impl Health {
 
     /// log-io has finished something; `more` is still with it.
     pub(super) fn disk_answered(&mut self, more: bool, now: Duration) {
+        self.disk_took = self.disk_waited(now);
         self.disk_waits = more.then_some(now);
+    }
+
+    fn disk_waited(&self, now: Duration) -> Duration {
+        self.disk_waits.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    }
+
+    /// How long a job takes on this disk: the last one, or the running one if that is longer.
+    pub(super) fn disk_latency(&self, now: Duration) -> Duration {
+        self.disk_took.max(self.disk_waited(now)).min(DISK_LATENCY_MAX)
     }
 
     /// How far each clock that is known is ahead of the own one, which is among them, in ms, ascending.

@@ -4,11 +4,16 @@ use std::time::Duration;
 
 use raft::{ProgressState, StateRole};
 
+use super::health::DISK_LATENCY_MAX;
 use super::{GroupCore, Leadership, Outputs};
 use crate::handle::{Role, RoleView};
 use crate::plant::{self, Bug};
+use crate::raft_loop::TICK;
 use crate::seam::{Outcome, Stamper};
 use crate::types::RaftId;
+
+/// A stalled leader waits so many disk latencies longer. A follower that cuts its log syncs three times as often as a voter.
+const STALL_LATENCIES: u32 = 3;
 
 /// How far a leader and its followers had come when one of them came on last.
 #[derive(Debug, Default)]
@@ -41,7 +46,10 @@ impl<S: Stamper> GroupCore<S> {
         }
         // Not by the clock: it goes on while the process stands still, and with it the answers.
         self.advance.ticks += 1;
-        if self.advance.ticks < self.tuning.commit_stall_ticks {
+        // The followers' disks may be as slow as the own one, or as slow as their votes were.
+        let election = (TICK * self.candidacy.ticks_in(raft.term)).min(DISK_LATENCY_MAX);
+        let latency = self.health.disk_latency(self.clock.mono).max(election);
+        if TICK * self.advance.ticks < TICK * self.tuning.commit_stall_ticks + STALL_LATENCIES * latency {
             return;
         }
         let term = raft.term;

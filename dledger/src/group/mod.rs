@@ -13,6 +13,7 @@
 //! number that was not handed in; the only disk access is the bounded catch-up read in `storage.rs`.
 
 mod doubt;
+mod election;
 mod health;
 mod leadership;
 mod measures;
@@ -35,8 +36,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, HardState, Message, MessageType};
 use raft::{Config as RaftConfig, RawNode, StateRole};
+use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 
 use crate::handle::{Role, RoleView};
 use crate::log::frame::{HEADER_LEN, Layout};
@@ -142,6 +143,7 @@ pub struct GroupCore<S: Stamper> {
     drawn_for: (u64, StateRole, RaftId),
     /// Whether any leader was heard of since the start.
     knew_leader: bool,
+    candidacy: election::Candidacy,
     clock: Clock,
 
     leadership: Leadership,
@@ -298,6 +300,7 @@ impl<S: Stamper> GroupCore<S> {
             campaign_after: 0,
             drawn_for: (u64::MAX, StateRole::Follower, 0),
             knew_leader: false,
+            candidacy: election::Candidacy::default(),
             clock,
             leadership: Leadership::None,
             role: RoleView { role: Role::Follower, term, leader: None, alone: false },
@@ -352,25 +355,6 @@ impl<S: Stamper> GroupCore<S> {
         Ok(core)
     }
 
-    /// Draws a new election time-out where raft-rs resets its own: at every change of term, role or leader.
-    fn draw_election_timeout(&mut self) {
-        let raft = &self.raft.raft;
-        let standing = (raft.term, raft.state, raft.leader_id);
-        if raft.leader_id != 0 {
-            self.knew_leader = true;
-            self.measuring.leader_known();
-        }
-        if standing != self.drawn_for {
-            self.drawn_for = standing;
-            self.campaign_after = self.draw_campaign_ticks();
-        }
-    }
-
-    fn draw_campaign_ticks(&mut self) -> usize {
-        let first = self.tuning.first_campaign_ticks.as_ref().filter(|_| !self.knew_leader);
-        self.rng.random_range(first.unwrap_or(&self.tuning.campaign_ticks).clone())
-    }
-
     /// One tick of the monotonic clock. A replica that is far behind in applying does not campaign: as a leader it
     /// would serve nothing for seconds.
     pub fn tick(&mut self) {
@@ -390,37 +374,7 @@ impl<S: Stamper> GroupCore<S> {
         self.repair_tick();
         self.ask_for_state();
         self.watch_snapshots();
-        let may_campaign = self.may_campaign();
-        let raft = &mut self.raft.raft;
-        if raft.state != StateRole::Leader && raft.election_elapsed >= self.campaign_after && may_campaign {
-            raft.election_elapsed = 0;
-            self.campaign_after = self.draw_campaign_ticks();
-            // Refused while a membership change waits to be applied; the next time-out tries again.
-            let _ = self.raft.campaign();
-            if self.raft.raft.state != StateRole::Follower {
-                self.measuring.timed_out(self.knew_leader);
-            }
-            self.draw_election_timeout();
-        }
-    }
-
-    /// Whether this replica may stand for election: fit to lead ([`GroupCore::unfit`]), and with everything on its disk. Its
-    /// votes would wait for that anyway; alone in its group it would lead at once, which raft-rs takes for a proof that
-    /// everything is persisted.
-    fn may_campaign(&self) -> bool {
-        let raft = &self.raft.raft;
-        raft.promotable()
-            && !self.told_removed
-            // A snapshot that apply has not taken over yet: raft-rs looks for what is between, and panics when it is not there.
-            && raft.raft_log.applied + 1 >= raft.raft_log.first_index()
-            && raft.raft_log.persisted == raft.raft_log.last_index()
-            // raft-rs itself refuses while a committed change is not applied.
-            && raft.raft_log.committed >= self.proven_by_changes()
-            && self.apply_lag_bytes() <= self.tuning.apply_lag_bytes_max
-            // For the first entry of its term.
-            && self.has_room_for(HEADER_LEN)
-            && self.unfit().is_none()
-            && self.commit_hold() == u64::MAX
+        self.election_tick();
     }
 
     /// Whether so many bytes more of log find a place on the disk.
@@ -515,6 +469,12 @@ impl<S: Stamper> GroupCore<S> {
                 return;
             }
             _ if doubt::vote_asked(&raft).is_some_and(|last| !self.may_vote_for(last)) => return,
+            // The answer would leave right behind the vote, and help to depose the leader that the vote elects.
+            MessageType::MsgRequestPreVote if self.is_storing_vote() => return,
+            MessageType::MsgRequestPreVote => self.yield_to_rival(&raft),
+            MessageType::MsgRequestPreVoteResponse if !raft.reject && self.raft.raft.state == StateRole::Candidate => {
+                return self.count_pre_vote(&raft);
+            }
             MessageType::MsgSnapshot => return self.hold_snapshot(raft),
             _ => {}
         }
@@ -535,17 +495,6 @@ impl<S: Stamper> GroupCore<S> {
         self.draw_election_timeout();
         if refused {
             self.stand_again_soon();
-        }
-    }
-
-    /// Somebody gave their vote to another candidate. When neither gets a majority, all know that nobody leads: there is no silence
-    /// to wait out, only the chance of meeting again to be kept as small as the first time.
-    fn stand_again_soon(&mut self) {
-        if self.raft.raft.state == StateRole::Candidate {
-            // Votes that are still to come wait for two syncs, a refusal for one: they get as long again.
-            let votes_come = 2 * (self.raft.raft.election_elapsed + 1);
-            let apart = self.rng.random_range(0..self.tuning.campaign_ticks.len());
-            self.campaign_after = self.campaign_after.min(votes_come + apart);
         }
     }
 
@@ -580,22 +529,6 @@ impl<S: Stamper> GroupCore<S> {
         self.heard.remove(&peer);
         self.raft.report_unreachable(peer);
         self.snapshot_unreachable(peer);
-    }
-
-    /// Nobody listens any more where this peer did: its process has ended. If it led, this follower need not wait for
-    /// the silence: it campaigns within [`GroupTuning::suspicion_ticks`], and `stand_back` ticks more, in which others may go
-    /// first. Pre-vote keeps that safe and quiet: members that still hear the leader refuse.
-    pub fn suspect(&mut self, peer: RaftId, stand_back: usize) {
-        let raft = &mut self.raft.raft;
-        if raft.state != StateRole::Follower || raft.leader_id != peer {
-            return;
-        }
-        raft.leader_id = 0;
-        self.measuring.leader_suspected();
-        self.drawn_for = (raft.term, raft.state, 0);
-        let wait = self.rng.random_range(self.tuning.suspicion_ticks.clone());
-        self.campaign_after = raft.election_elapsed + wait + stand_back;
-        tracing::info!(group = %self.group, leader = peer, "the leader's process has ended");
     }
 
     /// Hands the leadership to `to`, when this replica has it: once the proposals that came before are stamped, or after

@@ -20,6 +20,9 @@ use crate::seam::Stamper;
 /// needs all of it, and that may be more than fits into memory.
 const APPLY_AHEAD_MAX: u64 = 16 << 20;
 
+/// A slow disk gets one hint in the time of so many jobs. Votes and entries of all its groups wait behind each hint.
+const JOBS_PER_HINT: u32 = 10;
+
 impl<S: Stamper> GroupCore<S> {
     /// Processes Readies until none is left.
     pub(super) fn drive(&mut self, out: &mut Outputs<S>) -> Result<(), GroupError> {
@@ -167,14 +170,19 @@ impl<S: Stamper> GroupCore<S> {
         Ok(())
     }
 
-    /// An answer to a heartbeat promises nothing about the log. It may pass a slow disk, so that a stalled sync does
-    /// not look like a dead follower, unless a term, a vote or the commitment of a membership change is still on its way to the disk:
+    /// Whether a new term or vote is on its way to the disk.
+    pub(super) fn is_storing_vote(&self) -> bool {
+        !self.votes_in_flight.is_empty() || self.held.iter().any(stores_vote)
+    }
+
+    /// Pre-votes and answers to heartbeats promise nothing about the log. They may pass a slow disk, so that a stalled sync does
+    /// not look like a dead member, unless a term, a vote or the commitment of a membership change is still on its way to the disk:
     /// with the Ready of the message itself (`held_back`), or with one before.
     fn may_leave_early(&self, message: &Message, held_back: bool) -> bool {
-        message.get_msg_type() == MessageType::MsgHeartbeatResponse
+        use MessageType::{MsgHeartbeatResponse, MsgRequestPreVote, MsgRequestPreVoteResponse};
+        matches!(message.get_msg_type(), MsgHeartbeatResponse | MsgRequestPreVote | MsgRequestPreVoteResponse)
             && !held_back
-            && self.votes_in_flight.is_empty()
-            && self.held.iter().all(|task| task.job.meta.is_none())
+            && !self.is_storing_vote()
             // It tells a commit index, and the leader counts on it that a membership change below that is not forgotten.
             && self.unsettled.iter().all(|it| it.commit.is_none())
     }
@@ -190,7 +198,7 @@ impl<S: Stamper> GroupCore<S> {
             let task = self.held.pop_front().expect("just seen");
             self.in_flight.insert(task.number);
             self.health.disk_asked(self.clock.mono);
-            if task.job.meta.as_ref().is_some_and(|meta| meta.both_slots) {
+            if stores_vote(&task) {
                 self.votes_in_flight.insert(task.number);
             }
             out.writes.push(task);
@@ -297,7 +305,8 @@ impl<S: Stamper> GroupCore<S> {
 
     /// Hints shorten the next start. They cost a sync, so they come at most once per interval.
     pub(super) fn write_hints(&mut self, out: &mut Outputs<S>) {
-        let due = self.clock.mono >= self.hint_written + self.tuning.hint_interval;
+        let interval = self.tuning.hint_interval.max(JOBS_PER_HINT * self.health.disk_latency(self.clock.mono));
+        let due = self.clock.mono >= self.hint_written + interval;
         let hint = (self.durable.index, self.raft.raft.raft_log.committed.min(self.durable.index));
         // Not only when the disk is idle: under steady load it never is, and the next start would scan all of it.
         if !due || hint == self.hinted || !self.held.is_empty() {
@@ -317,6 +326,10 @@ impl<S: Stamper> GroupCore<S> {
         self.health.disk_asked(self.clock.mono);
         out.writes.push(WriteTask { number, job, tail: self.raft.store().tail() });
     }
+}
+
+fn stores_vote(task: &WriteTask) -> bool {
+    task.job.meta.as_ref().is_some_and(|meta| meta.both_slots)
 }
 
 fn is_empty(ready: &Ready) -> bool {

@@ -66,6 +66,7 @@ pub struct GroupTuning {
     pub disk_hang: Duration,
     /// A leader steps down when for so many ticks no follower took an entry and nothing was committed, although there is something to
     /// commit and a majority answers. Longer than [`GroupTuning::disk_hang`]: disks that all hang do not get better by an election.
+    /// Slow disks lengthen it.
     pub commit_stall_ticks: u32,
     /// How far a replica's wall clock may be off the median of its group before it should not lead.
     pub clock_off_max: Duration,

@@ -5,6 +5,7 @@ mod bounds;
 mod caches;
 mod damage;
 mod disks;
+mod elections;
 mod replayed;
 mod rig;
 mod rounds;

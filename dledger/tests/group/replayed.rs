@@ -10,16 +10,7 @@ use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::{FrameKind, LogPos, Outcome, ReadError, Role};
 use raft::eraftpb::MessageType;
 
-use super::rig::{One, elect, exchange, others, pass, place, three, word};
-
-const ALL: [u64; 3] = [1, 2, 3];
-
-/// Three members, and the number of their leader.
-fn led(dir: &tempfile::TempDir) -> (Vec<One>, u64) {
-    let mut all = three(dir.path(), &GroupTuning::default());
-    let leader = elect(&mut all, &ALL);
-    (all, leader)
-}
+use super::rig::{ALL, One, elect, exchange, led, others, pass, place, three, word};
 
 /// Would refuse each other for ever: a candidate that nobody voted for, if it went on believing in the leader that is gone, and
 /// the next one.

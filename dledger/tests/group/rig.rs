@@ -280,3 +280,23 @@ pub(crate) fn elect(all: &mut [One], members: &[u64]) -> u64 {
 pub(crate) fn three(dir: &Path, tuning: &GroupTuning) -> Vec<One> {
     (1..=3).map(|n| One::born(dir, n, tuning)).collect()
 }
+
+/// Both clocks of every member move on by one tick. Then `who` tick, while `members` hear each other.
+pub(crate) fn pass_with_clocks(all: &mut [One], who: &[u64], ticks: u32, members: &[u64]) {
+    for _ in 0..ticks {
+        for one in all.iter_mut() {
+            one.clock.mono += Duration::from_millis(50);
+            one.clock.wall_ms += 50;
+        }
+        pass(all, who, 1, members);
+    }
+}
+
+pub(crate) const ALL: [u64; 3] = [1, 2, 3];
+
+/// Three members, and the number of their leader.
+pub(crate) fn led(dir: &tempfile::TempDir) -> (Vec<One>, u64) {
+    let mut all = three(dir.path(), &GroupTuning::default());
+    let leader = elect(&mut all, &ALL);
+    (all, leader)
+}

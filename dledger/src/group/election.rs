@@ -1,0 +1,175 @@
+//! When a replica stands for election.
+//!
+//! A vote costs two syncs on the candidate, and then two on the voter. No time-out fits every disk, so a time-out ends no
+//! candidacy. The candidate only asks for pre-votes of the next term, and goes on counting the votes of this one. A voter answers
+//! no pre-vote while it stores a vote. The next term thus begins only when a majority has no vote left to send.
+//!
+//! All of this only delays campaigns. raft-rs alone decides who has won.
+
+use raft::StateRole;
+use raft::eraftpb::{Message, MessageType};
+use rand::Rng;
+
+use super::GroupCore;
+use crate::log::frame::HEADER_LEN;
+use crate::plant::{self, Bug};
+use crate::seam::Stamper;
+use crate::types::RaftId;
+
+/// The latest candidacy of this replica.
+#[derive(Debug, Default)]
+pub(super) struct Candidacy {
+    term: u64,
+    /// How long it has lasted.
+    ticks: u32,
+    /// Voters that have granted a pre-vote for the next term since the last time-out.
+    pre_votes: Vec<RaftId>,
+}
+
+impl Candidacy {
+    /// How many ticks the election of this term took.
+    pub(super) fn ticks_in(&self, term: u64) -> u32 {
+        if self.term == term { self.ticks } else { 0 }
+    }
+}
+
+impl<S: Stamper> GroupCore<S> {
+    /// Draws a new election time-out where raft-rs resets its own: at every change of term, role or leader.
+    pub(super) fn draw_election_timeout(&mut self) {
+        let raft = &self.raft.raft;
+        let standing = (raft.term, raft.state, raft.leader_id);
+        if raft.leader_id != 0 {
+            self.knew_leader = true;
+            self.measuring.leader_known();
+        }
+        if standing != self.drawn_for {
+            self.drawn_for = standing;
+            self.campaign_after = self.draw_campaign_ticks();
+        }
+    }
+
+    fn draw_campaign_ticks(&mut self) -> usize {
+        let first = self.tuning.first_campaign_ticks.as_ref().filter(|_| !self.knew_leader);
+        self.rng.random_range(first.unwrap_or(&self.tuning.campaign_ticks).clone())
+    }
+
+    /// Once a tick: campaigns when the time-out has run out.
+    pub(super) fn election_tick(&mut self) {
+        let (state, term) = (self.raft.raft.state, self.raft.raft.term);
+        if state == StateRole::Leader {
+            return;
+        }
+        if state == StateRole::Candidate {
+            self.candidacy.ticks = self.candidacy.ticks_in(term).saturating_add(1);
+            self.candidacy.term = term;
+        }
+        if self.is_storing_vote() && self.known_leader().is_none() {
+            // The time-out counts from the moment when the vote, or the request for votes, has left.
+            self.campaign_after += 1;
+            return;
+        }
+        if self.raft.raft.election_elapsed < self.campaign_after || !self.may_campaign() {
+            return;
+        }
+        self.raft.raft.election_elapsed = 0;
+        self.campaign_after = self.draw_campaign_ticks();
+        if state == StateRole::Candidate && !plant::on(Bug::LateVotesIgnored) {
+            self.ask_for_pre_votes();
+        } else {
+            self.campaign();
+        }
+    }
+
+    fn campaign(&mut self) {
+        // Refused while a membership change waits to be applied; the next time-out tries again.
+        let _ = self.raft.campaign();
+        if self.raft.raft.state != StateRole::Follower {
+            self.measuring.timed_out(self.knew_leader);
+        }
+        self.draw_election_timeout();
+    }
+
+    /// Sends what a pre-candidate sends, and stays a candidate: a pre-candidate drops votes (raft 0.7.0, `step_candidate`).
+    fn ask_for_pre_votes(&mut self) {
+        let raft = &mut self.raft.raft;
+        let mut request = Message { from: self.raft_id, term: raft.term + 1, ..Message::default() };
+        request.set_msg_type(MessageType::MsgRequestPreVote);
+        (request.log_term, request.index) = (raft.raft_log.last_term(), raft.raft_log.last_index());
+        (request.commit, request.commit_term) = raft.raft_log.commit_info();
+        let voters: Vec<RaftId> = raft.prs().conf().voters().ids().iter().filter(|id| *id != self.raft_id).collect();
+        raft.msgs.extend(voters.into_iter().map(|to| Message { to, ..request.clone() }));
+        self.candidacy.pre_votes.clear();
+        self.count_pre_vote(&request);
+    }
+
+    /// Counts a pre-vote that was granted to this candidate. A majority of them ends the candidacy.
+    pub(super) fn count_pre_vote(&mut self, grant: &Message) {
+        let pre_votes = &mut self.candidacy.pre_votes;
+        let is_new = self.membership.contains(grant.from) && !pre_votes.contains(&grant.from);
+        if grant.term != self.raft.raft.term + 1 || !is_new {
+            return;
+        }
+        pre_votes.push(grant.from);
+        if self.raft.raft.prs().has_quorum(&pre_votes.iter().copied().collect()) && self.may_campaign() {
+            self.campaign();
+        }
+    }
+
+    /// Two pre-candidates whose requests cross would split the vote, which costs two syncs each. The one with the shorter log
+    /// gives up; with equal logs, the one with the higher number.
+    pub(super) fn yield_to_rival(&mut self, request: &Message) {
+        let raft = &mut self.raft.raft;
+        let own_end = (raft.raft_log.last_term(), raft.raft_log.last_index());
+        let rival = (request.log_term, request.index).cmp(&own_end).then(self.raft_id.cmp(&request.from));
+        let term = raft.term;
+        if raft.state == StateRole::PreCandidate && request.term > term && rival.is_gt() {
+            raft.become_follower(term, 0);
+        }
+    }
+
+    /// Whether this replica may stand for election: fit to lead ([`GroupCore::unfit`]), and with everything on its disk. Its
+    /// votes would wait for that anyway; alone in its group it would lead at once, which raft-rs takes for a proof that
+    /// everything is persisted.
+    pub(super) fn may_campaign(&self) -> bool {
+        let raft = &self.raft.raft;
+        raft.promotable()
+            && !self.told_removed
+            // A snapshot that apply has not taken over yet: raft-rs looks for what is between, and panics when it is not there.
+            && raft.raft_log.applied + 1 >= raft.raft_log.first_index()
+            && raft.raft_log.persisted == raft.raft_log.last_index()
+            // raft-rs itself refuses while a committed change is not applied.
+            && raft.raft_log.committed >= self.proven_by_changes()
+            && self.apply_lag_bytes() <= self.tuning.apply_lag_bytes_max
+            // For the first entry of its term.
+            && self.has_room_for(HEADER_LEN)
+            && self.unfit().is_none()
+            && self.commit_hold() == u64::MAX
+    }
+
+    /// Somebody gave their vote to another candidate. When neither gets a majority, all know that nobody leads: there is no silence
+    /// to wait out, only the chance of meeting again to be kept as small as the first time.
+    pub(super) fn stand_again_soon(&mut self) {
+        if self.raft.raft.state == StateRole::Candidate {
+            // Votes that are still to come wait for two syncs, a refusal for one: they get as long again.
+            let votes_come = 2 * (self.raft.raft.election_elapsed + 1);
+            let apart = self.rng.random_range(0..self.tuning.campaign_ticks.len());
+            self.campaign_after = self.campaign_after.min(votes_come + apart);
+        }
+    }
+
+    /// Nobody listens any more where this peer did: its process has ended. If it led, this follower need not wait for
+    /// the silence: it campaigns within [`GroupTuning::suspicion_ticks`](super::GroupTuning::suspicion_ticks), and `stand_back` ticks more, in which others may go
+    /// first. Pre-vote keeps that safe and quiet: members that still hear the leader refuse.
+    pub fn suspect(&mut self, peer: RaftId, stand_back: usize) {
+        let raft = &mut self.raft.raft;
+        if raft.state != StateRole::Follower || raft.leader_id != peer {
+            return;
+        }
+        raft.leader_id = 0;
+        self.measuring.leader_suspected();
+        self.drawn_for = (raft.term, raft.state, 0);
+        let wait = self.rng.random_range(self.tuning.suspicion_ticks.clone());
+        self.campaign_after = raft.election_elapsed + wait + stand_back;
+        tracing::info!(group = %self.group, leader = peer, "the leader's process has ended");
+    }
+}

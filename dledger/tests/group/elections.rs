@@ -1,0 +1,86 @@
+//! Elections among members that are slow or impaired.
+
+use std::sync::Arc;
+
+use ledgermq_dledger::Role;
+use ledgermq_dledger::fs::{Fs, OsFs};
+use ledgermq_dledger::group::GroupTuning;
+use ledgermq_dledger::log::{Doubts, MetaFile};
+use raft::eraftpb::MessageType;
+
+use super::rig::{ALL, One, exchange, led, others, pass, pass_with_clocks, place};
+
+/// Five seconds: longer than every time-out of a group.
+const LONG_TICKS: u32 = 100;
+
+/// A candidate that gave up at its time-out would never see a vote. A leader that gave up at its own would never see a commit.
+#[test]
+fn slow_disks_elect_in_one_term() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, gone) = led(&dir);
+    let (left, term) = (others(gone), all[place(gone)].term());
+    // The disks store the candidate's vote, the voter's vote, and the first entry.
+    for _ in 0..3 {
+        left.iter().for_each(|n| all[place(*n)].disk_stands = true);
+        pass_with_clocks(&mut all, &left, LONG_TICKS, &left);
+        for n in left {
+            all[place(n)].disk_stands = false;
+            all[place(n)].settle();
+        }
+    }
+    exchange(&mut all, &left);
+    assert!(left.iter().any(|n| all[place(*n)].leads()));
+    assert_eq!(left.map(|n| all[place(n)].term()), [term + 1; 2]);
+}
+
+/// A split vote would cost slow disks a second election.
+#[test]
+fn pre_votes_that_cross_split_no_vote() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, gone) = led(&dir);
+    let left = others(gone);
+    for n in left {
+        let one = &mut all[place(n)];
+        (0..GroupTuning::default().campaign_ticks.end).for_each(|_| one.core.tick());
+        one.settle();
+        assert_eq!(one.core.role().role, Role::Candidate);
+    }
+    exchange(&mut all, &left);
+    assert!(left.iter().any(|n| all[place(*n)].leads()));
+}
+
+/// A replica in doubt would never vote again after its leader has told it a commit index without the chain value.
+#[test]
+fn a_doubt_ends_although_the_first_goal_has_no_chain() {
+    /// The place of that value in the context of a report (docs/formats.md).
+    const COMMIT_CHAIN: std::ops::Range<usize> = 40..44;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, leader) = led(&dir);
+    let [doubter, _] = others(leader);
+    drop(all.remove(place(doubter)));
+    let fs: Arc<dyn Fs> = Arc::new(OsFs);
+    let (mut file, mut meta) = MetaFile::open(&fs, &dir.path().join(doubter.to_string())).unwrap();
+    meta.doubts = Doubts::SUSPECT_TAIL;
+    file.store_both(&meta).unwrap();
+    all.insert(place(doubter), One::start(dir.path(), doubter, &GroupTuning::default()));
+
+    let report = |from: &mut One, to: u64| {
+        from.settle();
+        from.sent
+            .drain(..)
+            .find(|it| it.raft.to == to && it.raft.get_msg_type() == MessageType::MsgCheckQuorum)
+            .unwrap()
+    };
+    all[place(doubter)].core.tick();
+    let question = report(&mut all[place(doubter)], leader);
+    all[place(leader)].core.step(question);
+    let mut answer = report(&mut all[place(leader)], doubter);
+    let mut context = answer.raft.context.to_vec();
+    context[COMMIT_CHAIN].fill(0);
+    answer.raft.context = context.into();
+    all[place(doubter)].core.step(answer);
+    exchange(&mut all, &ALL);
+    assert!(!all[place(doubter)].core.doubts().is_none());
+    pass(&mut all, &ALL, LONG_TICKS, &ALL);
+    assert!(all[place(doubter)].core.doubts().is_none());
+}
