@@ -38,6 +38,7 @@ mod rot;
 mod scripts;
 mod simulation;
 mod simulation_scenarios;
+mod slow_disks;
 mod snapshots;
 mod sql92;
 mod transactions;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ledgermq_dledger::{RaftId, Role};
+use ledgermq_dledger::{RaftId, Role, Unfit};
 
 use crate::replica::Replica;
 use crate::server::forward::Forwarder;
@@ -130,9 +130,19 @@ pub(super) async fn give_back(replica: Arc<Replica>, forwarder: Arc<Forwarder>, 
     }
 }
 
+/// Whether the followers that have stored this entry are a majority without their leader.
+async fn majority_of_others_has(replica: &Replica, index: u64) -> bool {
+    let Some(status) = replica.handle.status().await else { return false };
+    let voters = &status.membership.voters;
+    let have = status.peers.iter().filter(|peer| voters.contains(&peer.raft_id) && peer.matched >= index);
+    have.count() > voters.len() / 2
+}
+
 /// Hands the leadership over while this replica is unfit to lead, or has no room on its disk. Runs until the task is aborted.
 pub(super) async fn step_aside(replica: Arc<Replica>, forwarder: Arc<Forwarder>) {
     let (mut unfit_looks, mut full_looks) = (0, 0_u32);
+    // The end of the log when the disk was first seen to hang.
+    let mut hung_at = None;
     let mut looks = tokio::time::interval(FIT_INTERVAL);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -140,12 +150,24 @@ pub(super) async fn step_aside(replica: Arc<Replica>, forwarder: Arc<Forwarder>)
         let leads = matches!(replica.role().role, Role::Leader { .. });
         let unfit = replica.handle.unfit().filter(|_| leads);
         unfit_looks = if unfit.is_some() { unfit_looks + 1 } else { 0 };
+        if unfit != Some(Unfit::DiskHangs) {
+            hung_at = None;
+        } else if hung_at.is_none() {
+            hung_at = replica.handle.status().await.map(|status| status.last.index);
+        }
         if let Some(unfit) = unfit
             && unfit_looks >= UNFIT_LOOKS
         {
             unfit_looks = 0;
             tracing::warn!(broker_name = %replica.identity().broker_name, %unfit, "this replica should not lead");
-            hand_over_to_any(&replica, &forwarder, "this replica is unfit to lead").await;
+            // An election that needs this disk, or others as slow, would only add syncs.
+            let helps = match hung_at {
+                Some(index) => majority_of_others_has(&replica, index).await,
+                None => true,
+            };
+            if helps {
+                hand_over_to_any(&replica, &forwarder, "this replica is unfit to lead").await;
+            }
         }
         if !leads || !replica.room.is_low() {
             full_looks = 0;

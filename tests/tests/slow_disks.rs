@@ -1,0 +1,87 @@
+//! A leader dies while strace delays every `fdatasync` of the survivors.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, report};
+use ledgermq_tests::drill::{self, Drill};
+use ledgermq_tests::fault::Strace;
+use ledgermq_tests::load::QUEUES;
+use ledgermq_tests::program;
+use ledgermq_tests::wire::{self, Connection, code};
+
+const DELAYS_MS: [u64; 4] = [50, 250, 500, 1_000];
+
+/// Kills a node. The survivors must serve all groups within 5 s and ten delays.
+fn replace(cluster: &Cluster, leader: u64, delay: Duration) -> Result<()> {
+    let injection = format!("delay_exit={}", delay.as_micros());
+    let survivors = cluster.nodes()?.into_iter().filter(|node| node.id != leader);
+    let straces: Vec<Strace> =
+        survivors.map(|node| Strace::attach(node.pid, "fdatasync", &injection)).collect::<Result<_>>()?;
+    for strace in &straces {
+        await_that("a sync is delayed", PATIENCE, || Ok(strace.injected()? > 0))?;
+    }
+    let brokers = cluster.brokers()?;
+    let killed = Instant::now();
+    cluster.kill(leader)?;
+    for broker in &brokers {
+        cluster.await_leading(broker)?;
+    }
+    let (took, bound) = (killed.elapsed(), cluster.stretch(Duration::from_secs(5) + 10 * delay));
+    report(&format!("drill: {} groups, {delay:?} a sync: replaced after {} ms", brokers.len(), took.as_millis()));
+    ensure!(took <= bound, "with {delay:?} a sync the leader was replaced after {took:?}, not within {bound:?}");
+    straces.into_iter().try_for_each(Strace::detach)
+}
+
+/// Sends to the other groups during `fault`, so that their syncs stand in front of the votes. A drill loads the first group.
+fn with_busy_neighbours(cluster: &Cluster, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+    let connect = |broker: &String| Connection::open(&cluster.await_leading(broker)?);
+    let connections: Vec<Connection> = cluster.brokers()?[1..].iter().map(connect).collect::<Result<_>>()?;
+    let (stop, fields) = (&AtomicBool::new(false), &wire::send_fields("tests", "neighbours", 0, ""));
+    thread::scope(|scope| {
+        for mut connection in connections {
+            scope.spawn(move || {
+                while !stop.load(Ordering::Relaxed) {
+                    connection.call(code::SEND_V2, fields, b"load").unwrap();
+                }
+            });
+        }
+        let outcome = fault();
+        stop.store(true, Ordering::Relaxed);
+        outcome
+    })
+}
+
+fn kill_leaders(name: &'static str, groups: usize) -> Result<()> {
+    let cluster = Cluster::start_alone_with(&["--groups", &groups.to_string()])?;
+    // The verdict reads the topic in every group.
+    let mut admin = Command::new(program::ledgermq()?);
+    admin.args(["admin", "-n", cluster.namesrv(), "topic", "create", name, "--queues", &QUEUES.to_string()]);
+    program::run(&mut admin)?;
+    let mut drill = Drill::start(name, cluster)?;
+    for delay_ms in DELAYS_MS.repeat(drill::rounds(1)?) {
+        // The preferred leader is back, so no planned hand-over comes before the kill.
+        drill.cluster.await_led(&[(1, 1)])?;
+        let delay = Duration::from_millis(delay_ms);
+        drill.fault(|cluster| with_busy_neighbours(cluster, || replace(cluster, 1, delay)))?;
+        drill.cluster.restart(1)?;
+    }
+    drill.judge().map(drop)
+}
+
+/// Would break: a cluster on slow volumes stays without a leader.
+#[test]
+#[ignore = "drill: a series of faults"]
+fn slow_survivors_replace_the_leader_of_one_group() {
+    kill_leaders("slow-one-group", 1).unwrap();
+}
+
+/// The same when three groups share each disk.
+#[test]
+#[ignore = "drill: a series of faults"]
+fn slow_survivors_replace_a_leader_among_three_groups() {
+    kill_leaders("slow-three-groups", 3).unwrap();
+}
