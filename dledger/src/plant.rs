@@ -90,6 +90,8 @@ pub enum Bug {
     SnapshotStateAhead,
     /// A candidate gives up at its time-out, although votes are on their way to slow disks.
     LateVotesIgnored,
+    /// A replica that has asked for a state acknowledges nothing until the state has come.
+    StateRequestBlocks,
     /// A delayed message may be taken by two entries: what is in flight already is not looked at.
     TimerClaimsIgnored,
     /// The log is given up where delayed messages wait.
@@ -114,7 +116,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 51] = [
+    pub const ALL: [Bug; 52] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -156,6 +158,7 @@ impl Bug {
         Bug::SnapshotNotReported,
         Bug::SnapshotStateAhead,
         Bug::LateVotesIgnored,
+        Bug::StateRequestBlocks,
         Bug::TimerClaimsIgnored,
         Bug::TimersNotCarried,
         Bug::TimersEarly,
@@ -212,6 +215,7 @@ impl Bug {
             Bug::SnapshotNotReported => "snapshot-not-reported",
             Bug::SnapshotStateAhead => "snapshot-state-ahead",
             Bug::LateVotesIgnored => "late-votes-ignored",
+            Bug::StateRequestBlocks => "state-request-blocks",
             Bug::TimerClaimsIgnored => "timer-claims-ignored",
             Bug::TimersNotCarried => "timers-not-carried",
             Bug::TimersEarly => "timers-early",

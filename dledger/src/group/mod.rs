@@ -456,8 +456,11 @@ impl<S: Stamper> GroupCore<S> {
                 match raft.request_snapshot {
                     0 if !raft.reject => self.state_is_there(from, raft.index),
                     0 => {}
-                    // It names what it has committed: nothing. raft-rs would take that for an old message.
-                    _ => raft.index = raft.index.max(self.raft.raft.prs().get(from).map_or(0, |it| it.matched)),
+                    _ => {
+                        self.count_state_request(&raft);
+                        // It names what it has committed: nothing. raft-rs would take that for an old message.
+                        raft.index = raft.index.max(self.raft.raft.prs().get(from).map_or(0, |it| it.matched));
+                    }
                 }
                 raft.reject_hint = raft.reject_hint.min(self.raft.raft.raft_log.last_index());
             }
@@ -486,8 +489,12 @@ impl<S: Stamper> GroupCore<S> {
         {
             self.unanswered.insert(from, 0);
         }
+        let withdrawn = self.withdraw_state_request(&raft);
         if let Err(error) = self.raft.step(raft) {
             tracing::debug!(group = %self.group, peer = from, %error, "message not taken");
+        }
+        if withdrawn {
+            self.ask_for_state();
         }
         if handed_over && self.raft.raft.state == StateRole::Candidate {
             self.measuring.stood(ElectionReason::HandedOver);

@@ -119,6 +119,43 @@ impl<S: Stamper> GroupCore<S> {
         if let Some(progress) = self.raft.raft.mut_prs().get_mut(peer).filter(|it| it.pending_request_snapshot <= index)
         {
             progress.pending_request_snapshot = 0;
+            // raft-rs resumes only when `matched` rises (0.7.0, `handle_append_response`). The snapshot may end right there.
+            if progress.is_snapshot_caught_up() && index >= progress.pending_snapshot {
+                progress.become_probe();
+            }
+        }
+    }
+
+    /// Takes the request for a state back if it would swallow this message, and returns whether it did. raft-rs answers every
+    /// heartbeat and append with the request, in all later terms too (0.7.0, `handle_heartbeat`, `become_follower`). But a leader
+    /// needs answers that pass a slow disk, and a new leader commits nothing before a majority has an entry of its term.
+    pub(super) fn withdraw_state_request(&mut self, message: &Message) -> bool {
+        let raft = &mut self.raft.raft;
+        if raft.pending_request_snapshot == 0 || plant::on(Bug::StateRequestBlocks) {
+            return false;
+        }
+        let withdraws = match message.get_msg_type() {
+            MessageType::MsgHeartbeat => true,
+            MessageType::MsgAppend => message.term > raft.raft_log.last_term(),
+            _ => false,
+        };
+        if withdraws {
+            raft.pending_request_snapshot = 0;
+        }
+        withdraws
+    }
+
+    /// Counts a request for a state as an acknowledgement of the member's last entry. No state reaches that entry before it is
+    /// committed. The request names the entry (raft 0.7.0, `send_request_snapshot`), and has waited for the member's disk.
+    pub(super) fn count_state_request(&mut self, request: &Message) {
+        let Message { from, to, term, reject_hint: index, log_term, .. } = *request;
+        let raft = &self.raft.raft;
+        let is_own_entry = term == raft.term && log_term == term && raft.raft_log.match_term(index, term);
+        if is_own_entry && !plant::on(Bug::StateRequestBlocks) {
+            let mut ack = Message { from, to, term, index, ..Message::default() };
+            ack.set_msg_type(MessageType::MsgAppendResponse);
+            // Refused for a stranger, like the request itself.
+            let _ = self.raft.step(ack);
         }
     }
 

@@ -330,17 +330,19 @@ impl Checks {
                 return fail("vote-durable-before-answer", detail);
             }
         }
-        if kind == MessageType::MsgAppendResponse && !raft.reject {
-            if !self.durable_up_to(node, raft.index, disk) {
-                let detail = format!("node {node} answers that entry {} is durable, and it is not", raft.index);
+        if kind == MessageType::MsgAppendResponse && (!raft.reject || raft.request_snapshot != 0) {
+            // A request for a state acknowledges the entry that it names.
+            let last = if raft.reject { raft.reject_hint } else { raft.index };
+            if !self.durable_up_to(node, last, disk) {
+                let detail = format!("node {node} answers that entry {last} is durable, and it is not");
                 return fail("append-durable-before-answer", detail);
             }
             let record = self.node(node);
-            for index in record.promised..raft.index {
+            for index in record.promised..last {
                 let at = record.log[index as usize].at;
                 record.ever_promised.insert(at.index, at);
             }
-            record.promised = record.promised.max(raft.index);
+            record.promised = record.promised.max(last);
         }
         Ok(())
     }

@@ -13,3 +13,4 @@ mod salvaged;
 mod snapshots;
 mod start_reads;
 mod starts;
+mod stateless;

@@ -181,6 +181,9 @@ impl One {
             let handed = out.applies.iter().flat_map(|task| &task.frames).map(|(frame, _)| u64::from(frame.at.len));
             self.handed_max = self.handed_max.max(handed.sum());
             self.unapplied.append(&mut out.applies);
+            if let Some(first) = out.remove_before.take() {
+                self.writer.remove_before(first).unwrap();
+            }
             let writes = !self.disk_stands && !self.unwritten.is_empty();
             let applies = !self.apply_stands && !self.unapplied.is_empty();
             let idle = !writes && !applies && out.messages.is_empty();

@@ -1,0 +1,55 @@
+//! One member is down, and another one comes back without its state.
+
+use ledgermq_dledger::LogPos;
+use ledgermq_dledger::group::{CheckpointOrder, GroupTuning};
+use raft::eraftpb::MessageType;
+
+use super::rig::{ALL, One, elect, exchange, led, others, pass, place, word};
+
+/// The members, the leader, and a follower that asks for a state. The follower has an entry that it never acknowledged.
+fn asking(dir: &tempfile::TempDir) -> (Vec<One>, u64, u64) {
+    static BIG: [u8; 200_000] = [7; 200_000];
+    let (mut all, leader) = led(dir);
+    let [follower, _] = others(leader);
+    for ticket in 0..8 {
+        all[place(leader)].propose(ticket, &BIG);
+        exchange(&mut all, &ALL);
+    }
+    all.iter_mut().for_each(|one| one.core.keep_log_from(LogPos(1 << 20)));
+    pass(&mut all, &[leader], 4, &ALL);
+
+    all[place(follower)].disk_stands = true;
+    all[place(leader)].propose(8, b"stored and not acknowledged");
+    exchange(&mut all, &[leader, follower]);
+    let one = &mut all[place(follower)];
+    one.disk_stands = false;
+    one.settle();
+    *one = One::start(dir.path(), follower, &GroupTuning::default());
+    assert!(one.core.is_stateless());
+    one.core.step(word(MessageType::MsgHeartbeat, leader, follower, one.term()));
+    one.core.tick();
+    one.settle();
+    assert!(one.sent.iter().any(|it| it.raft.request_snapshot == one.core.last_index()));
+    (all, leader, follower)
+}
+
+/// The leader would wait for the acknowledgement, and the follower for the state.
+#[test]
+fn a_request_for_a_state_acknowledges_the_last_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, leader, follower) = asking(&dir);
+    pass(&mut all, &[leader], 4, &[leader, follower]);
+    assert!(matches!(all[place(leader)].checkpoints[..], [CheckpointOrder::Make(_)]));
+}
+
+/// The leader of a new term would never commit its first entry.
+#[test]
+fn a_request_for_a_state_ends_with_its_term() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, leader, follower) = asking(&dir);
+    pass(&mut all, &[leader], 20, &[leader]);
+    assert!(!all[place(leader)].leads());
+    assert_eq!(elect(&mut all, &[leader, follower]), leader);
+    pass(&mut all, &[leader], 4, &[leader, follower]);
+    assert!(matches!(all[place(leader)].checkpoints[..], [CheckpointOrder::Make(_)]));
+}
