@@ -92,6 +92,10 @@ pub enum Bug {
     LateVotesIgnored,
     /// A replica that has asked for a state acknowledges nothing until the state has come.
     StateRequestBlocks,
+    /// A replica with a wrong clock or with damage never stands for election, even if no other one can win.
+    UnfitNeverStands,
+    /// A leader that hears only one other clock stamps by its own, although it saw its own jump.
+    ClockStepForgotten,
     /// A delayed message may be taken by two entries: what is in flight already is not looked at.
     TimerClaimsIgnored,
     /// The log is given up where delayed messages wait.
@@ -116,7 +120,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 52] = [
+    pub const ALL: [Bug; 54] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -159,6 +163,8 @@ impl Bug {
         Bug::SnapshotStateAhead,
         Bug::LateVotesIgnored,
         Bug::StateRequestBlocks,
+        Bug::UnfitNeverStands,
+        Bug::ClockStepForgotten,
         Bug::TimerClaimsIgnored,
         Bug::TimersNotCarried,
         Bug::TimersEarly,
@@ -216,6 +222,8 @@ impl Bug {
             Bug::SnapshotStateAhead => "snapshot-state-ahead",
             Bug::LateVotesIgnored => "late-votes-ignored",
             Bug::StateRequestBlocks => "state-request-blocks",
+            Bug::UnfitNeverStands => "unfit-never-stands",
+            Bug::ClockStepForgotten => "clock-step-forgotten",
             Bug::TimerClaimsIgnored => "timer-claims-ignored",
             Bug::TimersNotCarried => "timers-not-carried",
             Bug::TimersEarly => "timers-early",

@@ -1,4 +1,4 @@
-//! Wall clocks that jump by an hour, on one node: it must not lead, and store times must not go back. The clock is set through
+//! Wall clocks that jump by an hour, on one node: it must hand over, and store times must stay true. The clock is set through
 //! `clocks.c`, in the running process; monotonic clocks are left alone.
 
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ fn judge_store_times(cluster: &Cluster, topic: &str, began: SystemTime) -> Resul
 /// Would break: store times that go back, and all that is due by them.
 #[test]
 #[ignore = "drill: a series of faults"]
-fn a_clock_that_jumps_by_an_hour_does_not_lead() {
+fn a_clock_that_jumps_by_an_hour_hands_over_and_stamps_true_times() {
     const TOPIC: &str = "clocks";
     const HOUR: i64 = 3_600;
     let _alone = alone::hold().unwrap();
@@ -87,21 +87,22 @@ fn a_clock_that_jumps_by_an_hour_does_not_lead() {
                     cluster.await_leader(Some(odd.id)).map(drop)
                 })
                 .unwrap();
-            // The next leader dies: of the two that are left the one with the true time must lead, and only that one.
+            // The next leader dies. The wrong clock may have the longer log and win, but then it must hand over.
             let next = drill.cluster.await_leader(Some(odd.id)).unwrap();
             let third = (1..=3).find(|id| *id != odd.id && *id != next.id).unwrap();
             drill
                 .fault(|cluster| {
                     cluster.kill(next.id)?;
-                    let leader = cluster.await_leader(Some(next.id))?.id;
-                    ensure!(leader == third, "node {leader} leads, its clock is {offset} s off");
-                    Ok(())
+                    await_that("the node with the true time leads", PATIENCE, || {
+                        Ok(cluster.await_leader(Some(next.id))?.id == third)
+                    })
+                    .map(drop)
                 })
                 .unwrap();
             drill.cluster.restart(next.id).unwrap();
             set(dir.path(), odd.id, 0).unwrap();
             drill.calm().unwrap();
-            // Only a leader that hears two other clocks can tell that its own is off.
+            // The next jump waits until the restarted node is back in the group.
             await_that("the leader hears the others' clocks", PATIENCE, || {
                 Ok(replicas::raft_status(&drill.cluster.await_leader(None)?)?["clockOffMs"].is_u64())
             })

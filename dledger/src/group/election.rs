@@ -11,10 +11,14 @@ use raft::eraftpb::{Message, MessageType};
 use rand::Rng;
 
 use super::GroupCore;
+use crate::handle::Unfit;
 use crate::log::frame::HEADER_LEN;
 use crate::plant::{self, Bug};
 use crate::seam::Stamper;
 use crate::types::RaftId;
+
+/// An unfit replica stands so many time-outs later than a fit one. It must stand in the end: it may have the longest log.
+const UNFIT_TIMEOUTS: usize = 2;
 
 /// The latest candidacy of this replica.
 #[derive(Debug, Default)]
@@ -68,7 +72,9 @@ impl<S: Stamper> GroupCore<S> {
             self.campaign_after += 1;
             return;
         }
-        if self.raft.raft.election_elapsed < self.campaign_after || !self.may_campaign() {
+        let Some(overdue) = self.raft.raft.election_elapsed.checked_sub(self.campaign_after) else { return };
+        let others_first = overdue < UNFIT_TIMEOUTS * self.tuning.campaign_ticks.end && self.unfit().is_some();
+        if others_first || !self.may_campaign() {
             return;
         }
         self.raft.raft.election_elapsed = 0;
@@ -127,11 +133,19 @@ impl<S: Stamper> GroupCore<S> {
         }
     }
 
-    /// Whether this replica may stand for election: fit to lead ([`GroupCore::unfit`]), and with everything on its disk. Its
+    /// Whether this replica may stand for election: able to lead, and with everything on its disk. Its
     /// votes would wait for that anyway; alone in its group it would lead at once, which raft-rs takes for a proof that
     /// everything is persisted.
     pub(super) fn may_campaign(&self) -> bool {
         let raft = &self.raft.raft;
+        let is_able = match self.unfit() {
+            None => true,
+            Some(_) if plant::on(Bug::UnfitNeverStands) => false,
+            Some(Unfit::ClockOff) => true,
+            // raft-rs reads what is committed and not applied, and panics at damage (0.7.0, `hup`).
+            Some(Unfit::Damaged) => raft.raft_log.applied == raft.raft_log.committed,
+            Some(Unfit::DiskHangs | Unfit::InDoubt | Unfit::Stateless) => false,
+        };
         raft.promotable()
             && !self.told_removed
             // A snapshot that apply has not taken over yet: raft-rs looks for what is between, and panics when it is not there.
@@ -142,7 +156,7 @@ impl<S: Stamper> GroupCore<S> {
             && self.apply_lag_bytes() <= self.tuning.apply_lag_bytes_max
             // For the first entry of its term.
             && self.has_room_for(HEADER_LEN)
-            && self.unfit().is_none()
+            && is_able
             && self.commit_hold() == u64::MAX
     }
 

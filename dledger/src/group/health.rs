@@ -1,12 +1,14 @@
 //! Whether this replica is fit to lead: not with a disk that hangs, not with a wall clock that is off, and not while it may
 //! lack entries that it has acknowledged ([`super::doubt`]) or while some of them are damaged ([`super::repair`]).
 //!
-//! An unfit replica does not stand for election and takes no hand-over. Nothing here ends a leadership: the layer above sees
+//! An unfit replica takes no hand-over, and stands for election late or not at all ([`super::election`]).
+//! Nothing here ends a leadership: the layer above sees
 //! [`GroupCore::unfit`] and hands over, so that its clients notice nothing. Commits go on meanwhile, by the others' disks.
 //!
 //! Clocks are compared by the control lane's messages, which carry their sender's. A delay on the way makes a peer's clock look
 //! slow, never fast, so of the last seconds the largest difference counts. When the own clock is set, what was heard is moved
 //! by as much: a leader knows at once that its clock has left the others', and stamps by theirs until it has handed over.
+//! Two clocks have no median. The own one is then wrong if its own steps explain the difference.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +37,8 @@ pub(super) struct Health {
     clocks: BTreeMap<RaftId, HeardClock>,
     /// How far the own wall clock is ahead of the monotonic one, in ms; `None` before the first look.
     wall_ahead: Option<i64>,
+    /// Sum of the own wall clock's steps since it last agreed with a peer's.
+    stepped_ms: i64,
     /// Since when log-io has had something to do without finishing anything.
     disk_waits: Option<Duration>,
     /// How long its last answer took.
@@ -63,6 +67,7 @@ impl Health {
         let ahead = clock.wall_ms.cast_signed().saturating_sub(clock.mono.as_millis() as i64);
         let step = self.wall_ahead.replace(ahead).map_or(0, |before| ahead.saturating_sub(before));
         if step.abs() > CLOCK_STEP_MS {
+            self.stepped_ms = self.stepped_ms.saturating_add(step);
             for heard in self.clocks.values_mut() {
                 heard.now_ms = heard.now_ms.saturating_sub(step);
                 heard.before_ms = heard.before_ms.map(|before| before.saturating_sub(step));
@@ -71,7 +76,7 @@ impl Health {
     }
 
     /// A peer said its time.
-    pub(super) fn heard_clock(&mut self, peer: RaftId, ahead_ms: i64, now: Duration) {
+    fn heard_clock(&mut self, peer: RaftId, ahead_ms: i64, now: Duration) {
         let fresh = HeardClock { window_began: now, now_ms: ahead_ms, before_ms: None };
         let heard = self.clocks.entry(peer).or_insert(fresh);
         let age = now.saturating_sub(heard.window_began);
@@ -155,8 +160,27 @@ impl<S: Stamper> GroupCore<S> {
     /// What must be added to the own wall clock for the group's time, in ms: nothing while it is within
     /// [`GroupTuning::clock_off_max`](super::GroupTuning::clock_off_max), or when nobody can tell.
     fn clock_error_ms(&self) -> i64 {
-        let ahead = self.health.median_ahead_ms(&self.membership.voters, self.clock.mono).unwrap_or(0);
-        if self.is_off(ahead) { ahead } else { 0 }
+        let ahead = self.health.median_ahead_ms(&self.membership.voters, self.clock.mono);
+        ahead.or_else(|| self.left_clock_ahead_ms()).filter(|ahead| self.is_off(*ahead)).unwrap_or(0)
+    }
+
+    /// How far a voter's clock is ahead that the own one has stepped away from, in ms.
+    fn left_clock_ahead_ms(&self) -> Option<i64> {
+        let stepped_ms = self.health.stepped_ms;
+        if !self.is_off(stepped_ms) || plant::on(Bug::ClockStepForgotten) {
+            return None;
+        }
+        let all = self.health.all_ahead_ms(&self.membership.voters, self.clock.mono);
+        all.into_iter().find(|ahead| !self.is_off(ahead.saturating_add(stepped_ms)))
+    }
+
+    /// A message has brought a peer's wall clock.
+    pub(super) fn hear_clock(&mut self, peer: RaftId, wall_ms: u64) {
+        let ahead_ms = wall_ms.cast_signed().saturating_sub(self.clock.wall_ms.cast_signed());
+        self.health.heard_clock(peer, ahead_ms, self.clock.mono);
+        if !self.is_off(ahead_ms) {
+            self.health.stepped_ms = 0;
+        }
     }
 
     fn is_off(&self, ms: i64) -> bool {
@@ -164,7 +188,7 @@ impl<S: Stamper> GroupCore<S> {
     }
 
     /// The time to stamp with, ms since 1970.
-    pub(super) fn stamp_ms(&self) -> u64 {
+    pub(crate) fn stamp_ms(&self) -> u64 {
         self.clock.wall_ms.saturating_add_signed(self.clock_error_ms())
     }
 

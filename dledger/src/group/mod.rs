@@ -407,8 +407,7 @@ impl<S: Stamper> GroupCore<S> {
             return self.hear_fetch(message.raft, message.frames);
         }
         if !message.is_bulk() {
-            let ahead_ms = message.wall_ms.cast_signed().saturating_sub(self.clock.wall_ms.cast_signed());
-            self.health.heard_clock(from, ahead_ms, self.clock.mono);
+            self.hear_clock(from, message.wall_ms);
         }
         let Ok((mut raft, headers)) = message.into_raft() else {
             tracing::warn!(group = %self.group, peer = from, "dropped a message whose frames are no entries");
@@ -464,7 +463,7 @@ impl<S: Stamper> GroupCore<S> {
                 }
                 raft.reject_hint = raft.reject_hint.min(self.raft.raft.raft_log.last_index());
             }
-            MessageType::MsgTimeoutNow if !self.may_campaign() => return,
+            MessageType::MsgTimeoutNow if self.unfit().is_some() || !self.may_campaign() => return,
             // Nobody counts on the vote of a replica that no configuration names.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
                 if self.meta.joining && !plant::on(Bug::JoinerVotes) =>

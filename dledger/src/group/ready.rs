@@ -15,6 +15,7 @@ use crate::log::meta::Meta;
 use crate::log::writer::{FrameBytes, MetaWrite, WriteJob};
 use crate::plant::{self, Bug};
 use crate::seam::Stamper;
+use crate::transport::codec::PeerMessage;
 
 /// Bytes of entries that apply has before it, about. What else is committed stays in the log: a state that is made anew
 /// needs all of it, and that may be more than fits into memory.
@@ -211,7 +212,9 @@ impl<S: Stamper> GroupCore<S> {
         while self.unsettled.front().is_some_and(|unsettled| unsettled.settled) {
             let unsettled = self.unsettled.pop_front().expect("just seen");
             self.unwritten_bytes -= unsettled.bytes;
-            out.messages.extend(unsettled.after);
+            // With the time of their making, a slow disk would look like a slow clock.
+            let wall_ms = self.clock.wall_ms;
+            out.messages.extend(unsettled.after.into_iter().map(|message| PeerMessage { wall_ms, ..message }));
             if let Some(commit) = unsettled.commit {
                 self.conf_commit_durable = self.conf_commit_durable.max(commit);
             }

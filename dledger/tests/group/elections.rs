@@ -1,14 +1,16 @@
 //! Elections among members that are slow or impaired.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use ledgermq_dledger::Role;
-use ledgermq_dledger::fs::{Fs, OsFs};
+use ledgermq_dledger::fs::{Fs, OpenMode, OsFs};
 use ledgermq_dledger::group::GroupTuning;
+use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::log::{Doubts, MetaFile};
+use ledgermq_dledger::{LogPos, Role, Unfit};
 use raft::eraftpb::MessageType;
 
-use super::rig::{ALL, One, exchange, led, others, pass, pass_with_clocks, place};
+use super::rig::{ALL, One, elect, exchange, led, others, pass, pass_with_clocks, place};
 
 /// Five seconds: longer than every time-out of a group.
 const LONG_TICKS: u32 = 100;
@@ -47,6 +49,47 @@ fn pre_votes_that_cross_split_no_vote() {
     }
     exchange(&mut all, &left);
     assert!(left.iter().any(|n| all[place(*n)].leads()));
+}
+
+/// The group would stay without a leader, or store times that are an hour off.
+#[test]
+fn a_wrong_clock_with_the_longest_log_leads_by_the_true_time() {
+    for step_ms in [3_600_000, -3_600_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut all, gone) = led(&dir);
+        let left @ [odd, third] = others(gone);
+        all[place(odd)].clock.wall_ms = all[place(odd)].clock.wall_ms.saturating_add_signed(step_ms);
+        pass_with_clocks(&mut all, &ALL, LONG_TICKS, &ALL);
+        all[place(gone)].propose(1, b"on two of three");
+        exchange(&mut all, &[gone, odd]);
+        // The dead leader's clock is forgotten by then.
+        pass_with_clocks(&mut all, &left, LONG_TICKS, &left);
+        assert!(all[place(odd)].leads());
+        all[place(odd)].propose(2, b"by the true time");
+        exchange(&mut all, &left);
+        let stamped_ms = all[place(odd)].stamped_ms.load(Ordering::Relaxed);
+        assert!(stamped_ms.abs_diff(all[place(third)].clock.wall_ms) < 1_000);
+        assert_eq!(left.map(|n| all[place(n)].core.unfit()), [Some(Unfit::ClockOff), None]);
+    }
+}
+
+/// The same entry is damaged on both survivors, so neither can mend it. The group would stay without a leader.
+#[test]
+fn damage_in_applied_entries_prevents_no_election() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, gone) = led(&dir);
+    all[place(gone)].propose(1, b"applied everywhere");
+    pass(&mut all, &ALL, 4, &ALL);
+    for n in others(gone) {
+        let one = &mut all[place(n)];
+        let frame = one.view.iter(1).last().unwrap().unwrap();
+        let run = one.view.run_from(frame.at.pos, u64::MAX).unwrap();
+        let file = OsFs.open(&segment_path(&dir.path().join(n.to_string()), LogPos(0)), OpenMode::ReadWrite).unwrap();
+        file.write_at(&[b"rot"], frame.payload_pos().0).unwrap();
+        one.core.damaged(run);
+    }
+    let leader = elect(&mut all, &others(gone));
+    assert_eq!(all[place(leader)].core.unfit(), Some(Unfit::Damaged));
 }
 
 /// A replica in doubt would never vote again after its leader has told it a commit index without the chain value.

@@ -173,9 +173,11 @@ fn a_follower_whose_clock_is_off_is_known_to_its_leader() {
     const DAYS_MS: u64 = 4 * 24 * 3_600_000;
     let dir = tempfile::tempdir().unwrap();
     let mut all = three(dir.path(), &GroupTuning::default());
-    let leader = elect(&mut all, &[1, 2, 3]);
-    let [odd, third] = others(leader);
+    // The clock is wrong from the start: its replica would notice a step.
+    let odd = 3;
     all[place(odd)].clock.wall_ms += DAYS_MS;
+    let leader = elect(&mut all, &others(odd));
+    let third = 3 - leader;
     for _ in 0..10 {
         for one in &mut all {
             one.clock.mono += Duration::from_millis(500);
