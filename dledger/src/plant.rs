@@ -96,6 +96,8 @@ pub enum Bug {
     UnfitNeverStands,
     /// A leader that hears only one other clock stamps by its own, although it saw its own jump.
     ClockStepForgotten,
+    /// `unsafe-recover` commits entries and removes members under the old identity of the group.
+    RecoveryKeepsIdentity,
     /// A delayed message may be taken by two entries: what is in flight already is not looked at.
     TimerClaimsIgnored,
     /// The log is given up where delayed messages wait.
@@ -120,7 +122,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 54] = [
+    pub const ALL: [Bug; 55] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -165,6 +167,7 @@ impl Bug {
         Bug::StateRequestBlocks,
         Bug::UnfitNeverStands,
         Bug::ClockStepForgotten,
+        Bug::RecoveryKeepsIdentity,
         Bug::TimerClaimsIgnored,
         Bug::TimersNotCarried,
         Bug::TimersEarly,
@@ -224,6 +227,7 @@ impl Bug {
             Bug::StateRequestBlocks => "state-request-blocks",
             Bug::UnfitNeverStands => "unfit-never-stands",
             Bug::ClockStepForgotten => "clock-step-forgotten",
+            Bug::RecoveryKeepsIdentity => "recovery-keeps-identity",
             Bug::TimerClaimsIgnored => "timer-claims-ignored",
             Bug::TimersNotCarried => "timers-not-carried",
             Bug::TimersEarly => "timers-early",

@@ -4,6 +4,9 @@
 //! remove all other members are appended, so that the membership goes on to be a matter of the log alone; the term is far
 //! beyond any that a lost member may have seen; and the group gets a new identity, so that a member that comes back is
 //! refused in words instead of bringing a second history in.
+//!
+//! The identity changes first. A recovery that is killed leaves either an unchanged member of the old group, or a replica that
+//! the old config does not start. It can be repeated in both cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,6 +26,7 @@ use crate::log::frame::make_header;
 use crate::log::writer::{FrameBytes, MetaWrite, WriteJob};
 use crate::log::{Doubts, LogView, Meta, MetaError, MetaFile};
 use crate::log_io;
+use crate::plant::{self, Bug};
 use crate::replica::{self, OpenError, OpenReplica, Supply};
 use crate::seam::{ApplyError, Membership, Stamper, StateMachine};
 use crate::snapshot::install;
@@ -66,7 +70,7 @@ pub struct Recovered {
     pub last: FramePos,
 }
 
-/// Why a survivor cannot go on alone. Its log is as it was, but for entries that were already there and are applied now.
+/// Why a survivor cannot go on alone. Its log has lost no entry.
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
     /// The log cannot be read.
@@ -129,7 +133,7 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
     fs: &Arc<dyn Fs>,
     dir: &Path,
     new_group: GroupId,
-    layer: impl FnMut(&Meta, &LogView) -> Result<(S, M), String>,
+    mut layer: impl FnMut(&Meta, &LogView) -> Result<(S, M), String>,
 ) -> Result<Recovered, SalvageError> {
     let io = |source| SalvageError::Io { dir: dir.to_owned(), source };
     {
@@ -140,30 +144,33 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
         }
     }
     let survivor = look(fs, dir)?;
-    {
-        // Nobody is left who could say otherwise.
-        let (mut file, mut meta) = MetaFile::open(fs, dir)?;
-        meta.commit_hint = survivor.last.index;
-        meta.doubts = Doubts::NONE;
-        file.store_both(&meta).map_err(io)?;
-    }
     let cluster_id = MetaFile::peek(fs, dir)?.identity.cluster_id;
-    let params = OpenReplica {
+    let clock = Clock { mono: Duration::ZERO, wall_ms: 0 };
+    let params = |group| OpenReplica {
         fs,
         dir,
-        expected: (cluster_id, survivor.group),
+        expected: (cluster_id, group),
         boot_id: Uuid::nil(),
         supply: Supply::Inline,
         tuning: GroupTuning::default(),
         seed: 0,
-        clock: Clock { mono: Duration::ZERO, wall_ms: 0 },
+        clock,
         addresses: BTreeMap::new(),
     };
-    let mut opened = replica::open(params, layer)?;
-    if opened.core.is_stateless() {
+    // A replica that cannot go on alone stays a member of its group.
+    if replica::open(params(survivor.group), &mut layer)?.core.is_stateless() {
         return Err(SalvageError::Stateless { dir: dir.to_owned() });
     }
-    let clock = Clock { mono: Duration::ZERO, wall_ms: 0 };
+    let mut meta = MetaFile::peek(fs, dir)?;
+    if !plant::on(Bug::RecoveryKeepsIdentity) {
+        meta.identity.group = new_group;
+    }
+    // Nobody in the new group could say otherwise.
+    meta.commit_hint = survivor.last.index;
+    meta.doubts = Doubts::NONE;
+    MetaFile::replace(fs, dir, &meta)?;
+
+    let mut opened = replica::open(params(meta.identity.group), layer)?;
     let mut outputs = Outputs::default();
     let mut rounds = 0;
     while opened.core.applied_index() < survivor.last.index {
@@ -190,8 +197,6 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
     let removals = removals(opened.core.membership(), survivor.raft_id);
     meta.term = meta.term.max(survivor.last.term) + TERM_JUMP;
     meta.vote = survivor.raft_id;
-    // Should this end half-way: under its old identity the replica must not act on its own removals.
-    meta.doubts = Doubts::SUSPECT_TAIL;
     let mut tail = opened.writer.tail();
     let layout = opened.view.layout();
     let mut frames = Vec::new();
@@ -210,13 +215,9 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
     opened.writer.write(&WriteJob { frames, ..WriteJob::default() }).map_err(io)?;
     opened.writer.sync().map_err(io)?;
     drop(opened.core);
-    opened.writer.close(&meta).map_err(io)?;
-
-    let mut meta = MetaFile::peek(fs, dir)?;
-    meta.identity.group = new_group;
     meta.commit_hint = tail.index;
     meta.doubts = Doubts::NONE;
-    MetaFile::replace(fs, dir, &meta)?;
+    opened.writer.close(&meta).map_err(io)?;
     Ok(Recovered { group: new_group, removed, term: meta.term, last: tail })
 }
 

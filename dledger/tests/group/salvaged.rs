@@ -30,9 +30,12 @@ fn a_recovery_that_was_killed_can_be_repeated() {
         disk.power_off_after(changes);
         let done = recover(&fs).is_ok();
         disk.crash();
-        if salvage::look(&fs, dir).unwrap().group == new {
+        let left = salvage::look(&fs, dir).unwrap();
+        if left.group == new {
             with_new += 1;
         } else {
+            // The lost members may come back, and must find the member that they knew.
+            assert_eq!((left.term, left.last.index, left.commit_index), (0, 0, 0), "killed after {changes} changes");
             with_old += 1;
         }
         recover(&fs).unwrap_or_else(|error| panic!("killed after {changes} changes: {error}"));
@@ -42,5 +45,5 @@ fn a_recovery_that_was_killed_can_be_repeated() {
             break;
         }
     }
-    assert!(with_old > 10 && with_new > 0, "{with_old} times the old group, {with_new} times the new one");
+    assert!(with_old > 5 && with_new > 5, "{with_old} times the old group, {with_new} times the new one");
 }
