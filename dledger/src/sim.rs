@@ -6,7 +6,8 @@
 //!            Host (layer above, workload) --> GroupCore -- messages --> Network -- codec --> GroupCore
 //!                                                |-- jobs --> LogWriter on SimFs     (write and sync apart)
 //!                                                '-- frames --> Applier
-//!         every step -> Checks            at the end: all faults stop, everything must converge
+//!         every step -> Checks            at the end: all faults stop, everything must converge;
+//!                                         then faults come that stay, and the majority must commit
 //! ```
 //! It drives the very code that ships: [`crate::group::GroupCore`], [`crate::replica::open`],
 //! [`crate::log::LogWriter`], [`crate::Applier`] and the peer codec. The layer above comes in through [`Host`]; a
@@ -19,6 +20,7 @@ mod controls;
 pub mod disk;
 mod faults;
 mod finish;
+mod hardship;
 mod host;
 mod lives;
 mod members;
@@ -53,7 +55,8 @@ pub fn run<H: Host>(seed: u64, make_host: impl FnOnce(u64, &Plan) -> H, config: 
     let plan = Plan::draw(seed);
     drive(seed, plan, make_host, config, |world| {
         world.run_faults()?;
-        world.finish()
+        world.finish()?;
+        world.end_in_hardship()
     })
 }
 

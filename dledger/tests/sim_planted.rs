@@ -59,3 +59,9 @@ fn every_planted_bug_is_found() {
         Bug::SnapshotStateAhead,
     ]);
 }
+
+/// These bugs show only while faults stay.
+#[test]
+fn planted_bugs_that_healing_would_hide_are_found() {
+    find(&[Bug::LateVotesIgnored, Bug::StateRequestBlocks, Bug::UnfitNeverStands, Bug::ClockStepForgotten]);
+}

@@ -16,7 +16,11 @@ const SEEDS: u64 = 300;
 const TWICE: u64 = 20;
 
 /// What a run of many seeds must have met, or it proves nothing.
-const SOMETIMES: [&str; 18] = [
+const SOMETIMES: [&str; 22] = [
+    "dead for good",
+    "slow disks for good",
+    "wrong clock for good",
+    "log without a place",
     "leader change",
     "conflict truncation",
     "torn tail",
@@ -38,7 +42,14 @@ const SOMETIMES: [&str; 18] = [
 ];
 
 /// The same for thousands of seeds. Some hundred fresh ones may miss these by chance.
-const RARELY: [&str; 5] = ["snapshot installed", "start without a state", "torn job", "lost cache", "stale word"];
+const RARELY: [&str; 6] = [
+    "state lost beside a lost minority",
+    "snapshot installed",
+    "start without a state",
+    "torn job",
+    "lost cache",
+    "stale word",
+];
 
 pub(crate) fn run(seed: u64) -> Result<Stats, Failure> {
     let config = SimConfig::new("scripts/test.sh sim_replicated_log::every_seed");

@@ -17,7 +17,11 @@ const SEEDS: u64 = 300;
 const TWICE: u64 = 50;
 
 /// What a run of many seeds must have met, or it proves nothing.
-const SOMETIMES: [&str; 26] = [
+const SOMETIMES: [&str; 30] = [
+    "dead for good",
+    "slow disks for good",
+    "wrong clock for good",
+    "log without a place",
     "leader change",
     "conflict truncation",
     "torn tail",
@@ -47,7 +51,8 @@ const SOMETIMES: [&str; 26] = [
 ];
 
 /// The same for thousands of seeds. Some hundred fresh ones may miss these by chance.
-const RARELY: [&str; 3] = ["snapshot installed", "torn job", "half message asked about again"];
+const RARELY: [&str; 4] =
+    ["state lost beside a lost minority", "snapshot installed", "torn job", "half message asked about again"];
 
 pub(crate) fn run(seed: u64) -> Result<Stats, Failure> {
     let config = SimConfig::new("scripts/test.sh simulation::every_seed");

@@ -106,6 +106,10 @@ impl Spares {
     pub(super) fn left(&self) -> Option<u64> {
         self.no_room.load(Ordering::Relaxed).then(|| self.ready.load(Ordering::Relaxed))
     }
+
+    pub(super) fn simulate_full_disk(&self) {
+        self.no_room.store(true, Ordering::Relaxed);
+    }
 }
 
 /// Where spares come from.

@@ -307,6 +307,11 @@ impl LogView {
         LogPos(self.shared.published.load(Ordering::Acquire))
     }
 
+    /// Reports that the disk has no room for another segment. The simulator has no thread that makes spares and would find out.
+    pub(crate) fn simulate_full_disk(&self) {
+        self.shared.spares.simulate_full_disk();
+    }
+
     /// Geometry of the log.
     pub fn layout(&self) -> Layout {
         self.shared.layout

@@ -17,7 +17,7 @@ const RECOVERY_MAX: u64 = 10 * 1_000 * MS;
 const CONVERGENCE_MAX: u64 = 20 * 1_000 * MS;
 
 /// Pause between two probes.
-const PROBE_GAP: u64 = 50 * MS;
+pub(super) const PROBE_GAP: u64 = 50 * MS;
 
 impl<H: Host> World<H> {
     /// Ends all faults and demands that everything comes right.
@@ -78,7 +78,7 @@ impl<H: Host> World<H> {
         Err(Violation::new("live-after-faults", format!("nothing is committed after 10 election time-outs: {state}")))
     }
 
-    fn converge(&mut self) -> Result<(), Violation> {
+    pub(super) fn converge(&mut self) -> Result<(), Violation> {
         let end = self.now + CONVERGENCE_MAX;
         if self.run_until(end, World::converged)? {
             return Ok(());
@@ -109,10 +109,10 @@ impl<H: Host> World<H> {
     fn members(&self, leader: RaftId) -> Vec<RaftId> {
         let live = self.node(leader).live.as_ref().expect("a leader runs");
         let members = live.core.membership();
-        members.voters.iter().chain(&members.learners).copied().collect()
+        members.voters.iter().chain(&members.learners).copied().filter(|id| !self.node(*id).written_off).collect()
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let nodes = self.nodes.iter().map(|node| match &node.live {
             None => format!("{}: down", node.id),
             Some(live) => format!(
@@ -130,7 +130,7 @@ impl<H: Host> World<H> {
         nodes.collect::<Vec<_>>().join("; ")
     }
 
-    fn compare(&mut self) -> Result<(), Violation> {
+    pub(super) fn compare(&mut self) -> Result<(), Violation> {
         let leader = self.newest_leader().expect("it has converged");
         let members = self.members(leader);
         for &id in &members {

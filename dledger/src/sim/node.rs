@@ -86,6 +86,10 @@ pub(super) struct SimNode<H: Host> {
     pub(super) stalled_until: u64,
     /// The disk is slow until then.
     pub(super) slow_until: u64,
+    /// Each single sync of the log takes so much longer.
+    pub(super) sync_delay_us: u64,
+    /// It is dead or its disk is full, for good: nobody waits for it.
+    pub(super) written_off: bool,
     /// Whether acknowledged entries may be gone from its disk until it says that it has them again.
     pub(super) lossy: bool,
     /// It had no state when it ended.
@@ -128,6 +132,8 @@ impl<H: Host> SimNode<H> {
             paused_until: 0,
             stalled_until: 0,
             slow_until: 0,
+            sync_delay_us: 0,
+            written_off: false,
             lossy: false,
             without_state: false,
             sync_will_fail: false,
@@ -195,6 +201,12 @@ impl<H: Host> SimNode<H> {
         let (mut file, mut meta) = MetaFile::open(&fs, &PathBuf::from(DIR)).map_err(|error| cannot(&error))?;
         meta.doubts |= Doubts::SUSPECT_TAIL;
         file.store_both(&meta).map_err(|error| cannot(&error))
+    }
+
+    /// Syncs of files and folders so far.
+    pub(super) fn syncs(&self) -> u64 {
+        let counters = self.disk.counters();
+        counters.syncs + counters.dir_syncs
     }
 
     /// Whether it has no state and has not got another's yet.

@@ -132,6 +132,7 @@ impl<H: Host> World<H> {
         let members = [live.core.membership(), &live.members_before];
         checks.acknowledged(id, index, members, |voter| nodes.get(voter as usize - 1).map(|node| &node.disk))?;
         self.count("acknowledged");
+        self.acknowledged_index = self.acknowledged_index.max(index);
         Ok(())
     }
 
@@ -161,7 +162,17 @@ impl<H: Host> World<H> {
         self.now.max(node.stalled_until) + time
     }
 
+    /// Keeps a slow disk busy for each sync since the count `before`. Returns whether that takes any time.
+    fn charge_syncs(&mut self, id: RaftId, before: u64) -> bool {
+        let now = self.now;
+        let node = self.node_mut(id);
+        let delay_us = (node.syncs() - before) * node.sync_delay_us;
+        node.stalled_until = node.stalled_until.max(now) + delay_us;
+        delay_us > 0
+    }
+
     pub(super) fn write(&mut self, id: RaftId) -> Result<(), Violation> {
+        let syncs = self.node(id).syncs();
         let dies = self.tempt(id);
         let live = self.live(id);
         live.syncing = std::mem::take(&mut live.waiting);
@@ -173,17 +184,25 @@ impl<H: Host> World<H> {
             return self.end(id, Death::PowerCut, tear);
         }
         let run = self.node(id).run;
+        self.charge_syncs(id, syncs);
         let at = self.disk_time(id, self.plan.sync.clone());
         self.schedule_at(at, Event::Sync { node: id, run });
         Ok(())
     }
 
     pub(super) fn sync(&mut self, id: RaftId) -> Result<(), Violation> {
+        let syncs = self.node(id).syncs();
         let live = self.live(id);
-        let tasks = std::mem::take(&mut live.syncing);
-        let Ok(synced) = log_io::sync(&mut live.writer, &tasks) else {
+        let Ok(synced) = log_io::sync(&mut live.writer, &live.syncing) else {
             return self.die_of_disk(id);
         };
+        if self.charge_syncs(id, syncs) {
+            // The second call finds nothing to sync, and reports.
+            self.schedule_at(self.node(id).stalled_until, Event::Sync { node: id, run: self.node(id).run });
+            return Ok(());
+        }
+        let live = self.live(id);
+        live.syncing.clear();
         let (number, durable) = synced.expect("a write has at least one job");
         live.core.written(number, durable);
         live.disk_busy = false;
@@ -193,6 +212,7 @@ impl<H: Host> World<H> {
         if self.node(id).live.is_none() {
             return Ok(());
         }
+        self.charge_syncs(id, syncs);
         self.plan_flush(id);
         self.keep_busy(id);
         self.ring(id);
@@ -234,16 +254,18 @@ impl<H: Host> World<H> {
 
     /// The late sync of an asynchronous group. Not between the write and the sync of a job, as in production.
     pub(super) fn flush(&mut self, id: RaftId, run: u64) -> Result<(), Violation> {
+        let (syncs, idle_at) = (self.node(id).syncs(), self.node(id).stalled_until.max(self.now));
         let live = self.live(id);
         if !live.syncing.is_empty() {
-            self.schedule(MS, Event::Flush { node: id, run });
+            self.schedule_at(idle_at + MS, Event::Flush { node: id, run });
             return Ok(());
         }
         live.flush_planned = false;
-        match live.writer.sync() {
-            Ok(_) => Ok(()),
-            Err(_) => self.die_of_disk(id),
+        if live.writer.sync().is_err() {
+            return self.die_of_disk(id);
         }
+        self.charge_syncs(id, syncs);
+        Ok(())
     }
 
     pub(super) fn apply(&mut self, id: RaftId) -> Result<(), Violation> {

@@ -155,6 +155,8 @@ pub struct World<H: Host> {
     pub(super) network: Network,
     pub(super) checks: Checks,
     pub(super) stats: Stats,
+    /// Highest index that a client was told.
+    pub(super) acknowledged_index: u64,
     progress: Progress,
     pub(super) print: bool,
     /// A byte that has gone bad and is not mended.
@@ -195,6 +197,7 @@ impl<H: Host> World<H> {
             nodes: nodes?,
             plan,
             stats: Stats::default(),
+            acknowledged_index: 0,
             progress,
             print: config.print,
             rot: None,

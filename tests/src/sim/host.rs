@@ -408,10 +408,11 @@ fn check_topic(
 impl Host for BrokerHost {
     type Stamper = BrokerStamper<u64>;
     type Machine = BrokerMachine;
-    type Store = (u64, SimKv);
+    /// The generation that was opened last, or `None` when the state is lost; and its store.
+    type Store = (Option<u64>, SimKv);
 
-    fn store(&mut self, _node: RaftId, rng: &mut SmallRng) -> (u64, SimKv) {
-        (0, SimKv::new(rng.random()))
+    fn store(&mut self, _node: RaftId, rng: &mut SmallRng) -> Self::Store {
+        (Some(0), SimKv::new(rng.random()))
     }
 
     fn open(
@@ -421,14 +422,19 @@ impl Host for BrokerHost {
     ) -> Result<(BrokerStamper<u64>, BrokerMachine), String> {
         let (generation, kv) = store;
         let folder = place.dir.join(format!("gen-{}", place.meta.generation));
-        if *generation != place.meta.generation && !kv.began_with(&folder.join("kv")) {
+        if generation.is_none() && place.fs.try_exists(&folder).map_err(|error| error.to_string())? {
+            // The broker, too, gives up the whole folder with a damaged store.
+            let removed = place.fs.remove_dir_all(&folder).and_then(|()| place.fs.sync_dir(place.dir));
+            removed.map_err(|error| error.to_string())?;
+        }
+        if *generation != Some(place.meta.generation) && !kv.began_with(&folder.join("kv")) {
             // A snapshot that was switched to by a process that is gone, or a new beginning.
             *kv = SimKv::new(place.meta.generation);
             if place.fs.try_exists(&folder.join("kv")).map_err(|error| error.to_string())? {
                 kv.load(&**place.fs, &folder.join("kv")).map_err(|error| error.to_string())?;
             }
         }
-        *generation = place.meta.generation;
+        *generation = Some(place.meta.generation);
         let config = MachineConfig { queues_dir: folder.join("cq"), ..self.config.clone() };
         let opened: Arc<dyn Kv> = Arc::new(kv.clone());
         let mut machine =
@@ -459,6 +465,10 @@ impl Host for BrokerHost {
         self.views.remove(&node);
         self.waiting.remove(&node);
         store.1.crash();
+    }
+
+    fn lose_state(&mut self, store: &mut Self::Store) {
+        *store = (None, SimKv::new(0));
     }
 
     fn operation(&mut self, node: RaftId, now_ms: u64, rng: &mut SmallRng) -> Operation<BrokerStamper<u64>> {
