@@ -222,3 +222,18 @@ async fn a_leader_left_alone_sends_its_clients_away() {
     assert!(begin.elapsed() < ASKED * Duration::from_millis(500), "each was held as if a leader might come");
     cluster.stop().await;
 }
+
+/// Would break: a panic or a false cause when a header has no room for the mark of a forwarded request.
+#[tokio::test]
+async fn a_full_header_is_refused_with_its_cause() {
+    let cluster = Cluster::start(3).await;
+    let mut client = cluster.client(cluster.follower().await).await;
+    let elect = RemotingCommand::request(RequestCode::CONTROLLER_ELECT_MASTER, 0).with_ext("brokerName", "broker-a");
+    for mut request in [elect, max_offset()] {
+        while request.ext.try_insert(&format!("field{}", request.ext.len()), "").is_ok() {}
+        let answer = client.ask(request).await;
+        assert_eq!(answer.code, ResponseCode::INVALID_PARAMETER, "{answer:?}");
+        assert!(answer.remark.unwrap().contains("send fewer fields"));
+    }
+    cluster.stop().await;
+}

@@ -18,9 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ledgermq_dledger::{Outcome, RaftId, RoleView};
+use ledgermq_dledger::{RaftId, RoleView};
 use ledgermq_protocol::extension::{Forwarded, code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::ext_fields::ExtLimit;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use parking_lot::Mutex;
@@ -29,7 +30,6 @@ use tokio::time::Instant;
 
 use self::link::{Link, LinkError};
 use super::outbox::Responder;
-use super::ticket::failed;
 use crate::node::majority_room::MemberRoom;
 use crate::replica::Replica;
 
@@ -153,11 +153,13 @@ impl Forwarder {
     }
 
     /// Has the leader answer a request that came here, once; `None` when nobody answers, and for a request that was passed on already.
-    pub async fn ask_leader(&self, request: RemotingCommand, responder: &Responder) -> Option<RemotingCommand> {
+    pub async fn ask_leader(&self, mut request: RemotingCommand, responder: &Responder) -> Option<RemotingCommand> {
         let role = self.replica.role();
         let link = self.link(role.leader?).filter(|_| responder.forwarded().is_none())?;
         let mark = Forwarded { term: role.term, wait_ms: 0, client: responder.client() };
-        let request = request.with_ext(field::FORWARDED, &mark.to_string());
+        if let Err(limit) = request.ext.try_insert(field::FORWARDED, &mark.to_string()) {
+            return Some(header_is_full(responder, limit));
+        }
         tokio::time::timeout(ANSWER_MAX, link.ask(request)).await.ok()?.ok()
     }
 
@@ -285,8 +287,12 @@ impl Forwarder {
                         asked = Some((leader, term))
                     }
                     Err(LinkError::Lost) => {
-                        let answer = responder.command(ResponseCode::SUCCESS);
-                        return responder.send(failed(answer, Outcome::Unknown, self.replica.identity()));
+                        let remark = format!(
+                            "this was forwarded to member {leader}, the leader of {}, and no answer came: \
+                             the outcome is unknown, it may or may not have been stored",
+                            self.replica.identity().broker_name
+                        );
+                        return responder.refuse(ResponseCode::SYSTEM_ERROR, remark);
                     }
                 },
             }
@@ -348,8 +354,9 @@ impl Forwarder {
         let wait_ms = deadline.saturating_duration_since(Instant::now()).as_millis() as u64;
         let mark = Forwarded { term, wait_ms, client: responder.client() };
         let mut request = request.clone();
-        // The client's own fields may have used up the limits of a header.
-        request.ext.try_insert(field::FORWARDED, &mark.to_string()).map_err(|_| LinkError::NotSent)?;
+        if let Err(limit) = request.ext.try_insert(field::FORWARDED, &mark.to_string()) {
+            return Ok(header_is_full(responder, limit));
+        }
         if is_pull(request.code) {
             let held = request.ext.get(SUSPEND_TIMEOUT).and_then(|ms| ms.parse().ok()).unwrap_or(0);
             let held = PULL_HOLD_MS.min(held).to_string();
@@ -373,6 +380,12 @@ impl Forwarder {
         let answer = responder.command(ResponseCode::SUCCESS);
         responder.send(self.replica.identity().not_leader(answer, role.leader, role.term));
     }
+}
+
+/// The answer to a request whose own fields leave no room for the mark of a forwarded request.
+fn header_is_full(responder: &Responder, limit: ExtLimit) -> RemotingCommand {
+    let remark = format!("the request cannot be forwarded ({limit}): send fewer fields, or send it to the leader");
+    responder.command(ResponseCode::INVALID_PARAMETER).with_remark(remark)
 }
 
 /// Counts a request while it is held.
