@@ -10,7 +10,7 @@ use std::time::Duration;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 /// Calls of one connection that may wait for their answers at a time: each may bring a frame of the greatest size.
 pub const CALLS_MAX: usize = 64;
@@ -18,8 +18,8 @@ pub const CALLS_MAX: usize = 64;
 /// Why a call has no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum CallError {
-    /// Too many calls wait for this client.
-    #[error("{CALLS_MAX} calls wait for this client already")]
+    /// Earlier calls or unread answers left no room in time. The client was not asked.
+    #[error("the client was not asked: it is behind with earlier calls or answers")]
     Full,
     /// The connection ended, before or while the client was asked: it may have done what it was asked.
     #[error("the connection to the client ended")]
@@ -30,9 +30,17 @@ pub enum CallError {
 }
 
 /// The calls of one connection.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Calls {
     table: Mutex<Table>,
+    /// A client's request stands behind each call that waits here, so the budget of requests bounds the line.
+    places: Semaphore,
+}
+
+impl Default for Calls {
+    fn default() -> Self {
+        Self { table: Mutex::default(), places: Semaphore::new(CALLS_MAX) }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -50,26 +58,25 @@ pub(super) struct Waiting<'a> {
     calls: &'a Calls,
     pub(super) opaque: i32,
     answer: oneshot::Receiver<RemotingCommand>,
+    _place: SemaphorePermit<'a>,
 }
 
 impl Calls {
-    /// Takes a place for a call.
+    /// Waits for a place for a call.
     ///
     /// # Errors
-    /// [`CallError::Full`], or [`CallError::Closed`] when no answer can come.
-    pub(super) fn begin(&self) -> Result<Waiting<'_>, CallError> {
+    /// [`CallError::Closed`] when no answer can come.
+    pub(super) async fn begin(&self) -> Result<Waiting<'_>, CallError> {
+        let place = self.places.acquire().await.expect("the semaphore is never closed");
         let mut table = self.table.lock();
         if table.ended {
             return Err(CallError::Closed);
-        }
-        if table.waiting.len() >= CALLS_MAX {
-            return Err(CallError::Full);
         }
         let opaque = table.next;
         table.next = table.next.wrapping_add(1);
         let (sender, answer) = oneshot::channel();
         table.waiting.insert(opaque, sender);
-        Ok(Waiting { calls: self, opaque, answer })
+        Ok(Waiting { calls: self, opaque, answer, _place: place })
     }
 
     /// Takes a response that came. One that nobody waits for is dropped.
@@ -101,13 +108,9 @@ impl Waiting<'_> {
     /// The answer.
     ///
     /// # Errors
-    /// [`CallError::TimedOut`] after `timeout`, [`CallError::Closed`] as soon as none can come.
-    pub(super) async fn answered(mut self, timeout: Duration) -> Result<RemotingCommand, CallError> {
-        match tokio::time::timeout(timeout, &mut self.answer).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(CallError::Closed),
-            Err(_) => Err(CallError::TimedOut(timeout)),
-        }
+    /// [`CallError::Closed`] as soon as none can come.
+    pub(super) async fn answered(mut self) -> Result<RemotingCommand, CallError> {
+        (&mut self.answer).await.map_err(|_| CallError::Closed)
     }
 }
 
@@ -179,6 +182,31 @@ mod tests {
         assert_eq!(connection.calls.len(), 0);
     }
 
+    /// Would break: a burst of replies to one client, which is lost beyond the bound of calls or of unread bytes.
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_of_calls_waits_for_places() {
+        for body_bytes in [0, 100_000] {
+            let connection = connection();
+            let mut calls = tokio::task::JoinSet::new();
+            for _ in 0..200 {
+                let connection = Arc::clone(&connection);
+                let request = RemotingCommand::request(1, 0).with_body(vec![0; body_bytes]);
+                calls.spawn(async move { connection.call(request, LONG).await });
+            }
+            tokio::spawn(async move {
+                loop {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                    for request in sent(&connection, 1).await {
+                        connection.answered(response(&request, 0));
+                    }
+                }
+            });
+            for answer in calls.join_all().await {
+                answer.unwrap();
+            }
+        }
+    }
+
     /// A client that never answers must not pile calls up, nor keep its callers for ever.
     #[tokio::test(start_paused = true)]
     async fn calls_are_bounded_and_time_out() {
@@ -186,7 +214,7 @@ mod tests {
         let timeout = Duration::from_secs(5);
         let calls: Vec<_> = (0..CALLS_MAX as i32).map(|code| calling(&connection, code, timeout)).collect();
         let sent = sent(&connection, CALLS_MAX).await;
-        assert_eq!(connection.call(RemotingCommand::request(1, 0), timeout).await, Err(CallError::Full));
+        assert_eq!(connection.call(RemotingCommand::request(1, 0), timeout / 2).await, Err(CallError::Full));
         for call in calls {
             assert_eq!(call.await.unwrap(), Err(CallError::TimedOut(timeout)));
         }

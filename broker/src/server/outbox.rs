@@ -16,6 +16,7 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, Notify};
+use tokio::time::{Instant, timeout_at};
 
 use super::admission::{Budget, Claim};
 use super::call::{CallError, Calls};
@@ -213,10 +214,17 @@ impl Connection {
     /// # Errors
     /// [`CallError`]; but for [`CallError::Full`] the client may have done what it was asked.
     pub async fn call(&self, mut request: RemotingCommand, timeout: Duration) -> Result<RemotingCommand, CallError> {
-        let waiting = self.calls.begin()?;
-        request.opaque = waiting.opaque;
-        self.send(Outgoing::Command(request));
-        waiting.answered(timeout).await
+        let deadline = Instant::now() + timeout;
+        let asking = async {
+            let waiting = self.calls.begin().await?;
+            request.opaque = waiting.opaque;
+            // Many large calls at once would pass the client's share and close its connection.
+            let _turn = self.turn().await;
+            self.send(Outgoing::Command(request));
+            Ok(waiting)
+        };
+        let waiting = timeout_at(deadline, asking).await.map_err(|_| CallError::Full)??;
+        timeout_at(deadline, waiting.answered()).await.map_err(|_| CallError::TimedOut(timeout))?
     }
 
     /// For the reader: a response of the client.
