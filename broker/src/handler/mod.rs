@@ -37,6 +37,7 @@ pub mod queue_ends;
 mod queue_mend;
 pub mod queue_units;
 pub mod raft_status;
+pub(crate) mod read_lane;
 mod read_queue;
 pub mod recall;
 pub mod reply;

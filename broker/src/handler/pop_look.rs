@@ -9,7 +9,8 @@ use ledgermq_protocol::message::record::QUEUE_OFFSET_AT;
 use ledgermq_protocol::message::tags::TagFilter;
 
 use super::offset::is_young;
-use super::read_queue::{Read, Reads, Wanted, read, read_cold};
+use super::read_lane::Lane;
+use super::read_queue::{Read, Reads, Wanted, read};
 use crate::command::{MESSAGE_TYPE, PoppedQueue};
 use crate::filter::Filter;
 use crate::replica::Replica;
@@ -214,7 +215,7 @@ pub(super) async fn look(
     }
     let (replica, asked) = (Arc::clone(replica), Arc::clone(asked));
     let reading = move || look_at(&replica, &asked, queue, messages_max, Reads::All);
-    let found = read_cold("a pop of old messages", reading).await.flatten()?;
+    let found = Lane::Backlog.read("a pop of old messages", reading).await.flatten()?;
     Ok(found.unwrap_or_else(|| Found::nothing(0)))
 }
 

@@ -19,7 +19,8 @@ use ledgermq_protocol::remoting::headers::pull::{
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::read_queue::{self, Messages, Read, Reads, Wanted, read};
+use super::read_lane::Lane;
+use super::read_queue::{Messages, Read, Reads, Wanted, read};
 use super::reset_offset::{self, Met};
 use super::{header, pull_filter, topic_named};
 use crate::apply::Unit;
@@ -213,7 +214,7 @@ async fn read_cold(replica: &Arc<Replica>, pull: PullMessage, checked: Checked, 
     let connection = Arc::clone(responder.connection());
     let _turn = connection.turn().await;
     let reader = Arc::clone(replica);
-    let reading = read_queue::read_cold("a read of old messages", move || {
+    let reading = Lane::Backlog.read("a read of old messages", move || {
         let found = look(&reader, &pull, &checked, Reads::All);
         (pull, checked, found)
     });

@@ -4,19 +4,14 @@
 //! ConsumeQueue units from an offset on (tag hash on the unit) --> slices of the log (SQL92 on their properties)
 //! ```
 
-use std::num::NonZero;
-use std::ops::RangeInclusive;
-use std::sync::LazyLock;
-
 use bytes::Bytes;
 use ledgermq_dledger::LogPos;
 use ledgermq_dledger::log::view::{ViewError, WARM_WINDOW};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use tokio::sync::Semaphore;
 
-use super::{from_disk, queue_mend};
+use super::queue_mend;
 use crate::apply::{UNITS_PER_READ_MAX, Unit};
 use crate::filter::Filter;
 use crate::replica::Replica;
@@ -35,25 +30,6 @@ const SQL_WORK_MAX: usize = 4 << 20;
 
 /// What every message counts for, however few properties it has: its unit, and two places in the log.
 const SQL_WORK_OF_MESSAGE: usize = 512;
-
-/// Fewest and most reads of old messages at a time, in the whole process.
-const COLD_READS: RangeInclusive<usize> = 2..=8;
-
-/// Turns of reads of old messages: for half of the processors, so that the others are there for those who wait for new ones. More
-/// readers at a time brought no more bytes, and twice the time that a new message takes.
-static COLD_TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
-    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-    Semaphore::new((processors / 2).clamp(*COLD_READS.start(), *COLD_READS.end()))
-});
-
-/// What `read` returns, which looks for old messages, once it is its turn. `what` is what the log calls it if it panics.
-pub(super) async fn read_cold<T: Send + 'static>(
-    what: &'static str,
-    read: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Refusal> {
-    let _turn = COLD_TURNS.acquire().await.expect("the semaphore is never closed");
-    from_disk(what, read).await
-}
 
 /// What is to be read.
 #[derive(Clone, Copy)]

@@ -11,7 +11,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::{RecallMessage, RecallMessageResponse};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::read_queue::read_cold;
+use super::read_lane::Lane;
 use super::{header, no_barrier, refused, topic_named};
 use crate::replica::Replica;
 use crate::server::outbox::Responder;
@@ -69,7 +69,7 @@ async fn take_back(replica: &Arc<Replica>, handle: RecallHandle, answer: Remotin
 
 async fn find(replica: &Arc<Replica>, handle: RecallHandle) -> Result<Option<TimerItem>, Refusal> {
     let replica = Arc::clone(replica);
-    let found = read_cold("a recall", move || replica.waiting.recalled(&replica.keys, &handle)).await?;
+    let found = Lane::LookUp.read("a recall", move || replica.waiting.recalled(&replica.keys, &handle)).await?;
     found.map_err(|error| {
         tracing::error!(%error, "delayed messages cannot be read");
         Refusal::new(ResponseCode::SYSTEM_ERROR, format!("delayed messages cannot be read: {error}"))

@@ -21,7 +21,7 @@ use ledgermq_protocol::remoting::headers::transaction::{EndTransaction, ResumeCh
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde::{Deserialize, Serialize};
 
-use super::read_queue::read_cold;
+use super::read_lane::Lane;
 use super::{header, refused};
 use crate::command::{CheckHalves, Command, HalfCheck};
 use crate::consumer::group::ClientInfo;
@@ -90,7 +90,8 @@ async fn ending(replica: &Arc<Replica>, request: &RemotingCommand) -> Result<Opt
 /// Proposes a word, and turns `answer` into what became of it.
 async fn decide(replica: &Arc<Replica>, found: FoundHalf, word: Word, answer: RemotingCommand) -> RemotingCommand {
     let waiting = replica.waiting.clone();
-    let item = match read_cold("a word on a half message", move || waiting.decided(&found, word)).await {
+    let lane = Lane::of_message(replica, found.first_pos);
+    let item = match lane.read("a word on a half message", move || waiting.decided(&found, word)).await {
         Ok(Some(item)) => item,
         Ok(None) => {
             let remark = "the half message cannot be read now: try again";
@@ -121,7 +122,8 @@ async fn find(replica: &Arc<Replica>, physical_offset: i64) -> Result<FoundHalf,
 
 async fn look(replica: &Arc<Replica>, pos: u64) -> Result<Option<FoundHalf>, Refusal> {
     let waiting = replica.waiting.clone();
-    read_cold("a search for a half message", move || waiting.half_at(pos)).await?.map_err(unreadable)
+    let lane = Lane::of_message(replica, pos);
+    lane.read("a search for a half message", move || waiting.half_at(pos)).await?.map_err(unreadable)
 }
 
 fn unreadable(error: KvError) -> Refusal {
@@ -257,7 +259,7 @@ fn not_here(id: &str) -> Refusal {
 /// Whether an id names this message, with the broker that stored it: positions alone are those of any group.
 async fn is_named(replica: &Arc<Replica>, found: &FoundHalf, id: &str) -> bool {
     let (waiting, found, id) = (replica.waiting.clone(), found.clone(), id.to_owned());
-    let reading = read_cold("a read of a half message", move || {
+    let reading = Lane::LookUp.read("a read of a half message", move || {
         let bytes = waiting.record(names::HALF_TOPIC, found.place)?;
         RecordRef::decode(&bytes).ok().map(|record| found.id(&record) == id)
     });
@@ -269,7 +271,7 @@ async fn list(replica: &Arc<Replica>, body: &[u8]) -> Result<Listed, Refusal> {
     let barrier = replica.read_barrier().await;
     barrier.map_err(|error| Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, format!("{error}: try again")))?;
     let waiting = replica.waiting.clone();
-    let listing = read_cold("a list of half messages", move || {
+    let listing = Lane::LookUp.read("a list of half messages", move || {
         let (mut listed, mut looked_at) = (Listed::default(), 0);
         let is_wanted = |found: &FoundHalf| {
             let of_group = wanted.producer_group.as_deref().is_none_or(|group| *group == *found.half.group);

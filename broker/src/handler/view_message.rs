@@ -14,7 +14,8 @@ use ledgermq_protocol::remoting::headers::pull::ViewMessage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::header;
-use super::read_queue::{read_cold, unreadable};
+use super::read_lane::Lane;
+use super::read_queue::unreadable;
 use crate::replica::Replica;
 use crate::server::outbox::Responder;
 use crate::stamp::Refusal;
@@ -44,16 +45,16 @@ pub(super) async fn find(replica: &Arc<Replica>, physical_offset: i64) -> Result
 
 /// The record at a physical offset that a client names, read on a thread that may wait for the disk; `None` when there is none.
 pub(super) async fn read(replica: &Arc<Replica>, physical_offset: i64) -> Result<Option<Bytes>, Refusal> {
+    let Ok(position) = u64::try_from(physical_offset) else { return Ok(None) };
+    let lane = Lane::of_message(replica, position);
     let reader = Arc::clone(replica);
-    let read = read_cold("a read of a message", move || record(&reader, physical_offset)).await?;
+    let read = lane.read("a read of a message", move || record(&reader, LogPos(position))).await?;
     read.map_err(|error| unreadable(&error))
 }
 
 /// The record at an offset, if one starts there and is applied. The offset is a client's: anything may lie there, also bytes
 /// inside a body that look like a record. So the frame around it is read, and its records gone through from the first one on.
-fn record(replica: &Replica, physical_offset: i64) -> Result<Option<Bytes>, ViewError> {
-    let Ok(position) = u64::try_from(physical_offset) else { return Ok(None) };
-    let position = LogPos(position);
+fn record(replica: &Replica, position: LogPos) -> Result<Option<Bytes>, ViewError> {
     if position >= replica.tables().applied().end() || position.0 < replica.tables().kept().pos {
         return Ok(None);
     }

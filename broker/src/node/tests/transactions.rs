@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::super::*;
 use super::fixture::*;
+use crate::handler::read_lane::Lane;
 
 /// Parks until there is a message, and has its subscription in the header.
 const WAITING_PULL: i32 = 4 | 2;
@@ -195,5 +196,21 @@ async fn producers_are_asked_until_the_message_is_parked() {
     let pulled = two.ask(pull_request(&pull_header("g", "T", 2, 0, WAITING_PULL))).await;
     assert_eq!(bodies(&pulled), ["U1", "U0"]);
     assert_eq!(replica.tables().waiting().halves, 1, "the patient one");
+    cluster.stop().await;
+}
+
+/// Would break: commits and look-ups of new messages that wait while other clients read old ones.
+#[tokio::test]
+async fn a_commit_waits_for_no_reader_of_old_messages() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    let (physical_offset, queue_offset) = place(&client.ask(half_request("U0", "")).await);
+    let _blocked = [Lane::Backlog, Lane::LookUp].map(Lane::block);
+    let commit = end_request(physical_offset, queue_offset, sys_flag::TRANSACTION_COMMIT);
+    let view = ViewMessage { physical_offset, topic: None };
+    for request in [commit, RemotingCommand::request(RequestCode::VIEW_MESSAGE_BY_ID, 0).with_header(&view)] {
+        let answer = client.ask(request).await;
+        assert_eq!(answer.code, 0, "{answer:?}");
+    }
     cluster.stop().await;
 }

@@ -1,0 +1,61 @@
+//! Reads that may wait for the disk take turns in three lanes, so that a short read never waits behind a backlog.
+
+use std::num::NonZero;
+use std::ops::RangeInclusive;
+use std::sync::LazyLock;
+
+use ledgermq_dledger::log::view::WARM_WINDOW;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::from_disk;
+use crate::replica::Replica;
+use crate::stamp::Refusal;
+
+/// Fewest and most reads at a time in one lane, in the whole process.
+const READS: RangeInclusive<usize> = 2..=8;
+
+/// Each lane has turns for half of the processors. More readers of a backlog brought no more bytes, and doubled the latency of sends.
+static TURNS: LazyLock<[Semaphore; 3]> = LazyLock::new(|| {
+    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    std::array::from_fn(|_| Semaphore::new((processors / 2).clamp(*READS.start(), *READS.end())))
+});
+
+/// A kind of read. It waits only for reads of its own kind.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Lane {
+    /// Pulls and pops of old messages.
+    Backlog,
+    /// A look-up that may need old parts of the log.
+    LookUp,
+    /// A look-up near the end of the log, which is in memory.
+    Recent,
+}
+
+impl Lane {
+    /// The lane for one message at a position of the log.
+    pub(super) fn of_message(replica: &Replica, position: u64) -> Self {
+        let age_bytes = replica.handle.reader().published().0.saturating_sub(position);
+        if age_bytes <= WARM_WINDOW { Lane::Recent } else { Lane::LookUp }
+    }
+
+    /// Waits for a turn.
+    pub(super) async fn turn(self) -> SemaphorePermit<'static> {
+        TURNS[self as usize].acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Runs `read` in its turn, on a thread that may block. `what` names it in the log if it panics.
+    pub(super) async fn read<T: Send + 'static>(
+        self,
+        what: &'static str,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let _turn = self.turn().await;
+        from_disk(what, read).await
+    }
+
+    /// Takes all free turns, as reads of a hanging disk would.
+    #[cfg(test)]
+    pub(crate) fn block(self) -> Vec<SemaphorePermit<'static>> {
+        std::iter::from_fn(|| TURNS[self as usize].try_acquire().ok()).collect()
+    }
+}
