@@ -182,6 +182,10 @@ fn parked_and_ended() -> Result<()> {
     stage.cluster.await_leader(Some(leader.id))?;
     let left = parked(&stage.cluster)?;
     ensure!(left.len() == ids.len() - again.len(), "{} of {} are parked at the next leader", left.len(), ids.len());
+    for (max, is_cut) in [(left.len(), false), (left.len() - 1, true)] {
+        let notes = admin(&stage.cluster, &["list", "--parked", "--max", &max.to_string()])?.stderr;
+        ensure!(String::from_utf8(notes)?.contains("raise --max") == is_cut, "only a list that is cut says so");
+    }
     for (word, ids) in by_hand(&left, &producers)? {
         admin(&stage.cluster, &[&[word], &ids[..]].concat())?;
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::Session;
 use super::members::{in_words, leader};
-use crate::terminal::{confirm, say, show_table};
+use crate::terminal::{confirm, note, say, show_table};
 
 /// What can be done with half messages.
 #[derive(Debug, Clone, Subcommand)]
@@ -87,10 +87,12 @@ async fn leaders(admin: &Admin) -> Result<Vec<(String, String)>> {
 
 async fn list(admin: &Admin, args: &ListArgs, as_json: bool) -> Result<()> {
     let mut messages: Vec<Value> = Vec::new();
+    // One more message shows whether the list is complete.
+    let fetched_max = args.max.saturating_add(1);
     for (group, address) in leaders(admin).await? {
         let mut from = json!(0);
-        while !from.is_null() && messages.len() < args.max {
-            let max = args.max - messages.len();
+        while !from.is_null() && messages.len() < fetched_max {
+            let max = fetched_max - messages.len();
             let wanted = json!({
                 "from": from, "max": max, "producerGroup": args.producer_group, "parked": args.parked,
             });
@@ -101,6 +103,10 @@ async fn list(admin: &Admin, args: &ListArgs, as_json: bool) -> Result<()> {
             }
             from = page["next"].take();
         }
+    }
+    if messages.len() > args.max {
+        messages.truncate(args.max);
+        note(format!("more half messages wait than the {} listed: raise --max to see them", args.max));
     }
     if as_json {
         say(Value::from(messages));
