@@ -34,7 +34,7 @@ use ledgermq_protocol::remoting::frame::FrameLimits;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::delay::{Timer, deliver};
@@ -70,10 +70,12 @@ use crate::registration;
 use crate::replica::{Gate, Replica, wall_clock_ms};
 use crate::routes::Routes;
 use crate::server::accept::{ServerSettings, serve};
-use crate::server::admission::Budget;
+use crate::server::answer_budget::AnswerBudget;
 use crate::server::connection::ConnectionSettings;
 use crate::server::dispatch::Dispatch;
 use crate::server::forward::Forwarder;
+use crate::server::places::Places;
+use crate::server::request_budget::RequestBudget;
 use crate::server::ticket::Ticket;
 use crate::stamp::BrokerStamper;
 use crate::stats::{Now, Stats};
@@ -272,7 +274,7 @@ impl BrokerNode {
             }
         }
         let http = http_listener.local_addr().unwrap_or(config.http_listen);
-        timers.spawn(http::serve(http_listener, Arc::new(Health { replicas: replicas.clone() })));
+        timers.spawn(http::serve(http_listener, Arc::new(Health { replicas: replicas.clone(), server: settings })));
         tracing::info!(node = config.node_id, groups = replicas.len(), %http, "broker node started");
         let drain_linger = Duration::from_millis(config.drain_linger_ms);
         Ok(Self {
@@ -421,11 +423,12 @@ fn server_settings(limits: &Limits) -> ServerSettings {
             idle: Duration::from_millis(limits.idle_ms),
             first_frame: Duration::from_millis(limits.first_frame_ms),
             unread_bytes_max: limits.unread_bytes_max,
-            budget: Budget::new(limits.inflight_bytes_max),
+            requests: RequestBudget::new(limits.inflight_bytes_max),
+            answers: AnswerBudget::new(limits.answer_bytes_max),
             started: tokio::time::Instant::now(),
             names_leaders: true,
         },
-        slots: Arc::new(Semaphore::new(limits.connections_max)),
+        places: Places::new(limits.connections_max),
     }
 }
 

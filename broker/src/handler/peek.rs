@@ -13,12 +13,12 @@ use super::pull::{queue_of, readable};
 use super::{header, refused};
 use crate::filter::Filter;
 use crate::replica::Replica;
-use crate::server::outbox::Responder;
+use crate::server::outbox::{NO_ROOM_FOR_ANSWER, Responder};
 use crate::stamp::Refusal;
 
 /// Answers with messages that the next pops would get.
 pub async fn peek(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let (messages, rest) = match found(&replica, &request).await {
+    let (messages, rest) = match found(&replica, &request, &responder).await {
         Ok(found) => found,
         Err(refusal) => {
             let answer = refused(responder.command(ResponseCode::SUCCESS), refusal);
@@ -40,7 +40,11 @@ pub async fn peek(replica: Arc<Replica>, request: RemotingCommand, responder: Re
 }
 
 /// The messages, and how many more there are.
-async fn found(replica: &Arc<Replica>, request: &RemotingCommand) -> Result<(Vec<Bytes>, u64), Refusal> {
+async fn found(
+    replica: &Arc<Replica>,
+    request: &RemotingCommand,
+    responder: &Responder,
+) -> Result<(Vec<Bytes>, u64), Refusal> {
     let peek: PeekMessage = header(request)?;
     replica.catch_up().await;
     let topic = readable(replica, &peek.topic)?;
@@ -57,6 +61,7 @@ async fn found(replica: &Arc<Replica>, request: &RemotingCommand) -> Result<(Vec
         attempt: 0,
         tries_max: u32::MAX,
         only_again: false,
+        account: Some(Arc::clone(&responder.connection().answers)),
     });
     let (mut messages, mut bytes, mut rest) = (Vec::new(), 0, 0);
     for queue in asked.queues(0) {
@@ -65,6 +70,12 @@ async fn found(replica: &Arc<Replica>, request: &RemotingCommand) -> Result<(Vec
             break;
         }
         let found = look(replica, &asked, queue, left).await?;
+        if found.lacks_room && messages.is_empty() {
+            return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, NO_ROOM_FOR_ANSWER));
+        }
+        if found.lacks_room {
+            break;
+        }
         bytes += found.bytes();
         rest += asked.topic.next_offset(queue).saturating_sub(found.to);
         messages.extend(found.again.into_iter().chain(found.fresh).map(|(_, record)| record));

@@ -122,8 +122,17 @@ enum Taken {
 
 /// Serves a pop, or parks it.
 pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
+    let account = Arc::clone(&parked.responder.connection().answers);
     for looks in 0_u32.. {
-        if looks > 1 {
+        let mut _backlog_turn = None;
+        if looks > 1 && !account.has_backlog_room() {
+            // Old messages wait for room. The look checks the room again, so the pop need not keep the head of the line.
+            let room = tokio::time::timeout_at(parked.until.into(), account.backlog_room()).await;
+            _backlog_turn = room.ok().map(|room| room.connection_turn);
+            if parked.responder.connection().is_closed() {
+                return;
+            }
+        } else if looks > 1 {
             // Something is there and cannot be had now.
             tokio::time::sleep(PAUSE).await;
         }
@@ -161,16 +170,17 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
 }
 
 async fn checked(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<Asked, Refusal> {
-    match check(replica, &parked.pop) {
+    match check(replica, parked) {
         Err(refusal) if is_early(&refusal) && replica.is_behind() => {
             replica.catch_up().await;
-            check(replica, &parked.pop)
+            check(replica, parked)
         }
         checked => checked,
     }
 }
 
-fn check(replica: &Arc<Replica>, pop: &PopMessage) -> Result<Asked, Refusal> {
+fn check(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<Asked, Refusal> {
+    let pop = &parked.pop;
     let illegal = |remark: String| Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
     let group = may_consume(replica, &pop.consumer_group)?;
     let topic = readable(replica, &pop.topic)?;
@@ -199,6 +209,7 @@ fn check(replica: &Arc<Replica>, pop: &PopMessage) -> Result<Asked, Refusal> {
         attempt: pop.attempt_id.as_deref().map_or(0, name_of_attempt),
         tries_max: tries_max(group.map_or(JAVA_TRIES as i32, |group| group.retry_max_times)),
         only_again: false,
+        account: Some(Arc::clone(&parked.responder.connection().answers)),
     })
 }
 

@@ -8,12 +8,14 @@ use bytes::Bytes;
 use ledgermq_protocol::message::record::QUEUE_OFFSET_AT;
 use ledgermq_protocol::message::tags::TagFilter;
 
+use super::from_disk;
 use super::offset::is_young;
 use super::read_lane::Lane;
 use super::read_queue::{Read, Reads, Wanted, read};
 use crate::command::{MESSAGE_TYPE, PoppedQueue};
 use crate::filter::Filter;
 use crate::replica::Replica;
+use crate::server::answer_budget::AnswerAccount;
 use crate::stamp::{HANDED_OUT_MAX, Refusal};
 use crate::tables::{GroupQueue, HandedOut, Tables, Topic};
 
@@ -42,6 +44,8 @@ pub(super) struct Asked {
     pub(super) tries_max: u32,
     /// Whether nothing new is wanted.
     pub(super) only_again: bool,
+    /// Where copies of old messages count; `None` when the broker reads for itself.
+    pub(super) account: Option<Arc<AnswerAccount>>,
 }
 
 /// What was found in a queue.
@@ -57,6 +61,8 @@ pub(super) struct Found {
     pub(super) to: u64,
     /// Whether the state changes although no message is handed out: a group begins, or goes on behind what it does not want.
     pub(super) moves: bool,
+    /// Whether old messages were left unread, because the budget of answers has no room for them.
+    pub(super) lacks_room: bool,
 }
 
 /// What a look at a queue would come to.
@@ -175,7 +181,7 @@ struct Held {
 impl Found {
     fn nothing(at: u64) -> Self {
         let (again, dead, fresh) = (Vec::new(), Vec::new(), Vec::new());
-        Found { again, dead, fresh, from: at, to: at, moves: false }
+        Found { again, dead, fresh, from: at, to: at, moves: false, lacks_room: false }
     }
 
     /// How many messages could be handed out.
@@ -213,10 +219,22 @@ pub(super) async fn look(
     if let Some(found) = look_at(replica, asked, queue, messages_max, Reads::WarmOnly)? {
         return Ok(found);
     }
-    let (replica, asked) = (Arc::clone(replica), Arc::clone(asked));
-    let reading = move || look_at(&replica, &asked, queue, messages_max, Reads::All);
-    let found = Lane::Backlog.read("a pop of old messages", reading).await.flatten()?;
-    Ok(found.unwrap_or_else(|| Found::nothing(0)))
+    // A pop does not wait for room here, because it holds its group's turn at the queue. It waits between two looks.
+    let has_room = || asked.account.as_ref().is_none_or(|account| account.has_backlog_room());
+    let disk_turn = if has_room() { Some(Lane::Backlog.turn().await) } else { None };
+    // The reads in front of this one may have taken the room.
+    let Some(_disk_turn) = disk_turn.filter(|_| has_room()) else {
+        return Ok(Found { lacks_room: true, ..Found::nothing(0) });
+    };
+    let (replica, wanted) = (Arc::clone(replica), Arc::clone(asked));
+    let reading = move || look_at(&replica, &wanted, queue, messages_max, Reads::All);
+    let mut found = from_disk("a pop of old messages", reading).await.flatten()?.unwrap_or_else(|| Found::nothing(0));
+    if let Some(account) = &asked.account {
+        for (_, record) in found.again.iter_mut().chain(&mut found.fresh) {
+            *record = account.charged(std::mem::take(record));
+        }
+    }
+    Ok(found)
 }
 
 /// `None` when something is not in memory, and may not be read.
@@ -324,6 +342,7 @@ mod tests {
             attempt: 0,
             tries_max: 1,
             only_again: false,
+            account: None,
         };
         let (group, topic, incarnation) = (asked.group.to_string(), "A".to_owned(), asked.topic.incarnation());
         let commit = OffsetCommit { group, topic, incarnation, queue: 0, offset: 1 };

@@ -143,6 +143,7 @@ pub(crate) async fn give_to_pullers(replica: &Arc<Replica>) {
             // All that comes again goes.
             tries_max: 0,
             only_again: true,
+            account: None,
         });
         match look(replica, &asked, key.queue, MOVED_MAX).await {
             Ok(found) => move_all(replica, &key, found.dead, To::Retry).await,

@@ -9,6 +9,7 @@
 //! Served by every replica from what it has applied. Only a confirmed leader says that an offset lies beyond the end: a replica
 //! that lags would make clients reset their offsets.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -22,12 +23,13 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use super::read_lane::Lane;
 use super::read_queue::{Messages, Read, Reads, Wanted, read};
 use super::reset_offset::{self, Met};
-use super::{header, pull_filter, topic_named};
+use super::{from_disk, header, pull_filter, topic_named};
 use crate::apply::Unit;
 use crate::command::GroupSettings;
 use crate::consumer::long_poll::QueueKey;
 use crate::filter::Filter;
 use crate::replica::Replica;
+use crate::server::answer_budget::{BacklogRoom, copied_bytes};
 use crate::server::outbox::Responder;
 use crate::stamp::Refusal;
 use crate::tables::Topic;
@@ -43,6 +45,9 @@ pub const BYTES_MAX: usize = 1 << 20;
 
 /// Longest time that a pull is held. Clients ask for 15 to 20 s and give up after 30.
 const HOLD_MAX: Duration = Duration::from_secs(60);
+
+/// A pull of old messages waits for room as long as it would wait for new messages, within these bounds.
+const ROOM_WAIT_MS: RangeInclusive<i64> = 1_000..=20_000;
 
 /// A pull that is on its way, or waits.
 #[derive(Debug)]
@@ -208,24 +213,47 @@ pub(super) fn is_early(refusal: &Refusal) -> bool {
     matches!(refusal.code, ResponseCode::TOPIC_NOT_EXIST | ResponseCode::INVALID_PARAMETER)
 }
 
-/// Reads from the disk, on a thread that may wait for it, a few at a time: a consumer that works off a backlog must not slow
-/// those at the end of the log.
-async fn read_cold(replica: &Arc<Replica>, pull: PullMessage, checked: Checked, responder: Responder, turn: Turn) {
+/// Reads old messages, once the client and the node have room for their copies.
+async fn read_cold(replica: &Arc<Replica>, pull: PullMessage, checked: Checked, mut responder: Responder, turn: Turn) {
+    // The wait may be long, and must take no room from sends.
+    if !responder.park(replica.pulls.budget()) {
+        let remark = "[TIMEOUT_CLEAN_QUEUE] too many pulls wait on this broker, try again later";
+        return responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
+    }
     let connection = Arc::clone(responder.connection());
-    let _turn = connection.turn().await;
+    let patience_ms = pull.suspend_timeout_ms.clamp(*ROOM_WAIT_MS.start(), *ROOM_WAIT_MS.end());
+    let room = tokio::select! {
+        biased;
+        () = connection.closed() => return,
+        room = tokio::time::timeout(Duration::from_millis(patience_ms as u64), connection.answers.backlog_room()) => room,
+    };
+    let Ok(BacklogRoom { connection_turn: _connection_turn, head_of_line }) = room else {
+        // The client asks again for the same offset, and sees no error.
+        let none = Messages { slices: Vec::new(), next_offset: pull.queue_offset as u64 };
+        let answer = answer(&none, &responder, &checked);
+        return responder.send(answer);
+    };
+    let disk_turn = Lane::Backlog.turn().await;
+    drop(head_of_line);
     let reader = Arc::clone(replica);
-    let reading = Lane::Backlog.read("a read of old messages", move || {
+    let reading = from_disk("a read of old messages", move || {
         let found = look(&reader, &pull, &checked, Reads::All);
         (pull, checked, found)
     });
-    match reading.await {
-        Ok((pull, checked, found)) => {
-            // A parked pull may have been answered meanwhile: with both answers the connection could hold more than it may.
-            connection.room().await;
-            finish(replica, pull, checked, responder, turn, found);
-        }
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
-    }
+    let (pull, checked, found) = match reading.await {
+        Ok(read) => read,
+        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+    };
+    let charge = connection.answers.charge(match &found {
+        Ok(Found::Messages(messages)) => messages.slices.iter().map(copied_bytes).sum(),
+        _ => 0,
+    });
+    drop(disk_turn);
+    // New messages may fill the client's share.
+    let _turn = connection.turn().await;
+    finish(replica, pull, checked, responder, turn, found);
+    // The outbox counts the copies now. A gap between the two counts would let the next reader in.
+    drop(charge);
 }
 
 /// The offset lies beyond what this replica has applied, and it believes to lead. Asks a quorum before the client is told to

@@ -80,7 +80,8 @@ fn record_in(frame: &Frame, position: LogPos) -> Option<Bytes> {
     for record in Records::new(&frame.payload[records_at..]) {
         let end = at + record.ok()?.len();
         if at >= wanted {
-            return (at == wanted).then(|| frame.payload.slice(at..end));
+            // A slice would keep the whole frame in memory, uncounted.
+            return (at == wanted).then(|| Bytes::copy_from_slice(&frame.payload[at..end]));
         }
         at = end;
     }

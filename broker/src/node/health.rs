@@ -11,6 +11,7 @@ use crate::command::DEDUP_ID_BYTES;
 use crate::handler::raft_status::role_name;
 use crate::http::{Readiness, ReadyReport};
 use crate::replica::Replica;
+use crate::server::{self, accept::ServerSettings};
 use crate::tables::DedupWindow;
 
 /// How far the applied index may lie behind the committed one on a node that is ready: a moment's work.
@@ -22,6 +23,7 @@ type Figure = (&'static str, &'static str, fn(&Replica) -> u64);
 /// The replicas of a node.
 pub(super) struct Health {
     pub(super) replicas: Vec<Arc<Replica>>,
+    pub(super) server: ServerSettings,
 }
 
 impl Readiness for Health {
@@ -51,7 +53,7 @@ impl Readiness for Health {
     }
 
     fn metrics(&self) -> String {
-        metrics(&self.replicas)
+        metrics(&self.replicas) + &server::metrics::text(&self.server)
     }
 }
 

@@ -1,24 +1,21 @@
 //! Accepts the clients of one group on its own port and starts their connections.
-//!
-//! The number of connections is bounded per node: one more is closed at once, with a line in the log, so that a flood cannot
-//! take the file descriptors that the log and the peers need.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::connection::{self, ConnectionSettings, Service};
 use super::log_gate::LogGate;
 use super::outbox::{CloseReason, Connection};
+use super::places::Places;
 
 /// Pause after a failed accept (no descriptor left): the listener would fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-static REFUSED: LogGate = LogGate::new();
 static FAILED: LogGate = LogGate::new();
 
 /// Connection numbers, unique in the process.
@@ -29,8 +26,8 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 pub struct ServerSettings {
     /// For each connection.
     pub connection: ConnectionSettings,
-    /// Slots for connections, shared by all groups of the node.
-    pub slots: Arc<Semaphore>,
+    /// Places for connections, shared by all groups of the node.
+    pub places: Arc<Places>,
 }
 
 /// Serves one listener until `stop` turns true, then closes all its connections and returns when they have ended.
@@ -46,19 +43,14 @@ pub async fn serve<S: Service>(
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((socket, peer)) => {
-                    let Ok(slot) = Arc::clone(&settings.slots).try_acquire_owned() else {
-                        if let Some(held_back) = REFUSED.pass() {
-                            tracing::warn!(%peer, held_back, "connection refused: limits.connections_max is reached");
-                        }
-                        continue;
-                    };
                     let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-                    let connection = Connection::new(id, peer, settings.connection.unread_bytes_max);
+                    let answers = Arc::clone(&settings.connection.answers);
+                    let connection = Connection::of_node(id, peer, settings.connection.unread_bytes_max, answers);
+                    let mut place = settings.places.take(&connection).await;
                     remember(&mut open, &connection);
                     let (service, settings) = (Arc::clone(&service), settings.connection.clone());
                     tasks.spawn(async move {
-                        connection::run(socket, connection, settings, service).await;
-                        drop(slot);
+                        connection::run(socket, connection, &mut place, settings, service).await;
                     });
                 }
                 Err(error) => {

@@ -1,8 +1,6 @@
-//! The budget of request bytes: what was read from clients and is not answered yet, over all connections of a node.
+//! A budget of bytes, and claims on it. A claim travels with its request and ends when the answer is on the way.
 //!
-//! A connection claims bytes as they arrive, never on the word of an announced length, so that peers that announce much and
-//! send little hold nothing. The claim travels with the request and ends when its answer is on the way. Who finds the budget
-//! spent waits shortly (TCP pushes back meanwhile) and is then refused at once: no request times out in silence.
+//! [`super::request_budget`] decides which connection may claim how much.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +27,16 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// A claim on no budget, for a request within its connection's allowance. It can move to a budget, but not grow.
+    pub(super) fn of_allowance(bytes: usize) -> Self {
+        Self { permit: None, units: bytes.div_ceil(UNIT) as u32 }
+    }
+
+    /// Whether a budget covers the claim.
+    pub(super) fn has_budget(&self) -> bool {
+        self.permit.is_some()
+    }
+
     /// Bytes that the claim covers.
     pub fn bytes(&self) -> usize {
         self.units as usize * UNIT

@@ -7,31 +7,43 @@
 //! The reader claims the bytes of a request from the node's budget as they arrive and stops reading while the client does not
 //! take its answers. Bytes that are no frame end this connection and nothing else; a frame with a bad header is answered.
 
-use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+mod writer;
+
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use ledgermq_protocol::extension::field;
+use bytes::{Buf, BufMut, BytesMut};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameError, FrameHead, FrameLimits, HeaderError};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::Instant;
 
-use super::admission::{Budget, Claim};
+use self::writer::write_answers;
+use super::admission::Claim;
+use super::answer_budget::AnswerBudget;
 use super::log_gate::LogGate;
-use super::outbox::{CloseReason, Connection, Outgoing, Responder};
+use super::outbox::{CloseReason, Connection, Responder};
+use super::places::Place;
+use super::request_budget::{ALLOWANCE_BYTES, Arrival, Intake, RequestBudget};
 
-/// Most bytes asked of the socket at a time, and the step in which the buffer of a large frame grows.
-const READ_BYTES_MAX: usize = 64 * 1024;
+/// The step in which the read buffer grows.
+const BUFFER_STEP_BYTES: usize = 64 * 1024;
 
-/// A frame up to this size claims its whole length at once; a larger one claims what has arrived, in steps of this size.
-const CLAIM_STEP: usize = 64 * 1024;
+/// Most bytes of one read. They are counted only after the read.
+const READ_BYTES_MAX: usize = 256 * 1024;
+
+/// A frame has stalled when it gains fewer than [`PACE_BYTES`] in this time. It then loses its room on a busy node.
+const PACE_TIME: Duration = Duration::from_secs(1);
+
+/// See [`PACE_TIME`]. A client cannot keep its room by sending a byte now and then.
+const PACE_BYTES: usize = 16 * 1024;
+
+const NO_ROOM: &str = "[TIMEOUT_CLEAN_QUEUE] too many bytes of requests are in flight on this broker, try again later";
+const STALLED: &str = "[TIMEOUT_CLEAN_QUEUE] the request stalled on its way to a busy broker, send it again";
 
 /// Reads in a row before the task lets the others of its thread run: one client that floods must not starve them.
 const READS_PER_TURN: u32 = 16;
@@ -39,17 +51,11 @@ const READS_PER_TURN: u32 = 16;
 /// Time for the rest of a frame, once its first byte is there. 4 MiB then need 70 KiB a second.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time in which a write must move at least one byte.
-const WRITE_STALL: Duration = Duration::from_secs(30);
-
 /// Requests handled in a row before the service is told, even if more have arrived: the first must not wait for all others.
 const REQUESTS_PER_TURN: u64 = 64;
 
 /// How long requests that are under way may still be answered once the peer sends no more.
 const LINGER: Duration = Duration::from_secs(3);
-
-/// Heads larger than this are not gathered into one buffer with others.
-const HEAD_BUFFER_BYTES: usize = 16 * 1024;
 
 /// Who handles the requests of a server.
 pub trait Service: Send + Sync + 'static {
@@ -77,7 +83,9 @@ pub struct ConnectionSettings {
     /// Bytes of answers that may wait for the client.
     pub unread_bytes_max: usize,
     /// The node's budget of request bytes.
-    pub budget: Budget,
+    pub requests: Arc<RequestBudget>,
+    /// The node's budget of answer bytes.
+    pub answers: Arc<AnswerBudget>,
     /// When the server started: the origin of times kept as numbers.
     pub started: Instant,
     /// Whether answers may name the address of a leader elsewhere. Not at a named listener: its clients are told other addresses
@@ -88,10 +96,14 @@ pub struct ConnectionSettings {
 /// Lines about connections that misbehave.
 static MISBEHAVIOUR: LogGate = LogGate::new();
 
+/// Lines about clients beyond `limits.connections_max`.
+static NO_PLACE: LogGate = LogGate::new();
+
 /// Runs a connection until it ends. Returns why.
-pub async fn run<S: Service>(
+pub(super) async fn run<S: Service>(
     socket: TcpStream,
     connection: Arc<Connection>,
+    place: &mut Place,
     settings: ConnectionSettings,
     service: Arc<S>,
 ) -> CloseReason {
@@ -103,7 +115,10 @@ pub async fn run<S: Service>(
     let mut reader = Reader {
         socket: read,
         buffer: BytesMut::new(),
-        claim: Claim::default(),
+        intake: Intake::new(Arc::clone(&settings.requests)),
+        place,
+        pace: None,
+        has_stalled: false,
         frame_since: None,
         frames: 0,
         reads: 0,
@@ -116,6 +131,8 @@ pub async fn run<S: Service>(
         reason = reader.run(&*service) => Some(reason),
         () = closed => None,
     };
+    // An incomplete frame frees its room now: the writer may take long to end.
+    drop(reader);
     connection.end();
     // At once: the others of its groups take its queues over, and its held pulls are nobody's any more.
     service.closed(&connection);
@@ -150,11 +167,16 @@ impl<S: Service> Drop for Ending<'_, S> {
     }
 }
 
-struct Reader {
+struct Reader<'a> {
     socket: OwnedReadHalf,
     buffer: BytesMut,
-    /// Claim of the frame at the front of the buffer.
-    claim: Claim,
+    place: &'a mut Place,
+    /// Room for the frame at the front of the buffer.
+    intake: Intake,
+    /// The time by which the buffer must reach a length, or that frame has stalled.
+    pace: Option<(Instant, usize)>,
+    /// Whether that frame has stalled on a busy node.
+    has_stalled: bool,
     /// When the first byte of that frame was read.
     frame_since: Option<Instant>,
     frames: u64,
@@ -165,7 +187,7 @@ struct Reader {
     settings: ConnectionSettings,
 }
 
-impl Reader {
+impl Reader<'_> {
     async fn run<S: Service>(&mut self, service: &S) -> CloseReason {
         loop {
             loop {
@@ -179,8 +201,11 @@ impl Reader {
                 }
             }
             service.taken_in();
-            // Whoever does not read its answers is not read from either.
-            self.connection.room().await;
+            // A client that does not read its answers is not read from. A frame that holds room is finished first.
+            if self.buffer.len() <= ALLOWANCE_BYTES && !self.connection.has_room() {
+                self.shrink_buffer();
+                self.connection.room().await;
+            }
             match self.fill().await {
                 Ok(true) => {}
                 Ok(false) => return CloseReason::EndOfStream,
@@ -200,37 +225,56 @@ impl Reader {
             Ok(None) => return Ok(false),
             Err(error) => return Err(self.lost(&error)),
         };
-        let arrived = self.buffer.len().min(head.frame_len);
-        let step = if head.frame_len <= CLAIM_STEP { head.frame_len } else { arrived.next_multiple_of(CLAIM_STEP) };
-        if !self.settings.budget.try_grow(&mut self.claim, step) {
-            service.taken_in();
-            if self.settings.budget.grow(&mut self.claim, step).await {
-                return Ok(true);
-            }
-            self.skip_frame(head).await?;
-            return Ok(true);
+        if std::mem::take(&mut self.has_stalled) {
+            self.settings.requests.evicted.fetch_add(1, Ordering::Relaxed);
+            return self.skip_frame(head, STALLED).await.map(|()| true);
         }
-        if arrived < head.frame_len {
+        let arrival = Arrival { arrived_bytes: self.buffer.len().min(head.frame_len), frame_bytes: head.frame_len };
+        if !self.intake.try_admit(&self.connection.requests, arrival) {
+            service.taken_in();
+            // This wait is not the client's fault.
+            self.pace = None;
+            if !self.intake.admit(&self.connection.requests, arrival).await {
+                return self.skip_frame(head, NO_ROOM).await.map(|()| true);
+            }
+        }
+        if !arrival.is_complete() {
             return Ok(false);
         }
-        self.frame_since = None;
-        self.frames += 1;
-        let claim = std::mem::take(&mut self.claim);
+        self.end_frame();
+        let claim = self.intake.finish();
         match frame::decode(&mut self.buffer, &self.settings.frame) {
             Ok(Some(command)) if command.is_response() => self.connection.answered(command),
             Ok(Some(command)) => {
-                if !self.connection.has_room() {
+                // A large body does not wait: it would hold the node's room for as long as its client does not read.
+                if head.body_len() <= ALLOWANCE_BYTES && !self.connection.has_room() {
                     service.taken_in();
                     self.connection.room().await;
                 }
                 let responder = Responder::new(Arc::clone(&self.connection), &command, claim);
-                service.handle(command, responder);
+                match self.place.admit(command.code, responder.forwarded().is_some()) {
+                    Ok(()) => service.handle(command, responder),
+                    Err(remark) => refuse_guest(responder, remark)?,
+                }
             }
             Ok(None) => unreachable!("the whole frame is in the buffer"),
             Err(FrameError::BadHeader { error, stub }) => self.bad_header(&error, stub, claim)?,
             Err(error) => return Err(self.lost(&error)),
         }
         Ok(true)
+    }
+
+    fn end_frame(&mut self) {
+        self.frame_since = None;
+        self.pace = None;
+        self.frames += 1;
+    }
+
+    /// Frees the spare memory of a buffer with few bytes, before a wait that may be long.
+    fn shrink_buffer(&mut self) {
+        if self.buffer.len() <= READ_BYTES_MAX {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
     }
 
     /// Answers a request whose header cannot be decoded, naming the field; closes when there is nobody to answer.
@@ -257,39 +301,41 @@ impl Reader {
         }
     }
 
-    /// The budget is spent: lets the rest of the frame pass without keeping its body, and says so.
-    async fn skip_frame(&mut self, head: FrameHead) -> Result<(), CloseReason> {
-        let kept = frame::FRAME_PREFIX_LEN + head.header_len;
-        while self.buffer.len() < kept {
+    /// Refuses the frame at the front of the buffer, frees its room, and lets the rest of it pass.
+    async fn skip_frame(&mut self, head: FrameHead, remark: &str) -> Result<(), CloseReason> {
+        self.settings.requests.refused.fetch_add(1, Ordering::Relaxed);
+        let body_at = frame::FRAME_PREFIX_LEN + head.header_len;
+        while self.buffer.len() < body_at {
+            if !self.fill().await? {
+                return Err(CloseReason::EndOfStream);
+            }
+            // No answer is possible without the header.
+            if self.has_stalled {
+                return Err(CloseReason::SlowFrame);
+            }
+        }
+        let mut alone = self.buffer.split_to(body_at);
+        alone[..4].copy_from_slice(&((body_at - 4) as u32).to_be_bytes());
+        self.refuse(alone, remark)?;
+        self.intake.abandon();
+        let mut body_left = head.body_len();
+        while body_left > self.buffer.len() {
+            body_left -= std::mem::take(&mut self.buffer).len();
             if !self.fill().await? {
                 return Err(CloseReason::EndOfStream);
             }
         }
-        let mut body_left = head.frame_len - kept;
-        let in_buffer = body_left.min(self.buffer.len() - kept);
-        let rest = self.buffer.split_off(kept + in_buffer);
-        let mut alone = std::mem::replace(&mut self.buffer, rest);
-        alone.truncate(kept);
-        alone[..4].copy_from_slice(&((kept - 4) as u32).to_be_bytes());
-        body_left -= in_buffer;
-        self.claim = Claim::default();
-        while body_left > 0 {
-            let passed = body_left.min(self.buffer.len());
-            self.buffer.advance(passed);
-            body_left -= passed;
-            if body_left > 0 && !self.fill().await? {
-                return Err(CloseReason::EndOfStream);
-            }
-        }
-        self.frame_since = None;
-        self.frames += 1;
-        match frame::decode(&mut alone, &self.settings.frame) {
+        self.buffer.advance(body_left);
+        self.end_frame();
+        Ok(())
+    }
+
+    /// Answers a frame with SYSTEM_BUSY.
+    fn refuse(&self, mut frame: BytesMut, remark: &str) -> Result<(), CloseReason> {
+        match frame::decode(&mut frame, &self.settings.frame) {
             Ok(Some(command)) if !command.is_response() => {
                 let responder = Responder::new(Arc::clone(&self.connection), &command, Claim::default());
-                responder.refuse(
-                    ResponseCode::SYSTEM_BUSY,
-                    "[TIMEOUT_CLEAN_QUEUE] too many bytes of requests are in flight on this broker, try again later",
-                );
+                responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
                 Ok(())
             }
             Ok(_) => Ok(()),
@@ -305,14 +351,13 @@ impl Reader {
         CloseReason::FramingLost
     }
 
-    /// Reads what is there, or waits for it. False at the end of the stream.
+    /// Reads what is there, or waits until bytes come or `has_stalled` is set. False at the end of the stream.
     async fn fill(&mut self) -> Result<bool, CloseReason> {
         loop {
-            if self.buffer.capacity() - self.buffer.len() < READ_BYTES_MAX / 4 {
-                self.buffer.reserve(READ_BYTES_MAX);
+            if self.buffer.capacity() - self.buffer.len() < BUFFER_STEP_BYTES / 4 {
+                self.buffer.reserve(BUFFER_STEP_BYTES);
             }
-            // A bounded read: one peer's stream must not make the buffer grow beyond a step at a time.
-            match self.socket.try_read_buf(&mut self.buffer) {
+            match self.socket.try_read_buf(&mut (&mut self.buffer).limit(READ_BYTES_MAX)) {
                 Ok(0) => return Ok(false),
                 Ok(_) => {
                     self.frame_since.get_or_insert_with(Instant::now);
@@ -324,8 +369,28 @@ impl Reader {
             if self.buffer.is_empty() {
                 // A connection that waits holds no buffer: there may be many.
                 self.buffer = BytesMut::new();
+                self.wait_readable().await?;
+            } else if !self.wait_for_rest().await? {
+                self.has_stalled = true;
+                return Ok(true);
             }
-            self.wait_readable().await?;
+        }
+    }
+
+    /// Waits for more of an incomplete frame. False when the frame has stalled and must give its room up.
+    async fn wait_for_rest(&mut self) -> Result<bool, CloseReason> {
+        loop {
+            let len = self.buffer.len();
+            self.pace.take_if(|(_, due_len)| len >= *due_len);
+            let (due, _) = *self.pace.get_or_insert_with(|| (Instant::now() + PACE_TIME, len + PACE_BYTES));
+            if let Ok(readable) = tokio::time::timeout_at(due, self.wait_readable()).await {
+                return readable.map(|()| true);
+            }
+            self.pace = None;
+            if len > ALLOWANCE_BYTES && self.settings.requests.is_busy() {
+                return Ok(false);
+            }
+            self.shrink_buffer();
         }
     }
 
@@ -354,113 +419,17 @@ impl Reader {
     }
 }
 
-/// Writes whatever waits, a batch at a time, until the connection ends.
-async fn write_answers(mut socket: OwnedWriteHalf, connection: Arc<Connection>, started: Instant, names_leaders: bool) {
-    let mut taken = Vec::new();
-    let mut heads = BytesMut::with_capacity(HEAD_BUFFER_BYTES);
-    while let Some(batch) = connection.take(std::mem::take(&mut taken)).await {
-        let mut pieces = Pieces::default();
-        taken = batch;
-        for item in taken.drain(..) {
-            encode(item, names_leaders, &mut heads, &mut pieces);
-        }
-        pieces.push(heads.split().freeze());
-        while pieces.has_remaining() {
-            match tokio::time::timeout(WRITE_STALL, socket.write_buf(&mut pieces)).await {
-                Ok(Ok(n)) if n > 0 => {}
-                Ok(_) => return connection.close(CloseReason::Peer),
-                Err(_) => return connection.close(CloseReason::NotReading),
-            }
-        }
-        connection.written(started.elapsed().as_millis() as u64);
-        heads.reserve(HEAD_BUFFER_BYTES);
+/// Refuses a client beyond `limits.connections_max`, with a code that sends producers to another broker.
+fn refuse_guest(responder: Responder, remark: String) -> Result<(), CloseReason> {
+    if let Some(held_back) = NO_PLACE.pass() {
+        tracing::warn!(peer = %responder.client(), held_back, "client refused: {remark}");
     }
-    // Best effort: the peer may be gone.
-    let _ = socket.shutdown().await;
-}
-
-fn encode(item: Outgoing, names_leaders: bool, heads: &mut BytesMut, pieces: &mut Pieces) {
-    let (mut command, slices) = match item {
-        Outgoing::Command(command) => (command, Vec::new()),
-        Outgoing::Slices(command, slices) => (command, slices),
-        Outgoing::Completed(completed) => match completed.into_answer() {
-            Some(answer) => (answer, Vec::new()),
-            None => return,
-        },
-    };
-    if !names_leaders {
-        command.ext.remove(field::LEADER);
+    // Only the end of the connection tells a client that wants no answer.
+    if responder.is_oneway() {
+        return Err(CloseReason::NoPlace);
     }
-    let body_len = command.body.len() + slices.iter().map(Bytes::len).sum::<usize>();
-    if let Err(error) = frame::encode_head(&command, body_len, heads) {
-        if !command.is_response() {
-            // A call: the client would take a stub for the answer to a request of its own. The caller's time-out tells.
-            tracing::debug!(code = command.code, %error, "a request for a client cannot be sent");
-            return;
-        }
-        // Nothing we make is that large; the client at least learns it.
-        let stub = RemotingCommand::response(ResponseCode::SYSTEM_ERROR, command.opaque, command.serialize)
-            .with_remark(format!("the answer cannot be sent: {error}"));
-        frame::encode_head(&stub, 0, heads).expect("an answer without fields and body fits");
-        return;
-    }
-    if body_len == 0 {
-        return;
-    }
-    pieces.push(heads.split().freeze());
-    if !command.body.is_empty() {
-        pieces.push(command.body);
-    }
-    for slice in slices {
-        pieces.push(slice);
-    }
-}
-
-/// Pieces of memory to be written in order with vectored writes.
-#[derive(Default)]
-struct Pieces {
-    queue: VecDeque<Bytes>,
-    remaining: usize,
-}
-
-impl Pieces {
-    fn push(&mut self, piece: Bytes) {
-        if !piece.is_empty() {
-            self.remaining += piece.len();
-            self.queue.push_back(piece);
-        }
-    }
-}
-
-impl Buf for Pieces {
-    fn remaining(&self) -> usize {
-        self.remaining
-    }
-
-    fn chunk(&self) -> &[u8] {
-        self.queue.front().map_or(&[], |piece| piece)
-    }
-
-    fn chunks_vectored<'a>(&'a self, dst: &mut [IoSlice<'a>]) -> usize {
-        let n = dst.len().min(self.queue.len());
-        for (slot, piece) in dst.iter_mut().zip(&self.queue) {
-            *slot = IoSlice::new(piece);
-        }
-        n
-    }
-
-    fn advance(&mut self, mut count: usize) {
-        self.remaining -= count;
-        while count > 0 {
-            let front = self.queue.front_mut().expect("no more is advanced than remains");
-            let step = count.min(front.len());
-            front.advance(step);
-            count -= step;
-            if front.is_empty() {
-                self.queue.pop_front();
-            }
-        }
-    }
+    responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, remark);
+    Ok(())
 }
 
 #[cfg(test)]

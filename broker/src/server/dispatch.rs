@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use ledgermq_protocol::extension::{self, code};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
@@ -40,8 +41,12 @@ impl Dispatch {
 }
 
 impl Service for Dispatch {
-    fn handle(&self, request: RemotingCommand, responder: Responder) {
+    fn handle(&self, mut request: RemotingCommand, responder: Responder) {
         let replica = &self.here.replica;
+        // A leader encodes a send at once. Other requests may wait.
+        if !stores_messages(request.code) {
+            detach_body(&mut request);
+        }
         if responder.forwarded().is_some() && replica.is_cut_off() {
             return responder
                 .refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "a drill has cut this node off from the others");
@@ -68,6 +73,7 @@ impl Service for Dispatch {
             }
         };
         if elsewhere {
+            detach_body(&mut request);
             let here = Arc::clone(&self.here);
             return self.forwarder.hold(request, responder, move |request, responder| {
                 here.handle(request, responder);
@@ -315,6 +321,14 @@ impl Here {
             }
             code => not_supported(code, responder),
         }
+    }
+}
+
+/// Copies a small body out of the read buffer. A request that waits would keep the whole buffer, which its claim does not cover.
+fn detach_body(request: &mut RemotingCommand) {
+    const SMALL_BYTES: usize = 32 << 10;
+    if request.body.len() < SMALL_BYTES {
+        request.body = Bytes::copy_from_slice(&request.body);
     }
 }
 

@@ -2,10 +2,14 @@
 
 pub mod accept;
 pub mod admission;
+pub mod answer_budget;
 pub mod call;
 pub mod connection;
 pub mod dispatch;
 pub mod forward;
 mod log_gate;
+pub(crate) mod metrics;
 pub mod outbox;
+pub mod places;
+pub mod request_budget;
 pub mod ticket;

@@ -2,7 +2,7 @@
 //!
 //! Handlers, the raft loop and the apply thread put answers in; the connection's writer takes all that waits, encodes it and
 //! writes it in one go. Putting in never blocks and never does I/O. What passes the bound closes the connection, so a client
-//! that does not read costs a fixed amount of memory.
+//! that does not read costs a fixed amount of memory. [`super::answer_budget`] bounds the sum over all clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,9 @@ use tokio::sync::{MutexGuard, Notify};
 use tokio::time::{Instant, timeout_at};
 
 use super::admission::{Budget, Claim};
+use super::answer_budget::{ALLOWANCE_BYTES, AnswerAccount, AnswerBudget, copied_bytes};
 use super::call::{CallError, Calls};
+use super::request_budget::{Pool, RequestAccount};
 use super::ticket::Completed;
 
 /// What an answer counts beside its body: header, bookkeeping.
@@ -27,6 +29,10 @@ const ANSWER_BYTES: usize = 256;
 
 /// How long a request may wait for its client to read earlier answers before the connection is given up.
 pub(crate) const ROOM_WAIT: Duration = Duration::from_secs(30);
+
+/// The remark for a request whose answer finds no room.
+pub(crate) const NO_ROOM_FOR_ANSWER: &str =
+    "[TIMEOUT_CLEAN_QUEUE] too many answers wait for clients of this node (limits.answer_bytes_max), try again later";
 
 /// Something for a client.
 #[derive(Debug)]
@@ -40,6 +46,30 @@ pub enum Outgoing {
 }
 
 impl Outgoing {
+    /// The memory that its body takes.
+    fn body_memory_bytes(&self) -> usize {
+        match self {
+            Outgoing::Command(command) => command.body.len(),
+            Outgoing::Slices(_, slices) => slices.iter().map(copied_bytes).sum(),
+            Outgoing::Completed(_) => 0,
+        }
+    }
+
+    /// The memory that it takes in all.
+    fn memory_bytes(&self) -> usize {
+        let header_bytes = |command: &RemotingCommand| {
+            let fields: usize = command.ext.iter().map(|(name, value)| name.len() + value.len()).sum();
+            fields + command.remark.as_ref().map_or(0, String::len)
+        };
+        let beside_body = match self {
+            Outgoing::Command(command) => header_bytes(command),
+            Outgoing::Slices(command, slices) => header_bytes(command) + size_of_val(&slices[..]),
+            Outgoing::Completed(completed) => completed.id_bytes(),
+        };
+        ANSWER_BYTES + beside_body + self.body_memory_bytes()
+    }
+
+    /// About as many bytes as the client has to read.
     fn bytes(&self) -> usize {
         ANSWER_BYTES
             + match self {
@@ -57,7 +87,9 @@ pub enum CloseReason {
     EndOfStream,
     /// The socket failed.
     Peer,
-    /// More answers wait than the peer's share.
+    /// The node has `limits.connections_max` clients.
+    NoPlace,
+    /// More answers wait than the peer's share, or the peer has stopped reading them.
     NotReading,
     /// Nothing came or went for too long.
     Idle,
@@ -74,6 +106,10 @@ pub struct Connection {
     id: u64,
     peer: SocketAddr,
     unread_bytes_max: usize,
+    /// Its part of the node's budget of answers.
+    pub(crate) answers: Arc<AnswerAccount>,
+    /// Its part of the node's budget of requests.
+    pub(super) requests: RequestAccount,
     queue: Mutex<Queue>,
     /// Mirror of `queue.bytes`, to look at without the lock.
     bytes: AtomicUsize,
@@ -103,6 +139,10 @@ struct Queue {
     bytes: usize,
     /// Bytes that the writer has taken and not finished.
     writing: usize,
+    /// What `items` count in the budget of answers.
+    memory_bytes: usize,
+    /// The same for what the writer has taken.
+    writing_memory_bytes: usize,
     reason: Option<CloseReason>,
 }
 
@@ -113,12 +153,20 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// A connection to `peer`; `id` is unique in the process, `unread_bytes_max` bounds what waits for the peer.
+    /// A connection that shares no budget with others.
+    #[cfg(test)]
     pub fn new(id: u64, peer: SocketAddr, unread_bytes_max: usize) -> Arc<Self> {
+        Self::of_node(id, peer, unread_bytes_max, AnswerBudget::new(usize::MAX))
+    }
+
+    /// A connection to `peer`; `id` is unique in the process, `unread_bytes_max` bounds what waits for the peer.
+    pub fn of_node(id: u64, peer: SocketAddr, unread_bytes_max: usize, answers: Arc<AnswerBudget>) -> Arc<Self> {
         Arc::new(Self {
             id,
             peer,
             unread_bytes_max,
+            answers: AnswerAccount::new(answers, unread_bytes_max / 2),
+            requests: RequestAccount::default(),
             queue: Mutex::default(),
             bytes: AtomicUsize::new(0),
             filled: Notify::new(),
@@ -157,6 +205,7 @@ impl Connection {
         // A message may be larger than the whole share. Counted in full it would end the connection with the next answer, however
         // fast the client reads.
         let bytes = item.bytes().min(self.unread_bytes_max / 2 + 1);
+        let memory_bytes = item.memory_bytes();
         let mut queue = self.queue.lock();
         if queue.reason.is_some() {
             return false;
@@ -168,6 +217,8 @@ impl Connection {
             return false;
         }
         queue.bytes += bytes;
+        queue.memory_bytes += memory_bytes;
+        self.answers.add(memory_bytes);
         self.bytes.store(queue.bytes + queue.writing, Ordering::Relaxed);
         queue.items.push(item);
         queue.items.len() == 1
@@ -187,6 +238,7 @@ impl Connection {
             }
             queue.reason = Some(reason);
             queue.bytes = 0;
+            self.answers.release(std::mem::take(&mut queue.memory_bytes));
             std::mem::take(&mut queue.items)
         };
         drop(dropped);
@@ -290,9 +342,10 @@ impl Connection {
         turn
     }
 
-    /// Whether less than half of the peer's share is waiting for it.
+    /// Whether less than half of the peer's share is waiting for it. A node with a spent budget grants only the allowance.
     pub fn has_room(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) <= self.unread_bytes_max / 2
+        let unread = self.unread_bytes();
+        unread <= self.unread_bytes_max / 2 && (unread <= ALLOWANCE_BYTES || !self.answers.node.is_spent())
     }
 
     /// Bytes that wait for the peer.
@@ -317,6 +370,7 @@ impl Connection {
                 }
                 if !queue.items.is_empty() {
                     queue.writing = queue.bytes;
+                    queue.writing_memory_bytes += std::mem::take(&mut queue.memory_bytes);
                     queue.bytes = 0;
                     std::mem::swap(&mut spare, &mut queue.items);
                     return Some(spare);
@@ -326,12 +380,23 @@ impl Connection {
         }
     }
 
-    /// For the writer: what it took is with the system.
+    /// For a writer that is held up: ended sends free their room in the budget of requests. They usually do so when they are encoded.
+    pub(super) fn release_ended_sends(&self) {
+        for item in &mut self.queue.lock().items {
+            if let Outgoing::Completed(completed) = item {
+                completed.release_claim();
+            }
+        }
+    }
+
+    /// For the writer: what it took is with the system, or was dropped.
     pub(super) fn written(&self, now_ms: u64) {
         let mut queue = self.queue.lock();
         queue.writing = 0;
         self.bytes.store(queue.bytes, Ordering::Relaxed);
+        let memory_bytes = std::mem::take(&mut queue.writing_memory_bytes);
         drop(queue);
+        self.answers.release(memory_bytes);
         self.written_at_ms.store(now_ms, Ordering::Relaxed);
         self.drained.notify_waiters();
     }
@@ -350,6 +415,8 @@ pub struct Responder {
     forwarded: Option<Forwarded>,
     /// The request's share of the byte budget, held until the answer is queued.
     claim: Claim,
+    /// Where the connection counts the claim.
+    pool: Pool,
 }
 
 impl Responder {
@@ -360,7 +427,9 @@ impl Responder {
         let forwarded = request.ext.get(field::FORWARDED).and_then(|mark| mark.parse().ok());
         let (opaque, serialize, oneway) = (request.opaque, request.serialize, request.is_oneway());
         let misreads_refusals = forwarded.is_none() && misreads_refusals(request);
-        Self { connection, opaque, serialize, oneway, misreads_refusals, forwarded, claim }
+        let pool = if claim.has_budget() { Pool::Node } else { Pool::Allowance };
+        connection.requests.add(pool, claim.bytes());
+        Self { connection, opaque, serialize, oneway, misreads_refusals, forwarded, claim, pool }
     }
 
     /// What another member said of the request when it forwarded it.
@@ -392,7 +461,7 @@ impl Responder {
     /// try again.
     pub fn send(self, answer: RemotingCommand) {
         if !self.oneway && (answer.code == ResponseCode::SUCCESS || !self.misreads_refusals) {
-            self.connection.send(Outgoing::Command(answer));
+            self.queue(Outgoing::Command(answer));
         }
     }
 
@@ -406,8 +475,18 @@ impl Responder {
     /// Answers with a body that lies in pieces.
     pub fn send_slices(self, answer: RemotingCommand, slices: Vec<Bytes>) {
         if !self.oneway {
-            self.connection.send(Outgoing::Slices(answer, slices));
+            self.queue(Outgoing::Slices(answer, slices));
         }
+    }
+
+    /// Queues an answer, or a refusal when the node has no room for its body. A request with a large answer can be repeated.
+    fn queue(self, answer: Outgoing) {
+        let account = &self.connection.answers;
+        if account.admits(answer.body_memory_bytes()) {
+            return self.connection.send(answer);
+        }
+        account.node.refused.fetch_add(1, Ordering::Relaxed);
+        self.refuse(ResponseCode::SYSTEM_BUSY, NO_ROOM_FOR_ANSWER);
     }
 
     /// Answers with an error.
@@ -419,7 +498,24 @@ impl Responder {
     /// The request is to wait for messages: its bytes count towards `budget` from now on, and no longer hold up other requests. False
     /// when there is no room for them.
     pub fn park(&mut self, budget: &Budget) -> bool {
-        self.claim.move_to(budget)
+        if self.pool == Pool::Parked {
+            return true;
+        }
+        let (account, bytes) = (&self.connection.requests, self.claim.bytes());
+        let has_room = account.may_park(bytes) && self.claim.move_to(budget);
+        if has_room {
+            account.release(self.pool, bytes);
+            account.add(Pool::Parked, bytes);
+            self.pool = Pool::Parked;
+        }
+        has_room
+    }
+
+    /// Frees the room of the request.
+    pub(super) fn release_claim(&mut self) {
+        // The node's room is free before the reader is woken to look for it.
+        let bytes = std::mem::take(&mut self.claim).bytes();
+        self.connection.requests.release(self.pool, bytes);
     }
 }
 
@@ -433,6 +529,7 @@ pub(crate) fn misreads_refusals(request: &RemotingCommand) -> bool {
 
 impl Drop for Responder {
     fn drop(&mut self) {
+        self.release_claim();
         if self.connection.unanswered.fetch_sub(1, Ordering::AcqRel) == 1 && self.connection.has_ended() {
             self.connection.drained.notify_waiters();
         }
@@ -547,6 +644,43 @@ mod tests {
             done.send(answer);
             assert_eq!(connection.waiting(), usize::from(hears) + 1);
         }
+    }
+
+    /// Would break: large answers of any kind that add up over many clients; or small and mapped ones that are refused with them.
+    #[tokio::test]
+    async fn a_spent_budget_refuses_only_large_copies() {
+        let node = AnswerBudget::new(1 << 20);
+        let [holder, other] =
+            [1, 2].map(|id| Connection::of_node(id, ([127, 0, 0, 1], 1).into(), 8 << 20, Arc::clone(&node)));
+        holder.send(command(1 << 20));
+        assert!(!holder.has_room());
+        let large = || vec![0; 100_000];
+        for (body, is_sent) in
+            [(large().into(), false), (vec![0; 100].into(), true), (Bytes::from_owner(large()), true)]
+        {
+            let responder = Responder::new(Arc::clone(&other), &RemotingCommand::request(1, 1), Claim::default());
+            let answer = responder.command(0);
+            responder.send_slices(answer, vec![body]);
+            assert_eq!(matches!(other.take(Vec::new()).await.unwrap()[..], [Outgoing::Slices(..)]), is_sent);
+            other.written(1);
+        }
+        holder.close(CloseReason::Peer);
+        assert_eq!(node.used_bytes(), 0);
+    }
+
+    /// Would break: one client that takes all room for parked requests.
+    #[test]
+    fn a_connection_parks_only_its_share() {
+        let (connection, budget) = (connection(10_000), Budget::new(200 << 20));
+        let park = || {
+            let claim = Claim::of_allowance(1 << 20);
+            let mut responder = Responder::new(Arc::clone(&connection), &RemotingCommand::request(1, 1), claim);
+            responder.park(&budget).then_some(responder)
+        };
+        let parked: Vec<_> = std::iter::from_fn(park).collect();
+        assert_eq!(parked.len(), 32);
+        drop(parked);
+        assert!(park().is_some());
     }
 
     /// A one-way request must get no answer at all, not even an error: the client would take it for another request's.

@@ -52,6 +52,19 @@ impl Completed {
         Self { ticket, outcome }
     }
 
+    /// Bytes of the ids in its answer that the client decides: the unique key, and an id for each further message of a batch.
+    pub(super) fn id_bytes(&self) -> usize {
+        /// An id with an IPv6 address, and a comma.
+        const ID_BYTES_MAX: usize = 57;
+        let Outcome::Answered(Answer::Sent(sent)) = &self.outcome else { return 0 };
+        sent.more_physical_offsets.len() * ID_BYTES_MAX + self.ticket.unique_key.as_deref().map_or(0, str::len)
+    }
+
+    /// Frees the room of the request, whose bytes are in the log or dropped.
+    pub(super) fn release_claim(&mut self) {
+        self.ticket.responder.release_claim();
+    }
+
     /// The answer for the client; `None` when it wants none.
     ///
     /// Codes 10, 11 and 12 never occur: clients take them for success, and here a message is on a majority's disks or it is not.

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use super::fixture::*;
 
-async fn page(cluster: &Cluster) -> String {
+pub(super) async fn page(cluster: &Cluster) -> String {
     let mut socket = TcpStream::connect(cluster.nodes[0].http()).await.unwrap();
     socket.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.unwrap();
     let mut text = String::new();
@@ -16,7 +16,7 @@ async fn page(cluster: &Cluster) -> String {
     text
 }
 
-fn figure(page: &str, name: &str) -> u64 {
+pub(super) fn figure(page: &str, name: &str) -> u64 {
     let line = page.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_else(|| panic!("no {name} in {page}"));
     line.trim().parse().unwrap()
 }

@@ -2,14 +2,17 @@
 
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use ledgermq_protocol::remoting::command::SerializeType;
+use ledgermq_protocol::remoting::request_code::RequestCode;
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::super::accept::{ServerSettings, serve};
+use super::super::places::{Places, SPARE_MIN};
 use super::*;
 
 /// Answers at once with the request's body.
@@ -83,7 +86,7 @@ impl Service for Fake {
 struct Server {
     address: SocketAddr,
     service: Arc<Fake>,
-    budget: Budget,
+    budget: Arc<RequestBudget>,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
@@ -94,18 +97,19 @@ async fn start(change: impl FnOnce(&mut ConnectionSettings, &mut usize)) -> Serv
         idle: Duration::from_secs(60),
         first_frame: Duration::from_secs(30),
         unread_bytes_max: 8 << 20,
-        budget: Budget::new(64 << 20),
+        requests: RequestBudget::new(64 << 20),
+        answers: AnswerBudget::new(96 << 20),
         started: Instant::now(),
         names_leaders: true,
     };
     let mut connections_max = 1000;
     change(&mut connection, &mut connections_max);
-    let budget = connection.budget.clone();
+    let budget = Arc::clone(&connection.requests);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let service = Arc::new(Fake::default());
     let (stop, stopped) = watch::channel(false);
-    let settings = ServerSettings { connection, slots: Arc::new(Semaphore::new(connections_max)) };
+    let settings = ServerSettings { connection, places: Places::new(connections_max) };
     let task = tokio::spawn(serve(listener, settings, Arc::clone(&service), stopped));
     Server { address, service, budget, stop, task }
 }
@@ -181,7 +185,7 @@ async fn lost_framing_closes_only_its_own_connection() {
     server.stop.send(true).unwrap();
     server.task.await.unwrap();
     assert_eq!(server.service.closed.lock().len(), 56);
-    assert_eq!(server.budget.free_bytes(), 64 << 20, "every claim is given back");
+    assert_eq!(server.budget.used_bytes(), 0, "every claim is given back");
 }
 
 /// A header that cannot be decoded inside a whole frame must be answered with what is wrong, and the connection goes on.
@@ -272,15 +276,15 @@ async fn an_announced_length_holds_no_memory() {
     }
     let mut good = Client::connect(&server).await;
     assert_eq!(good.ask(ECHO, 1, &vec![1; 4 << 20]).await.unwrap().body.len(), 4 << 20);
-    assert!(server.budget.free_bytes() >= (64 << 20) - 101 * CLAIM_STEP);
+    assert_eq!(server.budget.used_bytes(), 0);
 }
 
 /// A spent budget must be answered with SYSTEM_BUSY at once, and the connection must be usable afterwards.
 #[tokio::test]
 async fn a_spent_budget_is_answered_busy() {
-    let server = start(|settings, _| settings.budget = Budget::new(1 << 20)).await;
+    let server = start(|settings, _| settings.requests = RequestBudget::new(1 << 20)).await;
     let mut holder = Client::connect(&server).await;
-    holder.send(&RemotingCommand::request(HOLD, 1).with_body(vec![1; 900 << 10])).await;
+    holder.send(&RemotingCommand::request(HOLD, 1).with_body(vec![1; 700 << 10])).await;
     let mut client = Client::connect(&server).await;
     while server.service.held.lock().is_empty() {
         tokio::task::yield_now().await;
@@ -291,7 +295,7 @@ async fn a_spent_budget_is_answered_busy() {
     assert_eq!(client.ask(ECHO, 3, b"small").await.unwrap().body, b"small"[..]);
     client.ask(RELEASE, 4, b"").await.unwrap();
     assert_eq!(holder.answer().await.unwrap().opaque, 1);
-    assert_eq!(server.budget.free_bytes(), 1 << 20);
+    assert_eq!(server.budget.used_bytes(), 0);
 }
 
 /// A client that asks for much and reads nothing must be closed; what waits for it stays within its share.
@@ -333,22 +337,61 @@ async fn silent_and_slow_connections_are_closed() {
     assert!(idle.is_closed().await);
 }
 
-/// One connection too many must be closed at once, and its place be free again when another one ends.
+/// A client beyond the limit must be told why it is refused, and get the next free place.
 #[tokio::test]
 async fn connections_are_counted() {
     let server = start(|_, connections_max| *connections_max = 1).await;
-    let mut first = Client::connect(&server).await;
-    assert!(first.ask(ECHO, 1, b"").await.is_some());
-    assert!(Client::connect(&server).await.is_closed().await);
+    let (mut first, mut second) = (Client::connect(&server).await, Client::connect(&server).await);
+    assert_eq!(first.ask(RequestCode::HEART_BEAT, 1, b"").await.unwrap().code, 0);
+    let refusal = second.ask(RequestCode::HEART_BEAT, 1, b"").await.unwrap();
+    assert!(refusal.remark.unwrap().contains("limits.connections_max"));
     drop(first);
-    loop {
-        let mut next = Client::connect(&server).await;
-        // The server may not have seen the end of the first one yet.
-        let mut frame = BytesMut::new();
-        frame::encode(&RemotingCommand::request(ECHO, 2), &mut frame).unwrap();
-        if next.socket.write_all(&frame).await.is_ok() && next.answer().await.is_some() {
-            break;
+    // The server may not have seen the end of the first one yet.
+    while second.ask(RequestCode::HEART_BEAT, 2, b"").await.unwrap().code != 0 {}
+    let mut third = Client::connect(&server).await;
+    third.send(&RemotingCommand::oneway(RequestCode::SEND_MESSAGE, 1)).await;
+    assert!(third.is_closed().await);
+}
+
+/// Would break: silent connections that take the spare places, or push an operator out.
+#[tokio::test]
+async fn operators_get_in_beside_a_flood() {
+    let server = start(|_, connections_max| *connections_max = 1).await;
+    let _client = Client::connect(&server).await;
+    let (mut operators, mut silent) = (Vec::new(), Vec::new());
+    for _ in 0..3 {
+        for _ in 0..SPARE_MIN {
+            silent.push(Client::connect(&server).await);
         }
+        operators.push(Client::connect(&server).await);
+        for operator in &mut operators {
+            assert_eq!(operator.ask(RequestCode::GET_BROKER_RUNTIME_INFO, 1, b"").await.unwrap().code, 0);
+        }
+    }
+    for displaced in &mut silent[..2 * SPARE_MIN] {
+        assert!(displaced.is_closed().await);
+    }
+}
+
+/// Would break: a producer that stops in the middle of a message, or only trickles, and keeps the room that others need.
+#[tokio::test]
+async fn a_stalled_frame_loses_its_room_and_keeps_its_connection() {
+    let server = start(|settings, _| settings.requests = RequestBudget::new(4 << 20)).await;
+    let mut client = Client::connect(&server).await;
+    for trickled_bytes in [0, 1] {
+        let mut frame = BytesMut::new();
+        frame::encode(&RemotingCommand::request(ECHO, 1).with_body(vec![1; 4 << 20]), &mut frame).unwrap();
+        client.socket.write_all(&frame.split_to(2 << 20)).await.unwrap();
+        let refusal = loop {
+            match tokio::time::timeout(PACE_TIME / 10, client.answer()).await {
+                Ok(answer) => break answer.unwrap(),
+                Err(_) => client.socket.write_all(&frame.split_to(trickled_bytes)).await.unwrap(),
+            }
+        };
+        assert_eq!((refusal.code, refusal.remark.as_deref()), (ResponseCode::SYSTEM_BUSY, Some(STALLED)));
+        assert_eq!(server.budget.used_bytes(), 0);
+        client.socket.write_all(&frame).await.unwrap();
+        assert_eq!(client.ask(ECHO, 2, b"next").await.unwrap().body, b"next"[..]);
     }
 }
 
@@ -404,11 +447,11 @@ async fn requests_that_came_together_are_begun_together_and_at_once() {
 /// Would break: a request that waits for room which only the requests before it can give back, while these wait for it.
 #[tokio::test]
 async fn what_is_put_off_is_begun_before_the_reader_waits_for_room() {
-    let server = start(|settings, _| settings.budget = Budget::new(3 * 1024)).await;
+    let server = start(|settings, _| settings.requests = RequestBudget::new(30 * 1024)).await;
     let mut client = Client::connect(&server).await;
     let mut frames = BytesMut::new();
     for opaque in 0..2 {
-        let request = RemotingCommand::request(PUT_OFF, opaque).with_body(vec![0u8; 2 * 1024]);
+        let request = RemotingCommand::request(PUT_OFF, opaque).with_body(vec![0u8; 20 * 1024]);
         frame::encode(&request, &mut frames).unwrap();
     }
     client.socket.write_all(&frames).await.unwrap();

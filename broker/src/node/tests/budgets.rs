@@ -1,0 +1,118 @@
+//! Clients that take more than their share of a node's memory or connections, and what the others see of it.
+
+use ledgermq_dledger::log::view::WARM_WINDOW;
+use ledgermq_protocol::extension::code;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::headers::pull::FLAG_SUBSCRIPTION;
+use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+
+use super::super::*;
+use super::fixture::*;
+use super::measures::{figure, page};
+
+const MIB: usize = 1 << 20;
+
+fn pull(offset: i64) -> RemotingCommand {
+    pull_request(&pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION))
+}
+
+async fn metric(cluster: &Cluster, name: &str) -> usize {
+    figure(&page(cluster).await, &format!("ledgermq_{name} ")) as usize
+}
+
+/// Waits until a metric has a value that is wanted.
+async fn await_metric(cluster: &Cluster, name: &str, is_wanted: impl Fn(usize) -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !is_wanted(metric(cluster, name).await) {
+        assert!(Instant::now() < deadline, "{name} stays at {}", metric(cluster, name).await);
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Twelve clients ask for old messages, each 16 times, and read nothing.
+async fn stall_readers(request: RemotingCommand) {
+    // The last quarter has room for the most reads that run at a time.
+    const BUDGET: usize = 48 * MIB;
+    let cluster = Cluster::start_with(1, |config| config.limits.answer_bytes_max = BUDGET).await;
+    let mut calm = cluster.leader_client().await;
+    let body = "x".repeat(MIB);
+    let mut newest = 0;
+    for _ in 0..WARM_WINDOW as usize / MIB + 8 {
+        newest = calm.produce("T", 0, &body, "").await;
+    }
+    let mut stalled = Vec::new();
+    for n in 0..12 {
+        let mut client = cluster.leader_client().await;
+        for _ in 0..16 {
+            client.send(request.clone().with_ext("consumerGroup", &format!("g{n}"))).await;
+        }
+        stalled.push(client);
+    }
+    let deadline = Instant::now() + PATIENCE;
+    while metric(&cluster, "stalled_readers_total").await == 0 {
+        let used = metric(&cluster, "answer_bytes").await;
+        assert!(used <= BUDGET, "{used} bytes wait");
+        assert!(Instant::now() < deadline, "no stalled reader loses its room");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(metric(&cluster, "answers_refused_total").await, 0, "readers wait for room");
+    for offset in [newest, 0] {
+        assert_eq!(records(&calm.ask(pull(offset)).await).len(), 1);
+    }
+    drop(stalled);
+    await_metric(&cluster, "answer_bytes", |bytes| bytes == 0).await;
+    cluster.stop().await;
+}
+
+/// Would break: copies of old messages that add up until the node is killed.
+#[tokio::test]
+async fn stalled_pulls_stay_within_the_budget() {
+    stall_readers(pull(0)).await;
+}
+
+/// Would break: the same for pops, which hold their copies while they wait for the log.
+#[tokio::test]
+async fn stalled_pops_stay_within_the_budget() {
+    let pop = pop_header(1, HELD_MS, HELD_MS);
+    stall_readers(RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop)).await;
+}
+
+/// Would break: new messages that count as copies, and stored sends that keep their room while their client does not read.
+#[tokio::test]
+async fn a_stalled_reader_of_new_messages_holds_no_room() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    let body = "x".repeat(3 * MIB);
+    client.produce("T", 0, &body, "").await;
+    let stored = || cluster.nodes[0].replicas[0].tables().topic("T").map(|topic| topic.next_offset(0));
+    await_that("the first message is visible", || stored() == Some(1)).await;
+    client.send(pull(0)).await;
+    let sent = client.send(send_request("T", 0, body.as_bytes(), "")).await;
+    await_that("the second message is visible", || stored() == Some(2)).await;
+    await_metric(&cluster, "request_bytes", |bytes| bytes == 0).await;
+    // The kernel must not have taken the answer either.
+    assert!((1..MIB).contains(&metric(&cluster, "answer_bytes").await));
+    assert_eq!(client.answer(sent).await.code, 0);
+    cluster.stop().await;
+}
+
+/// Would break: a full leader that shuts its operators and its followers out.
+#[tokio::test]
+async fn a_full_node_serves_operators_and_peers() {
+    const CLIENTS_MAX: usize = 4;
+    let cluster = Cluster::start_with(3, |config| config.limits.connections_max = CLIENTS_MAX).await;
+    let mut idle = Vec::new();
+    for _ in 0..CLIENTS_MAX {
+        idle.push(cluster.leader_client().await);
+    }
+    let mut guest = cluster.leader_client().await;
+    let refusal = guest.ask(send_request("T", 0, b"refused", "")).await;
+    assert_eq!(refusal.code, ResponseCode::SERVICE_NOT_AVAILABLE, "{refusal:?}");
+    for code in [code::LEDGER_RAFT_STATUS, RequestCode::GET_BROKER_RUNTIME_INFO, RequestCode::GET_ALL_PRODUCER_INFO] {
+        assert_eq!(guest.ask(RemotingCommand::request(code, 0)).await.code, 0);
+    }
+    let mut at_follower = cluster.client(cluster.follower().await).await;
+    assert_eq!(at_follower.produce("T", 0, "forwarded", "").await, 0);
+    cluster.stop().await;
+}

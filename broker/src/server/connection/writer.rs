@@ -1,0 +1,187 @@
+//! The task that writes a connection's answers, and judges how the client reads them.
+
+use std::collections::VecDeque;
+use std::io::IoSlice;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use ledgermq_protocol::extension::field;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::frame;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use socket2::SockRef;
+use tokio::io::AsyncWriteExt;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::time::Instant;
+
+use crate::server::answer_budget::ALLOWANCE_BYTES;
+use crate::server::outbox::{CloseReason, Connection, Outgoing};
+
+/// Time in which a write must move at least one byte.
+const WRITE_STALL: Duration = Duration::from_secs(30);
+
+/// Heads larger than this are not gathered into one buffer with others.
+const HEAD_BUFFER_BYTES: usize = 16 * 1024;
+
+/// Replaces [`WRITE_STALL`] for a client that holds room which others need. A few lost packets in a row take less.
+const WRITE_STALL_WHEN_SHORT: Duration = Duration::from_secs(3);
+
+/// A client is slow when one batch of answers takes longer.
+const SLOW_BATCH: Duration = Duration::from_millis(250);
+
+/// Unsent bytes that the kernel may hold for a client (`TCP_NOTSENT_LOWAT`). Bytes in flight do not count.
+///
+/// Without it each slow client holds a whole send buffer outside the budget: 4 MiB by default (`tcp_wmem`). Writes would also
+/// succeed so rarely that a slow client looks stalled.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+
+/// Writes whatever waits, a batch at a time, until the connection ends.
+pub(super) async fn write_answers(
+    mut socket: OwnedWriteHalf,
+    connection: Arc<Connection>,
+    started: Instant,
+    names_leaders: bool,
+) {
+    // A socket that refuses the option still works.
+    let _ = SockRef::from(socket.as_ref()).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let mut taken = Vec::new();
+    let mut heads = BytesMut::with_capacity(HEAD_BUFFER_BYTES);
+    while let Some(batch) = connection.take(std::mem::take(&mut taken)).await {
+        let mut pieces = Pieces::default();
+        taken = batch;
+        for item in taken.drain(..) {
+            encode(item, names_leaders, &mut heads, &mut pieces);
+        }
+        pieces.push(heads.split().freeze());
+        if let Err(reason) = write_batch(&mut socket, &connection, pieces).await {
+            connection.close(reason);
+        }
+        connection.written(started.elapsed().as_millis() as u64);
+        heads.reserve(HEAD_BUFFER_BYTES);
+    }
+    // Best effort: the peer may be gone.
+    let _ = socket.shutdown().await;
+}
+
+async fn write_batch(
+    socket: &mut OwnedWriteHalf,
+    connection: &Connection,
+    mut pieces: Pieces,
+) -> Result<(), CloseReason> {
+    let account = &connection.answers;
+    let is_large = pieces.remaining() > ALLOWANCE_BYTES;
+    let began = Instant::now();
+    let mut now = began;
+    // Counted in time-outs, so that a pause of this process is not taken for the client's.
+    let mut stalled = Duration::ZERO;
+    while pieces.has_remaining() {
+        match tokio::time::timeout_at(now + SLOW_BATCH, socket.write_buf(&mut pieces)).await {
+            Ok(Ok(0) | Err(_)) => return Err(CloseReason::Peer),
+            Ok(Ok(_)) if !pieces.has_remaining() => break,
+            Ok(Ok(_)) => stalled = Duration::ZERO,
+            Err(_) => stalled += SLOW_BATCH,
+        }
+        if stalled >= WRITE_STALL_WHEN_SHORT && account.holds_scarce_room() {
+            account.node.evicted.fetch_add(1, Ordering::Relaxed);
+            return Err(CloseReason::NotReading);
+        }
+        if stalled >= WRITE_STALL {
+            return Err(CloseReason::NotReading);
+        }
+        now = Instant::now();
+        if now - began >= SLOW_BATCH {
+            account.is_slow.store(true, Ordering::Relaxed);
+            connection.release_ended_sends();
+        }
+    }
+    if is_large {
+        account.is_slow.store(began.elapsed() >= SLOW_BATCH, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+fn encode(item: Outgoing, names_leaders: bool, heads: &mut BytesMut, pieces: &mut Pieces) {
+    let (mut command, slices) = match item {
+        Outgoing::Command(command) => (command, Vec::new()),
+        Outgoing::Slices(command, slices) => (command, slices),
+        Outgoing::Completed(completed) => match completed.into_answer() {
+            Some(answer) => (answer, Vec::new()),
+            None => return,
+        },
+    };
+    if !names_leaders {
+        command.ext.remove(field::LEADER);
+    }
+    let body_len = command.body.len() + slices.iter().map(Bytes::len).sum::<usize>();
+    if let Err(error) = frame::encode_head(&command, body_len, heads) {
+        if !command.is_response() {
+            // A call: the client would take a stub for the answer to a request of its own. The caller's time-out tells.
+            tracing::debug!(code = command.code, %error, "a request for a client cannot be sent");
+            return;
+        }
+        // Nothing we make is that large; the client at least learns it.
+        let stub = RemotingCommand::response(ResponseCode::SYSTEM_ERROR, command.opaque, command.serialize)
+            .with_remark(format!("the answer cannot be sent: {error}"));
+        frame::encode_head(&stub, 0, heads).expect("an answer without fields and body fits");
+        return;
+    }
+    if body_len == 0 {
+        return;
+    }
+    pieces.push(heads.split().freeze());
+    if !command.body.is_empty() {
+        pieces.push(command.body);
+    }
+    for slice in slices {
+        pieces.push(slice);
+    }
+}
+
+/// Pieces of memory to be written in order with vectored writes.
+#[derive(Default)]
+struct Pieces {
+    queue: VecDeque<Bytes>,
+    remaining: usize,
+}
+
+impl Pieces {
+    fn push(&mut self, piece: Bytes) {
+        if !piece.is_empty() {
+            self.remaining += piece.len();
+            self.queue.push_back(piece);
+        }
+    }
+}
+
+impl Buf for Pieces {
+    fn remaining(&self) -> usize {
+        self.remaining
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.queue.front().map_or(&[], |piece| piece)
+    }
+
+    fn chunks_vectored<'a>(&'a self, dst: &mut [IoSlice<'a>]) -> usize {
+        let n = dst.len().min(self.queue.len());
+        for (slot, piece) in dst.iter_mut().zip(&self.queue) {
+            *slot = IoSlice::new(piece);
+        }
+        n
+    }
+
+    fn advance(&mut self, mut count: usize) {
+        self.remaining -= count;
+        while count > 0 {
+            let front = self.queue.front_mut().expect("no more is advanced than remains");
+            let step = count.min(front.len());
+            front.advance(step);
+            count -= step;
+            if front.is_empty() {
+                self.queue.pop_front();
+            }
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! The budget of requests: the bytes that were read from clients and are not answered yet, over all connections of a node.
+//!
+//! - A frame counts as its bytes arrive. A client that announces much and sends little holds nothing.
+//! - The node is *busy* once a quarter of the budget is used. A connection with many bytes under way then waits for its own answers,
+//!   and TCP slows its client down. So the line in front of the log stays short for calm clients.
+//! - One connection gets three quarters at most. The same holds for all large frames together while they arrive.
+//! - A request without room waits briefly and is then refused. The requests behind it are refused without a wait.
+//! - Each connection has a small allowance beside the budget. Heartbeats, operators and peers get through a spent budget by it.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
+use tokio::sync::Notify;
+
+use super::admission::{ADMISSION_WAIT, Budget, Claim};
+use super::answer_budget::wait_until;
+
+/// What a request counts beside its frame: the decoded header, and its task or ticket.
+const OVERHEAD_BYTES: usize = 1 << 10;
+
+/// Bytes of requests that each connection may always have under way.
+pub(super) const ALLOWANCE_BYTES: usize = 8 << 10;
+
+/// Bytes under way up to which a connection is calm. A longer frame is large.
+const CALM_BYTES: usize = 256 << 10;
+
+/// Bytes of parked requests of one connection: some 20,000 usual pulls.
+const PARKED_BYTES_MAX: usize = 32 << 20;
+
+/// The node's budget.
+#[derive(Debug)]
+pub struct RequestBudget {
+    pub(super) bytes_max: usize,
+    all: Budget,
+    /// Large frames count here too until they are complete.
+    arriving: Budget,
+    /// Requests that were refused, the evicted ones included.
+    pub(super) refused: AtomicUsize,
+    /// Frames that lost their room because they had stalled.
+    pub(super) evicted: AtomicUsize,
+}
+
+impl RequestBudget {
+    /// A budget of `bytes_max`.
+    pub fn new(bytes_max: usize) -> Arc<Self> {
+        let all = Budget::new(bytes_max);
+        Arc::new(Self {
+            // A budget rounds its size down.
+            bytes_max: all.free_bytes(),
+            all,
+            arriving: Budget::new(bytes_max / 4 * 3),
+            refused: AtomicUsize::new(0),
+            evicted: AtomicUsize::new(0),
+        })
+    }
+
+    pub(super) fn used_bytes(&self) -> usize {
+        self.bytes_max - self.all.free_bytes()
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.used_bytes() > self.bytes_max / 4
+    }
+}
+
+/// Where the bytes of a request count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pool {
+    Node,
+    Allowance,
+    Parked,
+}
+
+/// The bytes of one connection's unanswered requests, by [`Pool`].
+#[derive(Debug, Default)]
+pub(super) struct RequestAccount {
+    held_bytes: [AtomicUsize; 3],
+    freed: Notify,
+}
+
+impl RequestAccount {
+    fn held_bytes(&self, pool: Pool) -> usize {
+        self.held_bytes[pool as usize].load(SeqCst)
+    }
+
+    pub(super) fn add(&self, pool: Pool, bytes: usize) {
+        self.held_bytes[pool as usize].fetch_add(bytes, SeqCst);
+    }
+
+    pub(super) fn release(&self, pool: Pool, bytes: usize) {
+        if self.held_bytes[pool as usize].fetch_sub(bytes, SeqCst) > CALM_BYTES {
+            // Only the reader waits. `notify_one` takes no lock while it does not.
+            self.freed.notify_one();
+        }
+    }
+
+    pub(super) fn may_park(&self, bytes: usize) -> bool {
+        self.held_bytes(Pool::Parked) + bytes <= PARKED_BYTES_MAX
+    }
+}
+
+/// How far a frame has arrived.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Arrival {
+    pub(super) arrived_bytes: usize,
+    pub(super) frame_bytes: usize,
+}
+
+impl Arrival {
+    pub(super) fn is_complete(self) -> bool {
+        self.arrived_bytes == self.frame_bytes
+    }
+
+    /// The start of a frame belongs to the fixed cost of a connection.
+    fn counted_bytes(self) -> usize {
+        if self.is_complete() || self.arrived_bytes > ALLOWANCE_BYTES { self.arrived_bytes + OVERHEAD_BYTES } else { 0 }
+    }
+
+    fn arriving_bytes(self) -> usize {
+        if self.frame_bytes > CALM_BYTES { self.counted_bytes() } else { 0 }
+    }
+}
+
+/// Claims room for the frames of one connection, one frame after the other.
+#[derive(Debug)]
+pub(super) struct Intake {
+    node: Arc<RequestBudget>,
+    claim: Claim,
+    arriving: Claim,
+    /// What the connection held when it last waited in vain for its own answers. It waits again once it holds less.
+    stuck_at_bytes: Option<usize>,
+    /// Whether a frame was refused, and none has fitted the budget since.
+    is_overloaded: bool,
+}
+
+impl Intake {
+    pub(super) fn new(node: Arc<RequestBudget>) -> Self {
+        Self { node, claim: Claim::default(), arriving: Claim::default(), stuck_at_bytes: None, is_overloaded: false }
+    }
+
+    /// Claims room for what has arrived, if that needs no wait.
+    pub(super) fn try_admit(&mut self, account: &RequestAccount, frame: Arrival) -> bool {
+        self.stuck_at_bytes.take_if(|stuck_at| account.held_bytes(Pool::Node) < *stuck_at);
+        frame.counted_bytes() <= self.claim.bytes() || (!self.must_yield(account) && self.try_claim(account, frame))
+    }
+
+    /// Waits for the room that [`Self::try_admit`] did not find. False when the frame must be refused.
+    pub(super) async fn admit(&mut self, account: &RequestAccount, frame: Arrival) -> bool {
+        let yielded = wait_until(&account.freed, || !self.must_yield(account));
+        if tokio::time::timeout(ADMISSION_WAIT, yielded).await.is_err() {
+            // The disk stalls. A wait before each frame would hold up the client's heartbeats and pulls.
+            self.stuck_at_bytes = Some(account.held_bytes(Pool::Node));
+        }
+        if self.try_claim(account, frame) {
+            return true;
+        }
+        let is_admitted = !self.is_overloaded
+            && self.is_within_share(account)
+            && self.node.arriving.grow(&mut self.arriving, frame.arriving_bytes()).await
+            && self.node.all.grow(&mut self.claim, frame.counted_bytes()).await;
+        self.is_overloaded = !is_admitted;
+        is_admitted
+    }
+
+    /// The claim of a frame that is complete.
+    pub(super) fn finish(&mut self) -> Claim {
+        self.is_overloaded &= !self.claim.has_budget();
+        self.arriving = Claim::default();
+        std::mem::take(&mut self.claim)
+    }
+
+    /// Frees the room of a frame that is refused.
+    pub(super) fn abandon(&mut self) {
+        (self.claim, self.arriving) = Default::default();
+    }
+
+    /// Whether the connection waits for its own answers before it starts another frame.
+    fn must_yield(&self, account: &RequestAccount) -> bool {
+        let may_wait = self.claim.bytes() == 0 && self.stuck_at_bytes.is_none();
+        may_wait && account.held_bytes(Pool::Node) > CALM_BYTES && self.node.is_busy()
+    }
+
+    fn is_within_share(&self, account: &RequestAccount) -> bool {
+        account.held_bytes(Pool::Node) < self.node.bytes_max / 4 * 3
+    }
+
+    fn try_claim(&mut self, account: &RequestAccount, frame: Arrival) -> bool {
+        let bytes = frame.counted_bytes();
+        if self.is_within_share(account)
+            && self.node.arriving.try_grow(&mut self.arriving, frame.arriving_bytes())
+            && self.node.all.try_grow(&mut self.claim, bytes)
+        {
+            return true;
+        }
+        let is_allowed = frame.is_complete() && account.held_bytes(Pool::Allowance) + bytes <= ALLOWANCE_BYTES;
+        if is_allowed {
+            self.claim = Claim::of_allowance(bytes);
+        }
+        is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const SEND: Arrival = Arrival { arrived_bytes: 15 << 10, frame_bytes: 15 << 10 };
+
+    struct Sender {
+        intake: Intake,
+        account: RequestAccount,
+        under_way: Vec<Claim>,
+    }
+
+    impl Sender {
+        fn new(node: &Arc<RequestBudget>) -> Self {
+            Self { intake: Intake::new(Arc::clone(node)), account: RequestAccount::default(), under_way: Vec::new() }
+        }
+
+        fn fits(&mut self, frame: Arrival) -> bool {
+            self.intake.try_admit(&self.account, frame)
+        }
+
+        fn keep(&mut self) {
+            let claim = self.intake.finish();
+            self.account.add(Pool::Node, claim.bytes());
+            self.under_way.push(claim);
+        }
+
+        async fn send_until_refused(&mut self) {
+            while self.fits(SEND) || self.intake.admit(&self.account, SEND).await {
+                self.keep();
+            }
+        }
+    }
+
+    /// Would break: a calm client's send that stands behind a whole budget of other clients' sends.
+    #[tokio::test(start_paused = true)]
+    async fn floods_leave_the_line_short() {
+        let node = RequestBudget::new(64 * MIB);
+        let mut floods: Vec<_> = (0..20).map(|_| Sender::new(&node)).collect();
+        for flood in &mut floods {
+            while flood.fits(SEND) {
+                flood.keep();
+            }
+        }
+        assert!(node.used_bytes() < 22 * MIB, "{}", node.used_bytes());
+        assert!(Sender::new(&node).fits(SEND));
+        let Sender { intake, account, under_way } = &mut floods[19];
+        let began = Instant::now();
+        let answer = async { account.release(Pool::Node, under_way.pop().unwrap().bytes()) };
+        assert!(tokio::join!(intake.admit(account, SEND), answer).0);
+        assert_eq!(Instant::now(), began, "an answer lets the next request in");
+    }
+
+    /// Would break: one client that takes everything, refusals that each take their time, and operators who are shut out.
+    #[tokio::test(start_paused = true)]
+    async fn a_spent_budget_refuses_at_once_and_lets_small_requests_in() {
+        let node = RequestBudget::new(4 * MIB);
+        let [mut first, mut second, mut operator] = std::array::from_fn(|_| Sender::new(&node));
+        first.send_until_refused().await;
+        assert_eq!(node.used_bytes(), 3 * MIB);
+        second.send_until_refused().await;
+        assert_eq!(node.used_bytes(), 4 * MIB);
+        let began = Instant::now();
+        second.send_until_refused().await;
+        assert_eq!(Instant::now(), began);
+        let small = Arrival { arrived_bytes: 200, frame_bytes: 200 };
+        assert!(operator.fits(small));
+        second.account.add(Pool::Allowance, ALLOWANCE_BYTES);
+        assert!(!second.fits(small), "the allowance has a bound");
+    }
+
+    /// Would break: large messages on slow lines that shut all other messages out.
+    #[test]
+    fn large_frames_that_arrive_leave_room() {
+        let node = RequestBudget::new(64 * MIB);
+        let half = Arrival { arrived_bytes: 2 * MIB - OVERHEAD_BYTES, frame_bytes: 4 * MIB };
+        let mut slow: Vec<_> = (0..32).map(|_| Sender::new(&node)).collect();
+        slow.retain_mut(|sender| sender.fits(half));
+        assert_eq!(slow.len(), 24);
+        assert!(Sender::new(&node).fits(SEND));
+    }
+}
