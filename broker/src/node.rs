@@ -55,7 +55,7 @@ use crate::consumer::requesters::Requesters;
 use crate::consumer::resets::ToldOfResets;
 use crate::consumer::stuck::Stuck;
 use crate::consumer::turns::Turns;
-use crate::consumer::wake::{run_woken, run_woken_pops};
+use crate::consumer::wake::run_woken;
 use crate::delay::bell::TimerBell;
 use crate::delay::moves::Waiting;
 use crate::handler::pop::ParkedPop;
@@ -263,8 +263,7 @@ impl BrokerNode {
                 settings.connection.names_leaders = at == 0;
                 clients.spawn(serve(listener, settings, Arc::clone(&dispatch), clients_stop.clone()));
             }
-            timers.spawn(run_woken(Arc::clone(replica), woken.pulls));
-            timers.spawn(run_woken_pops(Arc::clone(replica), woken.pops));
+            timers.spawn(run_woken(Arc::clone(replica), woken.mailbox));
             timers.spawn(run_timers(Arc::clone(replica)));
             timers.spawn(deliver(Arc::clone(replica)));
             timers.spawn(check::check(Arc::clone(replica), config.transaction_checks()));

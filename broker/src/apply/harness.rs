@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ledgermq_dledger::fs::Fs;
+use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::{
     FrameBytes, GroupConstants, Identity, LogView, LogWriter, Meta, MetaFile, SegmentSupply, WriteJob, make_header,
     recover,
@@ -21,7 +21,7 @@ use super::{BrokerMachine, MachineConfig};
 use crate::command::{Genesis, GroupSettings, Member, PutSubscriptionGroup, PutTopic, TimerRef, TopicSettings, perm};
 use crate::delay::{self, Delay, Wait};
 use crate::stamp::{Answer, AutoCreate, BrokerStamper, Item, Purpose, SendItem, TimerItem, TimerMove};
-use crate::store::{Kv, SimKv};
+use crate::store::{Kv, RocksBudget, RocksKv, SimKv};
 use crate::tables::{Half, Tables, TimerPlace, TopicKey};
 use crate::transaction;
 
@@ -377,4 +377,33 @@ pub(crate) fn find_all(machine: &BrokerMachine, topic: &TopicKey, key: &str) -> 
 pub(crate) fn new_machine() -> BrokerMachine {
     let kv: Arc<dyn Kv> = Arc::new(SimKv::new(0));
     open(&SimFs::new(), &kv)
+}
+
+fn config_in(generation: &Path) -> MachineConfig {
+    MachineConfig { queues_dir: generation.join("cq"), ..config() }
+}
+
+/// A machine on the real disk that can take snapshots.
+pub(crate) fn open_in(generation: &Path) -> BrokerMachine {
+    let fs: Arc<dyn Fs> = Arc::new(OsFs);
+    std::fs::create_dir_all(generation).unwrap();
+    let kv: Arc<dyn Kv> = Arc::new(RocksKv::open(&generation.join("kv"), &RocksBudget::default()).unwrap());
+    let mut machine = BrokerMachine::open(fs, kv, &config_in(generation)).unwrap();
+    machine.reopen_with(Box::new(|dir| {
+        let kv: Arc<dyn Kv> = Arc::new(RocksKv::open(&dir.join("kv"), &RocksBudget::default())?);
+        Ok((kv, config_in(dir)))
+    }));
+    machine
+}
+
+/// What a taker pulls: the files that were named, as long as they were named.
+pub(crate) fn copy(machine: &mut BrokerMachine, to: &Path) {
+    let folder = tempfile::tempdir().unwrap();
+    let files = machine.checkpoint(folder.path()).unwrap().unwrap();
+    for file in files {
+        let target = to.join(&file.name);
+        std::fs::create_dir_all(target.parent().unwrap()).unwrap();
+        let bytes = std::fs::read(folder.path().join(&file.name)).unwrap();
+        std::fs::write(target, &bytes[..file.size as usize]).unwrap();
+    }
 }

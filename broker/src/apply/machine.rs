@@ -306,7 +306,7 @@ impl BrokerMachine {
             }
         }
         if let Some(observer) = &mut self.observer {
-            observer.applied(&round);
+            observer.applied(round);
         }
     }
 

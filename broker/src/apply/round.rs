@@ -11,7 +11,7 @@ use crate::tables::{Topic, TopicKey};
 /// holds up apply.
 pub trait ApplyObserver: Send {
     /// A round is applied.
-    fn applied(&mut self, round: &Round);
+    fn applied(&mut self, round: Round);
 }
 
 /// What changed in a round.
@@ -29,6 +29,8 @@ pub struct Round {
     pub groups: Vec<Arc<str>>,
     /// When the first of the delayed messages is due that were stored, ms since 1970; `None` when none was.
     pub timer_due_ms: Option<u64>,
+    /// A snapshot has replaced the state: any queue may have grown, and any topic may be gone.
+    pub is_snapshot: bool,
 }
 
 /// New messages of one queue.
@@ -50,8 +52,13 @@ impl QueueAdvance {
         self.units.chunks_exact(UNIT_LEN).map(|unit| Unit::decode(unit.try_into().expect("chunks have that length")))
     }
 
+    /// Number of new messages.
+    pub fn messages(&self) -> usize {
+        self.units.len() / UNIT_LEN
+    }
+
     /// Queue offset behind the last of them.
     pub fn next(&self) -> u64 {
-        self.first + (self.units.len() / UNIT_LEN) as u64
+        self.first + self.messages() as u64
     }
 }

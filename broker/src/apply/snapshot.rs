@@ -82,7 +82,7 @@ impl BrokerMachine {
         if let Some(observer) = &mut self.observer {
             let topics = self.tables.topics().into_iter().map(|topic| topic.key().clone()).collect();
             let groups = self.tables.groups().into_iter().map(|(group, _)| group).collect();
-            observer.applied(&Round { applied: self.applied.at, topics, groups, ..Round::default() });
+            observer.applied(Round { applied: self.applied.at, topics, groups, is_snapshot: true, ..Round::default() });
         }
         Ok(())
     }

@@ -1,10 +1,14 @@
 //! Pulls and pops that found nothing yet, parked by queue until apply makes a message visible there or their time runs out.
 //!
-//! `handler/pull` parks, the apply thread wakes (it never runs a pull itself), a timer expires. Keys carry the topic's
+//! `handler/pull` parks, the task of [`super::wake`] wakes, a timer expires. Keys carry the topic's
 //! incarnation, so a topic deleted and made again never wakes the pulls of its former self. Their count is bounded, and so are their
 //! bytes: a header may hold a long filter.
+//!
+//! Each way to find a pull has an ordered index, so no operation walks over the pulls of other queues or connections.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering, fence};
 use std::time::Instant;
 
 use ledgermq_protocol::remoting::frame::DEFAULT_MAX_FRAME_LEN;
@@ -15,8 +19,11 @@ use crate::server::admission::Budget;
 /// Bytes that parked requests may have on average. Most have a few hundred.
 const BYTES_PER_PULL: usize = 2 << 10;
 
+/// The table has 2 to the power of this many counters for [`ParkedPulls::may_wait`].
+const COUNTER_BITS: u32 = 12;
+
 /// The queue that a pull waits for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueKey {
     /// Raft index of the entry that created the topic.
     pub incarnation: u64,
@@ -24,26 +31,34 @@ pub struct QueueKey {
     pub queue_id: i32,
 }
 
+/// The consumer group whose parked requests compete for each message; `None` for requests that all get it.
+type Rivals = Option<Arc<str>>;
+
 /// Parked pulls; `P` is what is needed to run one again.
 #[derive(Debug)]
 pub struct ParkedPulls<P> {
     parked_max: usize,
     budget: Budget,
-    /// One lock for all queues: it is held for map operations only.
+    /// Numbers of parked pulls, by a hash of their queue.
+    counters: Box<[AtomicU32]>,
+    /// One lock for all queues. The apply thread never takes it.
     inner: Mutex<Inner<P>>,
 }
 
+/// Each index ends with the ticket, so the oldest pull comes first.
 #[derive(Debug)]
 struct Inner<P> {
     next_ticket: u64,
     entries: HashMap<u64, Entry<P>>,
-    by_queue: HashMap<QueueKey, Vec<u64>>,
+    by_queue: BTreeSet<(QueueKey, Rivals, u64)>,
+    by_connection: BTreeSet<(u64, u64)>,
     by_deadline: BTreeSet<(Instant, u64)>,
 }
 
 #[derive(Debug)]
 struct Entry<P> {
     queue: QueueKey,
+    rivals: Rivals,
     deadline: Instant,
     connection: u64,
     pull: P,
@@ -52,11 +67,17 @@ struct Entry<P> {
 impl<P> ParkedPulls<P> {
     /// A table for at most `parked_max` pulls.
     pub fn new(parked_max: usize) -> Self {
-        let inner =
-            Inner { next_ticket: 0, entries: HashMap::new(), by_queue: HashMap::new(), by_deadline: BTreeSet::new() };
+        let inner = Inner {
+            next_ticket: 0,
+            entries: HashMap::new(),
+            by_queue: BTreeSet::new(),
+            by_connection: BTreeSet::new(),
+            by_deadline: BTreeSet::new(),
+        };
+        let counters = (0..1 << COUNTER_BITS).map(|_| AtomicU32::new(0)).collect();
         // Room for any one of them, however few may wait.
         let budget = Budget::new(DEFAULT_MAX_FRAME_LEN + parked_max * BYTES_PER_PULL);
-        Self { parked_max, budget, inner: Mutex::new(inner) }
+        Self { parked_max, budget, counters, inner: Mutex::new(inner) }
     }
 
     /// What the bytes of a request count towards from before it is parked until it is answered.
@@ -68,78 +89,97 @@ impl<P> ParkedPulls<P> {
     ///
     /// The caller must look at the queue once more *after* this: a message that became visible in between woke nobody.
     pub fn park(&self, queue: QueueKey, deadline: Instant, connection: u64, pull: P) -> Result<u64, P> {
+        self.park_among(None, queue, deadline, connection, pull)
+    }
+
+    /// As [`Self::park`]. A request with `rivals` competes with the others of that consumer group: [`Self::wake_rivals`] wakes it.
+    pub fn park_among(
+        &self,
+        rivals: Rivals,
+        queue: QueueKey,
+        deadline: Instant,
+        connection: u64,
+        pull: P,
+    ) -> Result<u64, P> {
         let mut inner = self.inner.lock();
         if inner.entries.len() >= self.parked_max {
             return Err(pull);
         }
         let ticket = inner.next_ticket;
         inner.next_ticket += 1;
-        inner.entries.insert(ticket, Entry { queue, deadline, connection, pull });
-        inner.by_queue.entry(queue).or_default().push(ticket);
+        inner.by_queue.insert((queue, rivals.clone(), ticket));
+        inner.by_connection.insert((connection, ticket));
         inner.by_deadline.insert((deadline, ticket));
+        inner.entries.insert(ticket, Entry { queue, rivals, deadline, connection, pull });
+        self.counter(queue).fetch_add(1, Ordering::Relaxed);
+        // Pairs with the fence in `may_wait`: apply sees this pull, or the caller's second look sees the message.
+        fence(Ordering::SeqCst);
         Ok(ticket)
+    }
+
+    /// False if no pull waits for a queue whose end the caller has just moved. Takes no lock.
+    pub fn may_wait(&self, queue: QueueKey) -> bool {
+        fence(Ordering::SeqCst);
+        self.counter(queue).load(Ordering::Relaxed) > 0
     }
 
     /// Takes one pull back out, unless it was woken or expired meanwhile.
     pub fn take(&self, ticket: u64) -> Option<P> {
-        self.inner.lock().remove(ticket)
+        self.take_if(ticket, |_| true)
     }
 
-    /// Takes out the pulls of a queue for which `wanted` holds.
-    pub fn wake(&self, queue: QueueKey, mut wanted: impl FnMut(&P) -> bool) -> Vec<P> {
+    /// As [`Self::take`], if `wanted` holds for the pull.
+    pub fn take_if(&self, ticket: u64, wanted: impl FnOnce(&P) -> bool) -> Option<P> {
         let mut inner = self.inner.lock();
-        let Some(tickets) = inner.by_queue.get(&queue) else { return Vec::new() };
-        let woken: Vec<u64> = tickets.iter().copied().filter(|ticket| wanted(&inner.entries[ticket].pull)).collect();
-        woken.into_iter().filter_map(|ticket| inner.remove(ticket)).collect()
+        wanted(&inner.entries.get(&ticket)?.pull).then(|| self.remove(&mut inner, ticket))
+    }
+
+    /// Takes out the pulls of a queue that have no rivals and for which `wanted` holds.
+    pub fn wake(&self, queue: QueueKey, wanted: impl FnMut(&P) -> bool) -> Vec<P> {
+        self.take_out(|inner| inner.waiting(queue, None, wanted).collect())
+    }
+
+    /// Takes out the oldest `max` requests of a consumer group and queue for which `wanted` holds.
+    pub fn wake_rivals(&self, queue: QueueKey, group: &Arc<str>, max: usize, wanted: impl FnMut(&P) -> bool) -> Vec<P> {
+        self.take_out(|inner| inner.waiting(queue, Some(Arc::clone(group)), wanted).take(max).collect())
+    }
+
+    /// The consumer groups with requests that compete for a queue.
+    pub fn rival_groups(&self, queue: QueueKey) -> Vec<Arc<str>> {
+        let inner = self.inner.lock();
+        let after = |rivals: Rivals| {
+            let next = inner.by_queue.range((queue, rivals, u64::MAX)..).next();
+            next.filter(|(of, ..)| *of == queue).and_then(|(_, group, _)| group.clone())
+        };
+        std::iter::successors(after(None), |group| after(Some(Arc::clone(group)))).collect()
     }
 
     /// Takes out all pulls of a topic: it is gone.
     pub fn wake_topic(&self, incarnation: u64) -> Vec<P> {
-        let mut inner = self.inner.lock();
-        let queues = inner.by_queue.iter().filter(|(queue, _)| queue.incarnation == incarnation);
-        let tickets: Vec<u64> = queues.flat_map(|(_, tickets)| tickets.iter().copied()).collect();
-        tickets.into_iter().filter_map(|ticket| inner.remove(ticket)).collect()
+        let queue = |queue_id| QueueKey { incarnation, queue_id };
+        self.take_out(|inner| inner.of_queues(queue(i32::MIN), queue(i32::MAX)).collect())
     }
 
     /// Takes out all pulls.
     pub fn take_all(&self) -> Vec<P> {
-        let mut inner = self.inner.lock();
-        let tickets: Vec<u64> = inner.by_deadline.iter().map(|(_, ticket)| *ticket).collect();
-        tickets.into_iter().filter_map(|ticket| inner.remove(ticket)).collect()
+        self.take_out(|inner| inner.by_deadline.iter().map(|(_, ticket)| *ticket).collect())
     }
 
     /// Number of pulls of a queue for which `wanted` holds.
     pub fn count(&self, queue: QueueKey, mut wanted: impl FnMut(&P) -> bool) -> usize {
         let inner = self.inner.lock();
-        let tickets = inner.by_queue.get(&queue).into_iter().flatten();
-        tickets.filter(|ticket| wanted(&inner.entries[ticket].pull)).count()
+        inner.of_queues(queue, queue).filter(|ticket| wanted(&inner.entries[ticket].pull)).count()
     }
 
     /// Takes out the pulls whose time is over.
     pub fn expire(&self, now: Instant) -> Vec<P> {
-        let mut inner = self.inner.lock();
-        let mut expired = Vec::new();
-        while let Some((deadline, ticket)) = inner.by_deadline.first().copied() {
-            if deadline > now {
-                break;
-            }
-            expired.extend(inner.remove(ticket));
-        }
-        expired
+        self.take_out(|inner| inner.by_deadline.range(..=(now, u64::MAX)).map(|(_, ticket)| *ticket).collect())
     }
 
     /// Drops the pulls of a connection that has ended.
     pub fn drop_connection(&self, connection: u64) {
-        let mut inner = self.inner.lock();
-        let tickets: Vec<u64> = inner
-            .entries
-            .iter()
-            .filter(|(_, entry)| entry.connection == connection)
-            .map(|(ticket, _)| *ticket)
-            .collect();
-        for ticket in tickets {
-            inner.remove(ticket);
-        }
+        let own = (connection, 0)..=(connection, u64::MAX);
+        self.take_out(|inner| inner.by_connection.range(own).map(|(_, ticket)| *ticket).collect());
     }
 
     /// Number of parked pulls.
@@ -151,19 +191,42 @@ impl<P> ParkedPulls<P> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+
+    fn counter(&self, queue: QueueKey) -> &AtomicU32 {
+        // Fibonacci hashing spreads the topics. The queues of one topic get neighbouring counters.
+        let topic = queue.incarnation.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - COUNTER_BITS);
+        &self.counters[topic.wrapping_add_signed(queue.queue_id.into()) as usize % (1 << COUNTER_BITS)]
+    }
+
+    fn take_out(&self, tickets: impl FnOnce(&Inner<P>) -> Vec<u64>) -> Vec<P> {
+        let mut inner = self.inner.lock();
+        tickets(&inner).into_iter().map(|ticket| self.remove(&mut inner, ticket)).collect()
+    }
+
+    fn remove(&self, inner: &mut Inner<P>, ticket: u64) -> P {
+        let entry = inner.entries.remove(&ticket).expect("the indexes name parked pulls only");
+        inner.by_queue.remove(&(entry.queue, entry.rivals, ticket));
+        inner.by_connection.remove(&(entry.connection, ticket));
+        inner.by_deadline.remove(&(entry.deadline, ticket));
+        self.counter(entry.queue).fetch_sub(1, Ordering::Relaxed);
+        entry.pull
+    }
 }
 
 impl<P> Inner<P> {
-    fn remove(&mut self, ticket: u64) -> Option<P> {
-        let entry = self.entries.remove(&ticket)?;
-        self.by_deadline.remove(&(entry.deadline, ticket));
-        if let Some(tickets) = self.by_queue.get_mut(&entry.queue) {
-            tickets.retain(|other| *other != ticket);
-            if tickets.is_empty() {
-                self.by_queue.remove(&entry.queue);
-            }
-        }
-        Some(entry.pull)
+    fn waiting(
+        &self,
+        queue: QueueKey,
+        rivals: Rivals,
+        mut wanted: impl FnMut(&P) -> bool,
+    ) -> impl Iterator<Item = u64> {
+        let all = self.by_queue.range((queue, rivals.clone(), 0)..=(queue, rivals, u64::MAX));
+        all.map(|(.., ticket)| *ticket).filter(move |ticket| wanted(&self.entries[ticket].pull))
+    }
+
+    fn of_queues(&self, first: QueueKey, last: QueueKey) -> impl Iterator<Item = u64> {
+        let from_first = self.by_queue.range((first, None, 0)..);
+        from_first.take_while(move |(queue, ..)| *queue <= last).map(|(.., ticket)| *ticket)
     }
 }
 
@@ -206,6 +269,7 @@ mod tests {
         assert_eq!(pulls.expire(now + Duration::from_millis(30)), [30]);
         let inner = pulls.inner.lock();
         assert!(inner.by_queue.is_empty() && inner.by_deadline.is_empty() && inner.entries.is_empty());
+        assert!(inner.by_connection.is_empty() && !pulls.may_wait(QUEUE));
     }
 
     /// Clients that come, park and go must not fill the table, and a full table must say so instead of growing.
@@ -221,5 +285,27 @@ mod tests {
         assert_eq!(pulls.take(mine), Some("mine"));
         assert_eq!(pulls.take(mine), None);
         assert!(pulls.is_empty());
+    }
+
+    /// One message must cost one look for each consumer group, however many members wait.
+    #[test]
+    fn a_message_looks_at_one_pop_of_each_group() {
+        let pops = ParkedPulls::new(10_000);
+        for n in 0..10_000 {
+            pops.park_among(Some(format!("g{:02}", n % 20).into()), QUEUE, Instant::now(), n, n).unwrap();
+        }
+        let other_queue = QueueKey { queue_id: 0, ..QUEUE };
+        assert!(pops.may_wait(QUEUE) && !pops.may_wait(other_queue) && pops.rival_groups(other_queue).is_empty());
+        let mut looks = 0;
+        let mut wanted = |_: &u64| {
+            looks += 1;
+            true
+        };
+        let mut woken = pops.wake(QUEUE, &mut wanted);
+        for group in pops.rival_groups(QUEUE) {
+            woken.extend(pops.wake_rivals(QUEUE, &group, 1, &mut wanted));
+        }
+        assert_eq!((looks, woken), (20, (0..20).collect()));
+        assert_eq!((pops.wake_topic(6).len(), pops.wake_topic(7).len()), (0, 9_980));
     }
 }

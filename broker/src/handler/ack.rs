@@ -15,7 +15,7 @@ use ledgermq_protocol::remoting::headers::pop::{
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::{body, check_group, header, pop, refused, topic_named};
+use super::{body, check_group, header, pop_wake, refused, topic_named};
 use crate::command::{self, ACKS_PER_COMMAND_MAX, Command, HandOut, INVISIBLE_MS_MAX};
 use crate::replica::Replica;
 use crate::server::outbox::Responder;
@@ -93,7 +93,7 @@ async fn end(
             Outcome::Answered(Answer::Done { index }) if is_ordered => {
                 replica.applied(index).await;
                 // The queue may be free again.
-                some.iter().for_each(|hand_out| pop::wake(replica, &key_of(hand_out), 1));
+                some.iter().for_each(|hand_out| pop_wake::wake(replica, &key_of(hand_out), 1));
             }
             Outcome::Answered(Answer::Done { .. }) => {}
             failure => return failed(answer, failure, replica.identity()),

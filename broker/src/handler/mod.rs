@@ -30,6 +30,7 @@ pub mod peek;
 pub mod pop;
 mod pop_look;
 pub(crate) mod pop_moves;
+pub(crate) mod pop_wake;
 pub mod pull;
 mod pull_filter;
 pub mod query_message;

@@ -27,6 +27,7 @@ use ledgermq_protocol::remoting::headers::pop::{
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::pop_look::{Asked, BYTES_MAX, Found, Glance, look};
+use super::pop_wake::pass_on;
 use super::pull::{is_early, may_consume, queue_of, readable};
 use super::read_queue::unreadable;
 use super::{header, pop_moves, pull_filter};
@@ -68,6 +69,8 @@ pub struct ParkedPop {
     filter: Arc<Filter>,
     responder: Responder,
     until: Instant,
+    /// The queue for whose message this pop was woken, and no other pop of its group.
+    pub(super) woken_for: Option<GroupQueue>,
 }
 
 impl ParkedPop {
@@ -78,17 +81,12 @@ impl ParkedPop {
         let most = if responder.forwarded().is_some() { HOLD_FORWARDED_MAX } else { HOLD_MAX };
         let hold = Duration::from_millis(u64::try_from(pop.poll_ms).unwrap_or(0)).min(most);
         let until = Instant::now() + if responder.is_oneway() { Duration::ZERO } else { hold };
-        Self { pop, tells, filter: Arc::new(Filter::Tags(TagFilter::All)), responder, until }
+        Self { pop, tells, filter: Arc::new(Filter::Tags(TagFilter::All)), responder, until, woken_for: None }
     }
 
     /// Whether new messages are worth running it again.
     pub fn wants(&self, mut units: impl Iterator<Item = Unit>) -> bool {
         units.any(|unit| self.filter.passes_unit(unit.tags_code))
-    }
-
-    /// Whether it takes what it is woken for, so that others need not be.
-    pub fn takes(&self) -> bool {
-        !self.tells
     }
 
     /// The group that it is for.
@@ -136,14 +134,28 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
             // Something is there and cannot be had now.
             tokio::time::sleep(PAUSE).await;
         }
+        let woken_for = parked.woken_for.take();
         let asked = match checked(&replica, &parked).await {
             Ok(asked) => Arc::new(asked),
-            Err(refusal) => return parked.responder.refuse(refusal.code, refusal.remark),
+            Err(refusal) => {
+                pass_on(&replica, woken_for);
+                return parked.responder.refuse(refusal.code, refusal.remark);
+            }
         };
         let taken = match parked.tells {
             true => Ok(if has_something(&replica, &asked) { Taken::Something } else { Taken::Nothing }),
             false => take(&replica, &asked, &parked).await,
         };
+        let leaves_message = |key: &GroupQueue| {
+            let is_served = match &taken {
+                Ok(Taken::Messages(handed)) => handed.popped.iter().any(|of| of.queue_id == key.queue),
+                // This pop stays and looks again.
+                Ok(Taken::Nothing) => parked.until > Instant::now(),
+                _ => false,
+            };
+            !is_served && asked.glance(&replica, key.queue) == Glance::Something
+        };
+        pass_on(&replica, woken_for.filter(leaves_message));
         match taken {
             Ok(Taken::Messages(handed)) => {
                 let connection = Arc::clone(parked.responder.connection());
@@ -475,7 +487,8 @@ fn park(replica: &Arc<Replica>, asked: &Asked, mut parked: ParkedPop) -> Option<
         let now = replica.tables().topic(asked.topic.name());
         now.is_none_or(|now| now.incarnation() != asked.topic.incarnation())
     };
-    match replica.pops.park(key, parked.until, connection.id(), parked) {
+    let rivals = (!parked.tells).then(|| Arc::clone(&asked.group));
+    match replica.pops.park_among(rivals, key, parked.until, connection.id(), parked) {
         // What came between the look and the parking has woken nobody.
         Ok(ticket) if has_something(replica, asked) || is_gone() || connection.has_ended() || !replica.serves() => {
             replica.pops.take(ticket).filter(|_| !connection.has_ended())
@@ -486,48 +499,4 @@ fn park(replica: &Arc<Replica>, asked: &Asked, mut parked: ParkedPop) -> Option<
             None
         }
     }
-}
-
-/// Runs pops again for which a message of a queue can come again, or which it no longer keeps waiting: as many as there are messages.
-pub(crate) fn wake(replica: &Arc<Replica>, key: &GroupQueue, messages: usize) {
-    let mut left = messages;
-    for queue_id in [key.queue as i32, ANY_QUEUE] {
-        let parked = replica.pops.wake(QueueKey { incarnation: key.topic.incarnation, queue_id }, |parked| {
-            let is_due = *parked.group() == *key.group && (left > 0 || !parked.takes());
-            left -= usize::from(is_due && parked.takes());
-            is_due
-        });
-        parked.into_iter().for_each(|parked| run_again(replica, parked));
-    }
-}
-
-/// Runs pops again for messages whose time is over. Called every now and then.
-pub(crate) fn wake_for_visible(replica: &Arc<Replica>) {
-    if replica.pops.is_empty() || replica.tables().handed_out_count() == 0 {
-        return;
-    }
-    let now_ms = replica.clock_ms();
-    let visible: Vec<(GroupQueue, usize)> = replica.tables().with_pops(|pops| {
-        let counted = pops.iter().map(|(key, held)| {
-            let stuck = replica.stuck.of(key, now_ms);
-            let visible = held.visible(now_ms).filter(|(offset, _)| !stuck.contains(offset));
-            (key, visible.take(MESSAGES_MAX as usize).count())
-        });
-        counted.filter(|(_, count)| *count > 0).map(|(key, count)| (key.clone(), count)).collect()
-    });
-    for (key, count) in visible {
-        wake(replica, &key, count);
-    }
-}
-
-/// Runs a pop again that waited, at once when its client keeps up with reading, else as soon as it does.
-pub(crate) fn run_again(replica: &Arc<Replica>, parked: ParkedPop) {
-    let replica = Arc::clone(replica);
-    tokio::spawn(async move {
-        let connection = Arc::clone(parked.responder.connection());
-        connection.room().await;
-        if !connection.is_closed() {
-            serve(replica, parked).await;
-        }
-    });
 }

@@ -308,19 +308,19 @@ fn wait_or_answer(replica: &Arc<Replica>, pull: PullMessage, checked: Checked, m
                 run(replica, parked.pull, parked.responder, Turn::Last);
             }
         }
-        Ok(_) => wake_for_reset(replica, key, &checked),
+        Ok(ticket) => wake_for_reset(replica, ticket, &checked),
         Err(full) => nothing_new(&full.pull, &checked, full.responder),
     }
 }
 
 /// A reset that was applied between the look and the parking has woken nobody.
-fn wake_for_reset(replica: &Arc<Replica>, key: QueueKey, checked: &Checked) {
+fn wake_for_reset(replica: &Arc<Replica>, ticket: u64, checked: &Checked) {
     if !replica.tables().has_resets() {
         return;
     }
     let is_reset =
         |pull: &ParkedPull| replica.tables().reset(pull.group(), checked.topic.key(), checked.queue).is_some();
-    for pull in replica.pulls.wake(key, is_reset) {
+    if let Some(pull) = replica.pulls.take_if(ticket, is_reset) {
         run_again(replica, pull);
     }
 }

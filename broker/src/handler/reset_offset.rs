@@ -23,7 +23,7 @@ use ledgermq_protocol::stats::ResetOffsetBody;
 
 use super::offset::unsettled;
 use super::queue_ends::offset_at;
-use super::{from_disk, header, no_barrier, pop, refused, topic_named};
+use super::{from_disk, header, no_barrier, pop_wake, refused, topic_named};
 use crate::apply::Boundary;
 use crate::command::{Command, CommitOffsets, OFFSETS_PER_COMMAND_MAX, OffsetCommit};
 use crate::consumer::long_poll::QueueKey;
@@ -165,7 +165,7 @@ pub(super) async fn put(
             for pull in replica.pulls.wake(key, |pull| pull.group() == group) {
                 rerun(replica, pull);
             }
-            pop::wake(replica, &queue_of(group, topic, *queue), usize::MAX);
+            pop_wake::wake(replica, &queue_of(group, topic, *queue), usize::MAX);
         }
     }
     None

@@ -22,3 +22,4 @@ mod resets;
 mod sends;
 mod tools;
 mod transactions;
+mod waking;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::consumer::wake::rerun;
-use crate::handler::{pop, pop_moves};
+use crate::handler::{pop_moves, pop_wake};
 use crate::replica::Replica;
 use crate::stamp::StampedTime;
 use crate::stats::SAMPLE_INTERVAL_MS;
@@ -42,7 +42,7 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
             // Others stamp now: the next leadership goes on from what they have stamped.
             *replica.stamped.lock() = StampedTime::default();
             // Whoever leads now has what they wait for.
-            replica.pops.take_all().into_iter().for_each(|parked| pop::run_again(&replica, parked));
+            replica.pops.take_all().into_iter().for_each(|parked| pop_wake::run_again(&replica, parked));
         }
         if replica.stands_still() {
             // They would wait for this disk. Their clients ask again, and are passed on.
@@ -54,10 +54,10 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
             rerun(&replica, pull);
         }
         for parked in replica.pops.expire(now) {
-            pop::run_again(&replica, parked);
+            pop_wake::run_again(&replica, parked);
         }
         if serves {
-            pop::wake_for_visible(&replica);
+            pop_wake::wake_for_visible(&replica);
         }
         if now.duration_since(expiry) >= EXPIRY_INTERVAL {
             expiry = now;

@@ -126,7 +126,7 @@ fn observers_hear_of_what_can_be_read() {
     type Heard = (Vec<Advance>, usize, usize);
     struct Spy(Arc<Mutex<Vec<Heard>>>);
     impl ApplyObserver for Spy {
-        fn applied(&mut self, round: &Round) {
+        fn applied(&mut self, round: Round) {
             let queues = round.queues.iter().map(|advance| {
                 assert_eq!(advance.topic.next_offset(advance.queue), advance.next());
                 let tags = advance.units().map(|unit| unit.tags_code).collect();

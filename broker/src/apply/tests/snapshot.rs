@@ -1,42 +1,8 @@
 //! A copy of applied state, taken over by a machine that others hold parts of.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use ledgermq_dledger::StateMachine;
-use ledgermq_dledger::fs::{Fs, OsFs};
 
 use super::super::harness::*;
-use super::super::{BrokerMachine, MachineConfig};
-use crate::store::{Kv, RocksBudget, RocksKv};
-
-fn config_in(generation: &Path) -> MachineConfig {
-    MachineConfig { queues_dir: generation.join("cq"), ..config() }
-}
-
-fn open_in(generation: &Path) -> BrokerMachine {
-    let fs: Arc<dyn Fs> = Arc::new(OsFs);
-    std::fs::create_dir_all(generation).unwrap();
-    let kv: Arc<dyn Kv> = Arc::new(RocksKv::open(&generation.join("kv"), &RocksBudget::default()).unwrap());
-    let mut machine = BrokerMachine::open(fs, kv, &config_in(generation)).unwrap();
-    machine.reopen_with(Box::new(|dir| {
-        let kv: Arc<dyn Kv> = Arc::new(RocksKv::open(&dir.join("kv"), &RocksBudget::default())?);
-        Ok((kv, config_in(dir)))
-    }));
-    machine
-}
-
-/// What a taker pulls: the files that were named, as long as they were named.
-fn copy(machine: &mut BrokerMachine, to: &Path) {
-    let folder = tempfile::tempdir().unwrap();
-    let files = machine.checkpoint(folder.path()).unwrap().unwrap();
-    for file in files {
-        let target = to.join(&file.name);
-        std::fs::create_dir_all(target.parent().unwrap()).unwrap();
-        let bytes = std::fs::read(folder.path().join(&file.name)).unwrap();
-        std::fs::write(target, &bytes[..file.size as usize]).unwrap();
-    }
-}
 
 /// A replica that takes a snapshot would serve its old state, or parts of both.
 #[test]
