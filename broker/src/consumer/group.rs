@@ -4,7 +4,7 @@
 //! UNREGISTER_CLIENT, by the end of a connection and by silence. `handler/pull` reads subscriptions here, rebalancing clients read
 //! the member list. It lives in memory only: what must survive a failover is in the log.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
@@ -432,7 +432,8 @@ impl Group {
     /// not replace a newer one: members of a group that is being changed speak in any order.
     fn subscribe(&mut self, subscriptions: Vec<(String, Subscription)>) -> bool {
         let before = self.subscriptions.len();
-        self.subscriptions.retain(|topic, _| subscriptions.iter().any(|(wanted, _)| wanted == topic));
+        let wanted: HashSet<&String> = subscriptions.iter().map(|(topic, _)| topic).collect();
+        self.subscriptions.retain(|topic, _| wanted.contains(topic));
         let mut changed = self.subscriptions.len() != before;
         for (topic, subscription) in subscriptions {
             match self.subscriptions.get_mut(&topic) {
