@@ -45,6 +45,16 @@ pub const TEXT_BYTES_MAX: usize = 256 << 20;
 /// Longest client id in bytes.
 pub const CLIENT_ID_LEN_MAX: usize = 255;
 
+/// Members up to which a group hears of each change at once. A larger group gets one notice for many changes: else n members that
+/// join would cause n * n / 2 notices, and each notice makes its client fetch the list of all members.
+const TOLD_AT_ONCE_MAX: usize = 32;
+
+/// Pause between two notices to a larger group, for each of its members.
+const NOTICE_PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
+
+/// The longest such pause. Clients share out their queues every 20 s without a notice.
+const NOTICE_PAUSE_MAX: Duration = Duration::from_secs(5);
+
 /// Why a heartbeat was not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum JoinError {
@@ -166,6 +176,8 @@ pub struct ConsumerGroups {
 struct Inner {
     groups: HashMap<String, Group>,
     joined: JoinedGroups,
+    /// Large groups that have changed since their last notice.
+    untold: HashSet<String>,
     /// Sum of [`Group::text_bytes`].
     text_bytes: usize,
 }
@@ -179,6 +191,8 @@ struct Group {
     notify: bool,
     /// What its subscriptions take as text, at most.
     text_bytes: usize,
+    /// End of the pause after its last notice as a large group.
+    quiet_until: Instant,
 }
 
 #[derive(Debug)]
@@ -204,7 +218,7 @@ pub struct Join<'a> {
 }
 
 impl ConsumerGroups {
-    /// Takes a heartbeat of one group. When it brings a new member or another set of topics, all members are told at once.
+    /// Takes a heartbeat of one group. When it brings a new member or another set of topics, all members are told.
     ///
     /// # Errors
     /// [`JoinError`] when a bound would be passed; nothing has changed then.
@@ -236,6 +250,7 @@ impl ConsumerGroups {
             members: HashMap::new(),
             notify: join.notify,
             text_bytes,
+            quiet_until: now,
         });
         group.consumption = join.consumption;
         group.notify = join.notify;
@@ -245,7 +260,7 @@ impl ConsumerGroups {
         let is_new = old.is_none_or(|old| old.client.client_id != join.client.client_id);
         let other_topics = group.subscribe(join.subscriptions);
         if is_new || other_topics {
-            self.tell(join.group, group);
+            self.changed(&mut inner, join.group);
         }
         drop(inner);
         // The end of the connection may have passed between the read of the request and here: then nobody else clears this.
@@ -255,7 +270,7 @@ impl ConsumerGroups {
         Ok(())
     }
 
-    /// A client leaves a group; the others are told at once.
+    /// A client leaves a group; the others are told.
     pub fn leave(&self, connection: u64, group: &str) {
         let mut inner = self.inner.lock();
         inner.joined.forget(connection, group);
@@ -285,6 +300,20 @@ impl ConsumerGroups {
             inner.joined.forget(connection, &group);
             self.remove(&mut inner, &group, connection);
         }
+    }
+
+    /// Tells the large groups that have changed and whose pause is over. The replica's timer calls it.
+    pub fn tell_due(&self, now: Instant) {
+        let Inner { groups, untold, .. } = &mut *self.inner.lock();
+        untold.retain(|name| {
+            let Some(group) = groups.get_mut(name) else { return false };
+            if now < group.quiet_until {
+                return true;
+            }
+            group.quiet_until = now + (NOTICE_PAUSE_PER_MEMBER * group.members.len() as u32).min(NOTICE_PAUSE_MAX);
+            self.tell(name, group);
+            false
+        });
     }
 
     /// Has the members of a group share out queues anew.
@@ -396,7 +425,16 @@ impl ConsumerGroups {
             inner.text_bytes -= group.text_bytes;
             inner.groups.remove(name);
         } else {
+            self.changed(inner, name);
+        }
+    }
+
+    fn changed(&self, inner: &mut Inner, name: &str) {
+        let group = &inner.groups[name];
+        if group.members.len() <= TOLD_AT_ONCE_MAX {
             self.tell(name, group);
+        } else {
+            inner.untold.insert(name.to_owned());
         }
     }
 
@@ -520,6 +558,27 @@ mod tests {
         groups.leave(1, "g");
         assert_eq!(groups.client_ids("g"), [""; 0]);
         assert_eq!(groups.group_count(), 0);
+    }
+
+    /// A thousand members join within a second, and half of them leave. Each gets a few notices, one of them after the last change.
+    #[test]
+    fn a_large_group_gets_one_notice_for_many_changes() {
+        let groups = ConsumerGroups::default();
+        let members: Vec<_> = (0..1_000).map(connection).collect();
+        let all_notices = || members.iter().map(|member| notices(member)).sum::<usize>();
+        let mut now = Instant::now();
+        for member in &members {
+            now += Duration::from_millis(1);
+            groups.join(member, join(&client(&member.id().to_string()), &[("T", 1)]), now).unwrap();
+            groups.tell_due(now);
+        }
+        (500..1_000).for_each(|id| groups.drop_connection(id));
+        let before = all_notices();
+        assert!(before < 3_000, "{before} notices");
+        for pauses in [1, 2] {
+            groups.tell_due(now + NOTICE_PAUSE_MAX * pauses);
+            assert_eq!(all_notices(), before + 500);
+        }
     }
 
     /// What tools print of a group is what its members said of themselves.

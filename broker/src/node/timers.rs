@@ -50,6 +50,7 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
         }
         served = serves;
         let now = Instant::now();
+        replica.consumers.tell_due(now);
         for pull in replica.pulls.expire(now) {
             rerun(&replica, pull);
         }

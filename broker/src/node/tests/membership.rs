@@ -55,3 +55,16 @@ async fn bad_heartbeats_are_refused() {
     assert_eq!(cluster.nodes[0].replicas()[0].consumers.group_count(), 0);
     cluster.stop().await;
 }
+
+/// The timer tells a large group of its changes.
+#[tokio::test]
+async fn the_last_member_of_a_large_group_gets_its_notice() {
+    let cluster = Cluster::start(1).await;
+    let mut members = Vec::new();
+    for n in 0..40 {
+        members.push(cluster.leader_client().await);
+        members[n].beat(&format!("c{n}"), "g", "T", "*", 1).await;
+    }
+    assert_eq!(members[39].pushed().await.code, RequestCode::NOTIFY_CONSUMER_IDS_CHANGED);
+    cluster.stop().await;
+}
