@@ -399,6 +399,7 @@ fn make_replica(
         transaction_checks: AtomicU64::new(0),
         timer: Timer::new(timer_bell),
         offsets: Mutex::default(),
+        commits: Default::default(),
         in_creation: Mutex::new(HashSet::new()),
         unrung: AtomicBool::new(false),
         applied,

@@ -15,6 +15,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::command::{Command, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings};
 use crate::consumer::acks::Acks;
+use crate::consumer::commits::{self, CommitsInFlight};
 use crate::consumer::group::ConsumerGroups;
 use crate::consumer::long_poll::ParkedPulls;
 use crate::consumer::producers::ProducerGroups;
@@ -42,7 +43,7 @@ use crate::store::KvError;
 use crate::tables::{Tables, TopicKey};
 
 /// Time after which a handler stops waiting for a proposal: an election and its retry fit in. Longer than any client waits.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time in which what is committed must be applied for an answer that depends on it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -100,6 +101,8 @@ pub struct Replica {
     /// One-way commits that wait. The lock is held while what is taken out is proposed, so that commits of one key enter the
     /// log in the order in which they came.
     pub(crate) offsets: Mutex<OffsetBuffer>,
+    /// Commits that are proposed and not yet applied.
+    pub(crate) commits: CommitsInFlight,
     /// Groups whose creation was proposed by a heartbeat or pull.
     pub(crate) in_creation: Mutex<HashSet<String>>,
     /// Whether something was proposed since the log was last told to take up what waits.
@@ -347,7 +350,7 @@ impl Replica {
         let mut offsets = self.offsets.lock();
         if !offsets.put(self.now_ms(), group, topic, queue, offset) {
             for command in offsets.take_all() {
-                drop(self.propose(command));
+                commits::propose(self, command);
             }
             offsets.put(self.now_ms(), group, topic, queue, offset);
         }
@@ -361,8 +364,8 @@ impl Replica {
             return;
         }
         for command in offsets.take_due(self.now_ms()) {
-            // Nobody waits for a one-way commit; a lost one is repeated by the consumer seconds later.
-            drop(self.propose(command));
+            // The consumer repeats a lost one-way commit seconds later.
+            commits::propose(self, command);
         }
     }
 
@@ -370,10 +373,10 @@ impl Replica {
     pub(crate) async fn flush_all_offsets(&self) {
         let proposed: Vec<_> = {
             let mut offsets = self.offsets.lock();
-            offsets.take_all().into_iter().map(|command| self.propose(command)).collect()
+            offsets.take_all().into_iter().map(|command| commits::propose(self, command)).collect()
         };
-        for waiting in proposed {
-            let _ = outcome(waiting).await;
+        for flight in proposed {
+            flight.outcome().await;
         }
     }
 

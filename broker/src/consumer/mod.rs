@@ -1,6 +1,7 @@
 //! What a broker knows of its clients: members of consumer and producer groups, the pulls that wait, and what pops share.
 
 pub(crate) mod acks;
+pub(crate) mod commits;
 pub mod group;
 mod joined;
 pub mod long_poll;

@@ -2,7 +2,7 @@
 //!
 //! Offsets are commands in the log: the last one in log order holds, also when it goes back, but for a reset that waits to be taken
 //! up (`handler/reset_offset`). One-way commits are kept and
-//! proposed together; a commit that waits for its answer is proposed at once. A query first proposes what is kept for its group
+//! proposed together; a commit that waits for its answer is proposed at once. A query first waits for all commits of its group
 //! and answers after a read barrier, so what was served never goes back, and a deposed leader serves nothing.
 
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use super::reset_offset::told_by_query;
 use super::{check_group, header, no_barrier, refused};
 use crate::command::{Command, CommitOffsets, OffsetCommit};
-use crate::replica::{Replica, outcome};
+use crate::consumer::commits;
+use crate::replica::Replica;
 use crate::server::outbox::{Connection, Responder};
 use crate::server::ticket::failed;
 use crate::stamp::{Answer, Refusal};
@@ -38,16 +39,8 @@ pub async fn query(replica: Arc<Replica>, request: RemotingCommand, responder: R
 /// Brings everything that a group has committed before into applied state of a leader that a quorum has just confirmed. When
 /// that cannot be done, `answer` becomes what the asker is told.
 pub(super) async fn unsettled(replica: &Replica, group: &str, answer: &RemotingCommand) -> Option<RemotingCommand> {
-    let proposed: Vec<_> = {
-        let mut offsets = replica.offsets.lock();
-        offsets.take_group(group).into_iter().map(|command| replica.propose(command)).collect()
-    };
-    for waiting in proposed {
-        match outcome(waiting).await {
-            // A commit whose topic is gone meanwhile is nobody's loss.
-            Outcome::Answered(_) => {}
-            failure => return Some(failed(answer.clone(), failure, replica.identity())),
-        }
+    if let Err(failure) = commits::settle(replica, group).await {
+        return Some(failed(answer.clone(), failure, replica.identity()));
     }
     let barrier = replica.read_barrier().await;
     barrier.err().map(|error| no_barrier(answer.clone(), &error, replica.identity()))
@@ -131,12 +124,13 @@ pub fn update(replica: &Arc<Replica>, request: &RemotingCommand, responder: Resp
         let mut offsets = replica.offsets.lock();
         offsets.forget(&commit.group, topic.key(), commit.queue);
         let commit = CommitOffsets { offsets: vec![commit] };
-        replica.propose(if is_reset { Command::ResetOffsets(commit) } else { Command::CommitOffsets(commit) })
+        let command = if is_reset { Command::ResetOffsets(commit) } else { Command::CommitOffsets(commit) };
+        commits::propose(replica, command)
     };
     let identity = Arc::clone(replica.identity());
     tokio::spawn(async move {
         let answer = responder.command(ResponseCode::SUCCESS);
-        let answer = match outcome(waiting).await {
+        let answer = match waiting.outcome().await {
             Outcome::Answered(Answer::Done { .. }) => answer,
             failure => failed(answer, failure, &identity),
         };

@@ -33,10 +33,11 @@ use super::read_queue::unreadable;
 use super::{header, pop_moves, pull_filter};
 use crate::apply::Unit;
 use crate::command::{Command, INVISIBLE_MS_MAX, POPPED_QUEUES_MAX, PopMessages};
+use crate::consumer::commits;
 use crate::consumer::long_poll::QueueKey;
 use crate::consumer::turns::Turn;
 use crate::filter::Filter;
-use crate::replica::{Replica, outcome};
+use crate::replica::Replica;
 use crate::server::outbox::Responder;
 use crate::server::ticket::failed;
 use crate::stamp::{Answer, Refusal};
@@ -271,15 +272,8 @@ fn refused(refusal: Refusal) -> Outcome<Answer> {
 
 /// What members of the group have committed one-way while they pulled comes first; and a group that has just come is being made.
 async fn settle(replica: &Arc<Replica>, group: &str) {
-    let proposed: Vec<_> = {
-        let mut offsets = replica.offsets.lock();
-        offsets.take_group(group).into_iter().map(|command| replica.propose(command)).collect()
-    };
-    for waiting in proposed {
-        if let Outcome::Answered(Answer::Done { index }) = outcome(waiting).await {
-            replica.applied(index).await;
-        }
-    }
+    // A lost commit only makes messages come again.
+    let _ = commits::settle(replica, group).await;
     if replica.tables().group(group).is_none() {
         replica.group_made(group).await;
     }

@@ -1,5 +1,8 @@
 //! Offsets as a consumer sees them.
 
+use std::time::Duration;
+
+use ledgermq_dledger::Fault;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::offset::{Boundary, EarliestStoreTime, MaxOffset, MinOffset, SearchOffset};
 use ledgermq_protocol::remoting::headers::pull::{FLAG_COMMIT_OFFSET, FLAG_SUBSCRIPTION, PullMessage};
@@ -49,6 +52,22 @@ async fn a_query_sees_every_commit_before_it() {
         assert_eq!(answer.code, code, "{answer:?}");
     }
     assert_eq!(field(&client.offset("g", "T", 0).await, "offset"), 2);
+    cluster.stop().await;
+}
+
+/// A member that takes a queue over must be told the last commit, also while that commit waits for the disk.
+#[tokio::test]
+async fn a_query_waits_for_a_commit_that_the_timer_has_proposed() {
+    let cluster = Cluster::start(1).await;
+    let (mut client, replica) = (cluster.leader_client().await, &cluster.nodes[0].replicas[0]);
+    client.produce("T", 0, "m", "").await;
+    client.beat("c", "g", "T", "*", 1).await;
+    client.group_exists(&cluster, "g").await;
+    assert!(replica.faults.play(Fault::SlowDisk(Duration::from_millis(500)), PATIENCE));
+    replica.buffer_offset(&"g".into(), replica.tables().topic("T").unwrap().key(), 0, 1);
+    await_that("the timer proposes the commit", || replica.offsets.lock().is_empty()).await;
+    assert_eq!(field(&client.offset("g", "T", 0).await, "offset"), 1);
+    replica.faults.end();
     cluster.stop().await;
 }
 
