@@ -4,7 +4,7 @@
 //! knows only what decides over an item: which topics exist, with which settings and queue ends, which subscription groups,
 //! and which waiting messages somebody has taken already.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::dedup::InFlight;
@@ -20,7 +20,8 @@ pub(super) const ANY_INCARNATION: u64 = 0;
 #[derive(Debug, Default)]
 pub(super) struct Projection {
     pub(super) topics: HashMap<Arc<str>, ProjectedTopic>,
-    pub(super) groups: HashSet<Arc<str>>,
+    /// Subscription groups, each with the Raft index of the last entry that may have changed its offsets; 0 before this leadership.
+    pub(super) groups: HashMap<Arc<str>, u64>,
     /// Queues of all topics together.
     pub(super) queues: usize,
     /// Store timestamp given last: the next is not smaller.
@@ -65,7 +66,7 @@ impl Projection {
             };
             projection.topics.insert(topic.name().clone(), projected);
         }
-        projection.groups = tables.groups().into_iter().map(|(name, _)| name).collect();
+        projection.groups = tables.groups().into_iter().map(|(name, _)| (name, 0)).collect();
         projection
     }
 
@@ -88,6 +89,13 @@ impl Projection {
                 let dedup = in_flight(&settings);
                 self.topics.insert(name, ProjectedTopic { settings, incarnation, next, dedup, rotation: 0 });
             }
+        }
+    }
+
+    /// The entry `index` may change offsets of a group.
+    pub(super) fn moves_offsets(&mut self, group: &str, index: u64) {
+        if let Some(last) = self.groups.get_mut(group) {
+            *last = index;
         }
     }
 

@@ -142,7 +142,7 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
             for put in &self.genesis.topics {
                 projection.put_topic(put.topic.as_str().into(), put.settings.clone(), ANY_INCARNATION);
             }
-            projection.groups.extend(self.genesis.groups.iter().map(|put| Arc::from(put.group.as_str())));
+            projection.groups.extend(self.genesis.groups.iter().map(|put| (Arc::from(put.group.as_str()), 0)));
             Command::Genesis(self.genesis.clone()).encode()
         });
         self.projection = Some(projection);
@@ -204,19 +204,19 @@ fn admit_command(
             projection.drop_topic(&delete.topic);
         }
         Command::PutSubscriptionGroup(put) => {
-            if !projection.groups.contains(put.group.as_str()) {
+            if !projection.groups.contains_key(put.group.as_str()) {
                 if projection.groups.len() >= SUBSCRIPTION_GROUPS_MAX {
                     let remark = format!("there are {SUBSCRIPTION_GROUPS_MAX} subscription groups, the limit");
                     return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
                 }
-                projection.groups.insert(put.group.as_str().into());
+                projection.groups.insert(put.group.as_str().into(), index);
             }
         }
         Command::DeleteSubscriptionGroup(delete) => {
             projection.groups.remove(delete.group.as_str());
         }
         Command::CommitOffsets(commit) => {
-            retain_valid_offsets(projection, tables, commit)?;
+            retain_valid_offsets(projection, tables, commit, index)?;
             if commit.offsets.is_empty() {
                 return Ok(Verdict::Refuse(Answer::Done { index: tables.applied_index() }));
             }
@@ -224,10 +224,12 @@ fn admit_command(
         // All of it or nothing: somebody waits for just these.
         Command::ResetOffsets(commit) | Command::TakeUpResets(commit) => {
             commit.offsets.iter().try_for_each(|commit| check_offset(projection, tables, commit))?;
+            commit.offsets.iter().for_each(|commit| projection.moves_offsets(&commit.group, index));
         }
         Command::LockQueues(lock) => retain_lockable(projection, tables, lock),
         // Stamped and checked before.
-        Command::PopMessages(_) | Command::ChangeInvisibleTime(_) => {}
+        Command::PopMessages(pop) => projection.moves_offsets(&pop.group, index),
+        Command::ChangeInvisibleTime(_) => {}
         Command::AckMessages(ack) => {
             ack.acks.retain(|ack| lives(projection, ack));
             if ack.acks.is_empty() {
@@ -255,16 +257,38 @@ fn retain_due(checks: &mut CheckHalves, now_ms: u64) -> Result<(), Refusal> {
 }
 
 /// One commit is answered for itself; of many, those that cannot be are left out, for nobody waits for them.
-fn retain_valid_offsets(projection: &Projection, tables: &Tables, commit: &mut CommitOffsets) -> Result<(), Refusal> {
+/// So are those that change nothing: idle consumers repeat all their offsets every few seconds.
+fn retain_valid_offsets(
+    projection: &mut Projection,
+    tables: &Tables,
+    commit: &mut CommitOffsets,
+    index: u64,
+) -> Result<(), Refusal> {
     if let [only] = commit.offsets.as_slice() {
-        return check_offset(projection, tables, only);
+        check_offset(projection, tables, only)?;
+        projection.moves_offsets(&only.group, index);
+        return Ok(());
     }
-    commit.offsets.retain(|commit| check_offset(projection, tables, commit).is_ok());
+    commit.offsets.retain(|commit| {
+        let is_kept = !is_stored(projection, tables, commit) && check_offset(projection, tables, commit).is_ok();
+        if is_kept {
+            projection.moves_offsets(&commit.group, index);
+        }
+        is_kept
+    });
     Ok(())
 }
 
+/// Whether applied state has this offset, and no entry in flight can change it.
+fn is_stored(projection: &Projection, tables: &Tables, commit: &OffsetCommit) -> bool {
+    let Some((name, _)) = projection.topics.get_key_value(commit.topic.as_str()) else { return false };
+    let topic = TopicKey { name: Arc::clone(name), incarnation: commit.incarnation };
+    projection.groups.get(commit.group.as_str()).is_some_and(|last| *last <= tables.applied_index())
+        && tables.offset(&commit.group, &topic, commit.queue) == Some(commit.offset)
+}
+
 pub(super) fn check_offset(projection: &Projection, tables: &Tables, commit: &OffsetCommit) -> Result<(), Refusal> {
-    if !projection.groups.contains(commit.group.as_str()) {
+    if !projection.groups.contains_key(commit.group.as_str()) {
         let remark = format!("subscription group {} does not exist", commit.group);
         return Err(Refusal::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     }

@@ -323,3 +323,29 @@ fn announced_bytes_and_kinds() {
     assert_eq!(sent.queue_id, 1, "queues take turns");
     assert_eq!(places(&out), [(0, 1), (first_len, 1)]);
 }
+
+/// Idle consumers must cost the log nothing. A commit back to the applied offset counts while another one is in flight.
+#[test]
+fn repeated_offsets_stay_out_of_the_log() {
+    let mut machine = new_machine();
+    let mut log = Log::born(&mut machine);
+    log.propose(vec![send("A", 0, &["1", "2"], "", from_template(2))]);
+    log.apply_all(&mut machine);
+    let (group, topic) = ("TOOLS_CONSUMER", machine.tables().topic("A").unwrap().key().clone());
+    let at = |queue, offset| (group, "A", topic.incarnation, queue, offset);
+    let idle = || commits(&[at(0, 1), at(1, 0)]);
+    for (items, entries) in [
+        (vec![idle()], 1),
+        (vec![idle(), idle()], 0),
+        (vec![commits(&[at(0, 2)]), idle()], 2),
+        (vec![commits(&[at(0, 2), at(1, 0)]), idle()], 2),
+        (vec![commits(&[at(0, 2), at(0, 1)])], 1),
+        // Its sender may wait for the answer, which only a quorum can give.
+        (vec![commits(&[at(0, 1)])], 1),
+    ] {
+        let before = log.last_index();
+        log.propose(items);
+        log.apply_all(&mut machine);
+        assert_eq!((log.last_index() - before, machine.tables().offset(group, &topic, 0)), (entries, Some(1)));
+    }
+}

@@ -319,8 +319,8 @@ async fn young_messages_stay_though_only_commands_followed_them() {
         }
         let incarnation = replica.tables().topic("T").unwrap().incarnation();
         let group = names::TOOLS_CONSUMER_GROUP;
-        let commit = OffsetCommit { group: group.into(), topic: "T".into(), incarnation, queue: 0, offset: 1 };
-        let commit = Command::CommitOffsets(CommitOffsets { offsets: vec![commit; 400] });
+        let commit = |n| OffsetCommit { group: group.into(), topic: "T".into(), incarnation, queue: 0, offset: n % 2 };
+        let commit = Command::CommitOffsets(CommitOffsets { offsets: (0..400_u64).map(commit).collect() });
         while replica.handle.reader().published().0 < segment * SEGMENT {
             let waiting: Vec<_> = (0..64).map(|_| replica.propose(commit.clone())).collect();
             for answer in waiting {
