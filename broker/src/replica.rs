@@ -36,8 +36,9 @@ use crate::node::majority_room::{MajorityRoom, MemberRoom};
 use crate::node::room::Room;
 use crate::plant::{self, Bug};
 use crate::routes::Routes;
+use crate::server::log_gate::LogGate;
 use crate::server::ticket::{SendTicket, Ticket, complete_now};
-use crate::stamp::{Answer, BrokerStamper, Item, OffsetBuffer, StampedTime};
+use crate::stamp::{Answer, BrokerStamper, Item, OffsetBuffer, Refusal, StampedTime, check_room_for_group};
 use crate::stats::{Now, Stats};
 use crate::store::KvError;
 use crate::tables::{Tables, TopicKey};
@@ -380,6 +381,28 @@ impl Replica {
         }
     }
 
+    /// Lets a consumer group in, and creates it as [`Self::ensure_group`] does.
+    ///
+    /// # Errors
+    /// A new group does not fit the budget of names. It could never commit, so it must get no messages.
+    pub(crate) fn admit_group(self: &Arc<Self>, group: &str) -> Result<(), Refusal> {
+        let tables = self.tables();
+        // The counts first: this very group may take the last place meanwhile.
+        let (groups, group_topics) = (tables.group_count(), tables.group_topic_count());
+        if tables.group(group).is_none() {
+            check_room_for_group(group, groups, group_topics).inspect_err(|refusal| self.warn_of(refusal))?;
+        }
+        self.ensure_group(group);
+        Ok(())
+    }
+
+    fn warn_of(&self, refusal: &Refusal) {
+        static REFUSED_GROUPS: LogGate = LogGate::new();
+        if let Some(held_back) = REFUSED_GROUPS.pass() {
+            tracing::warn!(broker_name = %self.identity().broker_name, held_back, "{}", refusal.remark);
+        }
+    }
+
     /// Creates a subscription group and its retry topic in the background, if they are not there and this replica leads. A
     /// follower ignores it: the client's next heartbeat to the leader does it.
     pub(crate) fn ensure_group(self: &Arc<Self>, group: &str) {
@@ -411,7 +434,14 @@ impl Replica {
             for command in commands {
                 match replica.call(command).await {
                     Outcome::Answered(Answer::Done { index }) => replica.applied(index).await,
-                    other => tracing::debug!(%group, ?other, "subscription group not created"),
+                    failure => {
+                        match failure {
+                            Outcome::Answered(Answer::Refused(refusal)) => replica.warn_of(&refusal),
+                            other => tracing::debug!(%group, ?other, "subscription group not created"),
+                        }
+                        // A group that was not created gets no retry topic.
+                        break;
+                    }
                 }
             }
             replica.in_creation.lock().remove(&group);

@@ -160,6 +160,11 @@ pub fn is_dlq_topic(topic: &str) -> bool {
     topic.starts_with(DLQ_PREFIX)
 }
 
+/// Whether a topic belongs to a consumer group: its retry topic or its dead letters.
+pub fn is_group_topic(topic: &str) -> bool {
+    is_retry_topic(topic) || is_dlq_topic(topic)
+}
+
 /// The group that a retry topic belongs to.
 pub fn retry_topic_group(topic: &str) -> Option<&str> {
     topic.strip_prefix(RETRY_PREFIX)

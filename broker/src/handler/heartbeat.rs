@@ -42,8 +42,11 @@ fn take(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder
     }
     let client = ClientInfo { client_id: data.client_id, language: request.language, version: request.version };
     replica.requesters.heard(&client.client_id, responder.connection());
+    // Clients take a refused heartbeat for lost as a whole, so it is refused only if none of its groups is let in. A group beyond
+    // the budget still gets its members: it may exist on other broker names. Its pulls and pops are refused here.
+    let admitted =
+        data.consumer_data_set.iter().map(|consumer| replica.admit_group(&consumer.group_name)).reduce(Result::or);
     for consumer in data.consumer_data_set {
-        replica.ensure_group(&consumer.group_name);
         let notify = replica.tables().group(&consumer.group_name).is_none_or(|group| group.notify_consumer_ids_changed);
         let join = join(&replica.consumers, &client, &consumer, notify);
         replica
@@ -59,7 +62,7 @@ fn take(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder
             .join(responder.connection(), &producer.group_name, &client, Instant::now())
             .map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?;
     }
-    Ok(())
+    admitted.unwrap_or(Ok(()))
 }
 
 fn join<'a>(known: &ConsumerGroups, client: &'a ClientInfo, consumer: &'a ConsumerData, notify: bool) -> Join<'a> {

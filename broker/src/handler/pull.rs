@@ -379,7 +379,7 @@ pub(super) fn may_consume(replica: &Arc<Replica>, name: &str) -> Result<Option<A
         None => {
             ledgermq_protocol::names::check_group(name)
                 .map_err(|error| Refusal::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, error.to_string()))?;
-            replica.ensure_group(name);
+            replica.admit_group(name)?;
         }
         Some(group) if !group.consume_enable => {
             let remark = format!("subscription group {name} may not consume");

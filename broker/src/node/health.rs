@@ -63,7 +63,7 @@ fn dedup_sum(replica: &Replica, figure: impl Fn(&DedupWindow) -> u64) -> u64 {
 
 /// Figures of each group in the text format of Prometheus.
 fn metrics(replicas: &[Arc<Replica>]) -> String {
-    let gauges: [Figure; 22] = [
+    let gauges: [Figure; 25] = [
         ("ledgermq_leads", "1 when this replica leads and serves, else 0", |replica| u64::from(replica.serves())),
         (
             "ledgermq_abstains",
@@ -92,6 +92,15 @@ fn metrics(replicas: &[Arc<Replica>]) -> String {
         }),
         ("ledgermq_snapshot_missing_bytes", "bytes of it that are still missing", |replica| {
             replica.handle.snapshots().missing
+        }),
+        ("ledgermq_topics", "topics, without retry and dead-letter topics", |replica| {
+            replica.tables().topic_count().saturating_sub(replica.tables().group_topic_count()) as u64
+        }),
+        ("ledgermq_group_topics", "retry and dead-letter topics", |replica| {
+            replica.tables().group_topic_count() as u64
+        }),
+        ("ledgermq_subscription_groups", "consumer groups, also those without members", |replica| {
+            replica.tables().group_count() as u64
         }),
         ("ledgermq_parked_pulls", "pulls that wait for a message", |replica| replica.pulls.len() as u64),
         ("ledgermq_parked_pops", "pops that wait for a message", |replica| replica.pops.len() as u64),

@@ -7,7 +7,7 @@ pub mod call;
 pub mod connection;
 pub mod dispatch;
 pub mod forward;
-mod log_gate;
+pub(crate) mod log_gate;
 pub(crate) mod metrics;
 pub mod outbox;
 pub mod places;

@@ -5,6 +5,7 @@
 //! one-way offset commits --> OffsetBuffer -- every 200 ms, one command --> handler side proposes it
 //! ```
 
+mod budget;
 mod dedup;
 mod item;
 mod offset_buffer;
@@ -18,15 +19,15 @@ mod timers;
 #[cfg(test)]
 mod tests;
 
+pub use budget::{GROUP_TOPICS_MAX, QUEUES_MAX, SUBSCRIPTION_GROUPS_MAX, TOPICS_MAX};
 pub use item::{Answer, AutoCreate, Item, Refusal, SendItem, Sent};
 pub use offset_buffer::{BUFFERED_OFFSETS_MAX, COMMIT_INTERVAL_MS, OffsetBuffer};
 pub use pop::{HANDED_OUT_MAX, MODES_MAX};
-pub use stamper::{
-    BrokerStamper, LOCKS_MAX, OFFSETS_MAX, QUEUES_MAX, RECORDS_PER_ITEM_MAX, SUBSCRIPTION_GROUPS_MAX, TOPICS_MAX,
-};
+pub use stamper::{BrokerStamper, LOCKS_MAX, OFFSETS_MAX, RECORDS_PER_ITEM_MAX};
 
 pub use timers::{Purpose, TimerItem, TimerMove};
 
+pub(crate) use budget::check_room_for_group;
 pub(crate) use stamped_time::StampedTime;
 pub(crate) use stamper::incarnation_of;
 pub(crate) use timers::{already_ended, too_late};

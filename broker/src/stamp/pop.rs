@@ -3,6 +3,7 @@
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::budget::over_budget;
 use super::item::Refusal;
 use super::projection::Projection;
 use super::stamper::{check_offset, is_alive};
@@ -58,7 +59,7 @@ pub(super) fn check_mode(projection: &Projection, tables: &Tables, set: &SetRequ
     let of = GroupTopic { group: set.group.as_str().into(), topic };
     if tables.mode(&of).is_none() && tables.modes().len() >= MODES_MAX {
         let remark = format!("of {MODES_MAX} topics of groups it is said how they are consumed, the limit");
-        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
+        return Err(over_budget(remark));
     }
     let (group, topic) = (set.group.clone(), set.topic.clone());
     let of = OffsetCommit { group, topic, incarnation: set.incarnation, queue: 0, offset: 0 };

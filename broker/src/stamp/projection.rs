@@ -7,6 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ledgermq_protocol::names;
+
 use super::dedup::InFlight;
 use super::timers::Claims;
 use crate::command::TopicSettings;
@@ -22,6 +24,8 @@ pub(super) struct Projection {
     pub(super) topics: HashMap<Arc<str>, ProjectedTopic>,
     /// Subscription groups, each with the Raft index of the last entry that may have changed its offsets; 0 before this leadership.
     pub(super) groups: HashMap<Arc<str>, u64>,
+    /// How many of the topics are retry or dead-letter topics.
+    pub(super) group_topics: usize,
     /// Queues of all topics together.
     pub(super) queues: usize,
     /// Store timestamp given last: the next is not smaller.
@@ -50,6 +54,7 @@ impl Projection {
     pub(super) fn of(tables: &Tables) -> Self {
         let mut projection = Projection {
             last_store_ms: tables.last_store_ms(),
+            group_topics: tables.group_topic_count(),
             kept_pos: tables.kept().pos,
             claims: Claims::since(tables.applied_index()),
             ..Projection::default()
@@ -85,6 +90,7 @@ impl Projection {
             }
             None => {
                 self.queues += queues;
+                self.group_topics += usize::from(names::is_group_topic(&name));
                 let next = vec![0; queues];
                 let dedup = in_flight(&settings);
                 self.topics.insert(name, ProjectedTopic { settings, incarnation, next, dedup, rotation: 0 });
@@ -103,6 +109,7 @@ impl Projection {
     pub(super) fn drop_topic(&mut self, name: &str) {
         if let Some(topic) = self.topics.remove(name) {
             self.queues -= topic.next.len();
+            self.group_topics -= usize::from(names::is_group_topic(name));
         }
     }
 }

@@ -6,10 +6,11 @@ use ledgermq_protocol::message::record;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::budget::check_room_for_topic;
 use super::dedup::window_of;
 use super::item::{Answer, AutoCreate, Refusal, SendItem, Sent, record_size};
 use super::projection::{ProjectedTopic, Projection};
-use super::stamper::{RECORDS_PER_ITEM_MAX, check, check_room_for_topic, incarnation_of};
+use super::stamper::{RECORDS_PER_ITEM_MAX, check, incarnation_of};
 use crate::command::{Command, PutTopic, TopicSettings, perm};
 use crate::delay::{self, TIMER_QUEUE, Wait};
 use crate::tables::Tables;
@@ -86,7 +87,7 @@ fn admit_waiting(
     }
     let store_ms = now_ms.max(projection.last_store_ms);
     let Some(waiting) = projection.topics.get_mut(wait.topic()) else {
-        check_room_for_topic(projection, 1)?;
+        // No budget refuses the two topics in which messages wait: existing topics need them.
         return Ok(Verdict::First);
     };
     let next = &mut waiting.next[TIMER_QUEUE as usize];
@@ -153,7 +154,7 @@ fn check_creatable(projection: &Projection, send: &SendItem) -> Result<(), Refus
     };
     let put = PutTopic { topic: send.topic.to_string(), settings: settings.clone(), replace: false };
     check(&Command::PutTopic(put))?;
-    check_room_for_topic(projection, settings.queues())
+    check_room_for_topic(projection, &send.topic, settings.queues())
 }
 
 fn created_settings(projection: &Projection, how: &AutoCreate) -> Option<TopicSettings> {

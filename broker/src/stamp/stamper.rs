@@ -8,6 +8,7 @@ use ledgermq_dledger::log::LogView;
 use ledgermq_dledger::{FrameKind, LogPos, Stamper, Verdict};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::budget::{check_room_for_group, check_room_for_queues, check_room_for_topic, over_budget};
 use super::dedup::check_put;
 use super::item::{Answer, Item, Refusal};
 use super::pop::{check_change, check_mode, check_pop, lives};
@@ -20,12 +21,6 @@ use crate::command::{
 use crate::plant::{self, Bug};
 use crate::tables::{GroupQueue, Tables, TopicKey};
 
-/// Most topics of one group.
-pub const TOPICS_MAX: usize = 65_536;
-/// Most queues of all topics of one group: each costs some 100 bytes on every replica, and a file once it has a message.
-pub const QUEUES_MAX: usize = 1 << 20;
-/// Most subscription groups of one group.
-pub const SUBSCRIPTION_GROUPS_MAX: usize = 65_536;
 /// Most committed consumer offsets of one group: each costs some 100 bytes on every replica.
 pub const OFFSETS_MAX: usize = 1 << 21;
 /// Locks of queues of one group from which on no more are given: each costs some 500 bytes on every replica. One command may
@@ -195,7 +190,7 @@ fn admit_command(
                 // old one.
                 Some(_) if !put.replace => return Ok(Verdict::Take { len, records: 0 }),
                 Some(queues) => check_room_for_queues(projection, put.settings.queues().saturating_sub(queues))?,
-                None => check_room_for_topic(projection, put.settings.queues())?,
+                None => check_room_for_topic(projection, &put.topic, put.settings.queues())?,
             }
             projection.put_topic(put.topic.as_str().into(), put.settings.clone(), incarnation_of(index));
         }
@@ -205,10 +200,7 @@ fn admit_command(
         }
         Command::PutSubscriptionGroup(put) => {
             if !projection.groups.contains_key(put.group.as_str()) {
-                if projection.groups.len() >= SUBSCRIPTION_GROUPS_MAX {
-                    let remark = format!("there are {SUBSCRIPTION_GROUPS_MAX} subscription groups, the limit");
-                    return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
-                }
+                check_room_for_group(&put.group, projection.groups.len(), projection.group_topics)?;
                 projection.groups.insert(put.group.as_str().into(), index);
             }
         }
@@ -289,6 +281,7 @@ fn is_stored(projection: &Projection, tables: &Tables, commit: &OffsetCommit) ->
 
 pub(super) fn check_offset(projection: &Projection, tables: &Tables, commit: &OffsetCommit) -> Result<(), Refusal> {
     if !projection.groups.contains_key(commit.group.as_str()) {
+        check_room_for_group(&commit.group, projection.groups.len(), projection.group_topics)?;
         let remark = format!("subscription group {} does not exist", commit.group);
         return Err(Refusal::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     }
@@ -307,8 +300,8 @@ pub(super) fn check_offset(projection: &Projection, tables: &Tables, commit: &Of
     }
     let key = || TopicKey { name: commit.topic.as_str().into(), incarnation: commit.incarnation };
     if tables.offset_count() >= OFFSETS_MAX && tables.offset(&commit.group, &key(), commit.queue).is_none() {
-        let remark = format!("there are {OFFSETS_MAX} committed offsets, the limit");
-        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
+        let remark = format!("there are {OFFSETS_MAX} committed offsets, the limit; delete unused consumer groups");
+        return Err(over_budget(remark));
     }
     Ok(())
 }
@@ -352,20 +345,4 @@ fn check_truncation(projection: &Projection, log: Option<&LogView>, truncate: &T
 
 pub(super) fn check(command: &Command) -> Result<(), Refusal> {
     command.check().map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()))
-}
-
-pub(super) fn check_room_for_topic(projection: &Projection, queues: u32) -> Result<(), Refusal> {
-    if projection.topics.len() >= TOPICS_MAX {
-        let remark = format!("there are {TOPICS_MAX} topics, the limit of one group");
-        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
-    }
-    check_room_for_queues(projection, queues)
-}
-
-fn check_room_for_queues(projection: &Projection, more: u32) -> Result<(), Refusal> {
-    if projection.queues + more as usize > QUEUES_MAX {
-        let remark = format!("there are {} queues, the limit of one group is {QUEUES_MAX}", projection.queues);
-        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
-    }
-    Ok(())
 }

@@ -349,3 +349,27 @@ fn repeated_offsets_stay_out_of_the_log() {
         assert_eq!((log.last_index() - before, machine.tables().offset(group, &topic, 0)), (entries, Some(1)));
     }
 }
+
+/// Each kind of topic has its own budget. A full budget refuses new names for good and leaves the others alone.
+#[test]
+fn topics_of_groups_do_not_use_up_ordinary_topics() {
+    const FULL: i32 = 604;
+    let mut machine = new_machine();
+    let mut log = Log::born(&mut machine);
+    let topic = |name: &str| put(name, TopicSettings::plain(1), true);
+    let delete = |name: &str| Item::Command(Command::DeleteTopic(DeleteTopic { topic: name.into() }));
+    let group = || {
+        let put = PutSubscriptionGroup { group: "g".into(), settings: GroupSettings::standard(), replace: false };
+        Item::Command(Command::PutSubscriptionGroup(put))
+    };
+    // The next leader counts what is applied: one dead-letter topic, and TBW102.
+    log.propose(vec![topic("%DLQ%a"), topic("%DLQ%a"), topic("%DLQ%b"), delete("%DLQ%b")]);
+    log.lead(&mut machine);
+    let mut ask = |item| code(&log.propose(vec![item])[0]);
+    assert!((1..GROUP_TOPICS_MAX).all(|n| ask(topic(&format!("%RETRY%g{n}"))) == 0));
+    assert_eq!([topic("%DLQ%b"), group()].map(&mut ask), [FULL; 2]);
+    assert!((1..TOPICS_MAX).all(|n| ask(topic(&format!("T{n}"))) == 0));
+    assert_eq!([topic("New"), send("New", 0, &["m"], "", from_template(1))].map(&mut ask), [FULL; 2]);
+    assert_eq!([delete("T2"), topic("New"), delete("%DLQ%a"), group(), topic("%RETRY%g")].map(&mut ask), [0; 5]);
+    assert_eq!([topic("T1"), delayed("T1", 0, "m", AutoCreate::No, Delay::After(1))].map(&mut ask), [0; 2]);
+}

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ledgermq_dledger::FramePos;
+use ledgermq_protocol::names;
 use parking_lot::RwLock;
 
 pub use dedup::{CopyId, DedupWindow, FirstCopy};
@@ -41,6 +42,8 @@ use crate::plant::{self, Bug};
 #[derive(Debug, Default)]
 pub struct Tables {
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
+    /// How many of the topics are retry or dead-letter topics.
+    group_topics: AtomicUsize,
     groups: RwLock<HashMap<Arc<str>, Arc<GroupSettings>>>,
     offsets: RwLock<Offsets>,
     locks: RwLock<Locks>,
@@ -126,6 +129,21 @@ impl Tables {
         let mut all: Vec<_> = self.topics.read().values().filter(|topic| topic.dedup().is_some()).cloned().collect();
         all.sort_by(|a, b| a.name().cmp(b.name()));
         all
+    }
+
+    /// Number of all topics.
+    pub fn topic_count(&self) -> usize {
+        self.topics.read().len()
+    }
+
+    /// Number of retry and dead-letter topics.
+    pub fn group_topic_count(&self) -> usize {
+        self.group_topics.load(Ordering::Relaxed)
+    }
+
+    /// Number of subscription groups.
+    pub fn group_count(&self) -> usize {
+        self.groups.read().len()
     }
 
     /// The subscription group of this name.
@@ -289,10 +307,16 @@ impl Tables {
             match effect {
                 Effect::Genesis(genesis) => *self.genesis.write() = Some(genesis.clone()),
                 Effect::TopicPut(topic) => {
-                    self.topics.write().insert(topic.name().clone(), topic.clone());
+                    let is_new = self.topics.write().insert(topic.name().clone(), topic.clone()).is_none();
+                    if is_new && names::is_group_topic(topic.name()) {
+                        self.group_topics.fetch_add(1, Ordering::Relaxed);
+                    }
                 }
                 Effect::TopicDropped(topic) => {
                     self.topics.write().remove(topic.name());
+                    if names::is_group_topic(topic.name()) {
+                        self.group_topics.fetch_sub(1, Ordering::Relaxed);
+                    }
                     if !plant::on(Bug::IncarnationIgnored) {
                         self.offsets.write().remove_topic(topic.key());
                     }
@@ -339,6 +363,7 @@ impl Tables {
     /// Takes everything that `other` holds over, a snapshot's state, which is empty afterwards.
     pub(crate) fn take_over(&self, other: &Tables) {
         *self.topics.write() = std::mem::take(&mut *other.topics.write());
+        self.group_topics.store(other.group_topic_count(), Ordering::Relaxed);
         *self.groups.write() = std::mem::take(&mut *other.groups.write());
         *self.offsets.write() = std::mem::take(&mut *other.offsets.write());
         self.resets.store(self.offsets.read().resets(), Ordering::Release);

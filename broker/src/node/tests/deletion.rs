@@ -10,11 +10,11 @@ use ledgermq_protocol::stats::ConsumeStats;
 
 use super::fixture::*;
 
-fn delete_topic(topic: &str) -> RemotingCommand {
+pub(super) fn delete_topic(topic: &str) -> RemotingCommand {
     RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER, 0).with_ext("topic", topic)
 }
 
-fn delete_group(group: &str, clean: bool) -> RemotingCommand {
+pub(super) fn delete_group(group: &str, clean: bool) -> RemotingCommand {
     let request = RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP, 0);
     request.with_ext("groupName", group).with_ext("cleanOffset", if clean { "true" } else { "false" })
 }

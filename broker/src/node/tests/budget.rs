@@ -1,0 +1,69 @@
+//! A broker name with as many consumer groups as it keeps.
+
+use ledgermq_dledger::Outcome;
+use ledgermq_protocol::heartbeat::HeartbeatData;
+use ledgermq_protocol::json::Body;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, FLAG_SUSPEND};
+use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
+
+use super::deletion::delete_group;
+use super::fixture::*;
+use crate::command::{Command, GroupSettings, PutSubscriptionGroup};
+use crate::replica::Replica;
+use crate::stamp::{Answer, SUBSCRIPTION_GROUPS_MAX};
+
+/// Creates groups `pod-N` until there are `count` groups.
+async fn fill(replica: &Replica, count: usize) {
+    let numbers: Vec<usize> = (replica.tables().group_count()..count).collect();
+    let put =
+        |n| PutSubscriptionGroup { group: format!("pod-{n}"), settings: GroupSettings::standard(), replace: false };
+    for some in numbers.chunks(1_024) {
+        let proposed: Vec<_> = some.iter().map(|n| replica.propose(Command::PutSubscriptionGroup(put(n)))).collect();
+        for outcome in proposed {
+            let outcome = outcome.await.unwrap();
+            assert!(matches!(outcome, Outcome::Answered(Answer::Done { .. })), "{outcome:?}");
+        }
+        replica.read_barrier().await.unwrap();
+    }
+}
+
+/// A group that cannot commit would read the same messages for ever, so it is refused on every way in.
+#[tokio::test]
+async fn a_group_beyond_the_budget_is_refused_until_another_one_is_deleted() {
+    let cluster = Cluster::start(1).await;
+    let replica = &cluster.nodes[0].replicas[0];
+    fill(replica, SUBSCRIPTION_GROUPS_MAX).await;
+    let mut client = cluster.leader_client().await;
+    client.produce("T", 0, "m", "").await;
+    let pull = |group| pull_request(&pull_header(group, "T", 0, 0, FLAG_SUBSCRIPTION | FLAG_SUSPEND));
+    let beat = |group| heartbeat_request("c", group, "T", "*", 1);
+    assert_eq!(bodies(&client.ask(pull("pod-7")).await), ["m"]);
+    let create = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, 0);
+    for request in [
+        beat("g"),
+        pull("g"),
+        RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop_header(1, 1_000, 0)),
+        update_request("g", "T", 0, 1),
+        create.with_body(SubscriptionGroupConfig::new("g").to_json()),
+    ] {
+        let answer = client.ask(request).await;
+        assert_eq!(answer.code, ResponseCode::ILLEGAL_OPERATION, "{answer:?}");
+        assert!(answer.remark.unwrap().contains("65536 groups"));
+    }
+
+    // A process with an old and a new group goes on with the old one.
+    let [mut both, old] = ["g", "pod-7"].map(|group| HeartbeatData::from_json(&beat(group).body).unwrap());
+    both.consumer_data_set.extend(old.consumer_data_set);
+    assert_eq!(client.ask(beat("g").with_body(both.to_json())).await.code, 0);
+    client.group_exists(&cluster, "pod-7").await;
+    assert_eq!(client.ask(update_request("pod-7", "T", 0, 1)).await.code, 0);
+    assert!(replica.tables().topic("%RETRY%g").is_none());
+
+    assert_eq!(client.ask(delete_group("pod-8", true)).await.code, 0);
+    assert_eq!(bodies(&client.ask(pull("g")).await), ["m"]);
+    client.group_exists(&cluster, "g").await;
+    cluster.stop().await;
+}

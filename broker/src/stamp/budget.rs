@@ -1,0 +1,69 @@
+//! How many names of topics and consumer groups one broker name keeps. A name beyond its budget is refused; the others go on.
+//!
+//! Retry and dead-letter topics have a budget of their own, so consumer groups cannot use up the names of ordinary topics.
+
+use ledgermq_protocol::names;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+
+use super::item::Refusal;
+use super::projection::Projection;
+
+/// Most ordinary topics.
+pub const TOPICS_MAX: usize = 65_536;
+/// Most subscription groups.
+pub const SUBSCRIPTION_GROUPS_MAX: usize = 65_536;
+/// Most retry and dead-letter topics, those of deleted groups included. With [`TOPICS_MAX`] they fit a name server's default
+/// `topics_max`.
+pub const GROUP_TOPICS_MAX: usize = 2 * SUBSCRIPTION_GROUPS_MAX;
+/// Most queues of all topics: each costs some 100 bytes on every replica, and a file once it has a message.
+pub const QUEUES_MAX: usize = 1 << 20;
+
+/// A refusal that lasts until an operator deletes something. The Java, Go and Rust clients repeat no send or order for this code.
+pub(super) fn over_budget(remark: String) -> Refusal {
+    Refusal::new(ResponseCode::ILLEGAL_OPERATION, remark)
+}
+
+/// Checks that a new subscription group and its retry topic fit beside so many others.
+pub(crate) fn check_room_for_group(group: &str, groups: usize, group_topics: usize) -> Result<(), Refusal> {
+    if groups >= SUBSCRIPTION_GROUPS_MAX {
+        return Err(over_budget(format!(
+            "consumer group {group} is not created: this broker name has {SUBSCRIPTION_GROUPS_MAX} groups, the limit; \
+             delete unused ones with `ledgermq admin subscription delete --with-messages`"
+        )));
+    }
+    check_room_for_group_topic(&names::retry_topic(group), group_topics)
+}
+
+pub(super) fn check_room_for_topic(projection: &Projection, topic: &str, queues: u32) -> Result<(), Refusal> {
+    if names::is_group_topic(topic) {
+        check_room_for_group_topic(topic, projection.group_topics)?;
+    } else if projection.topics.len() - projection.group_topics >= TOPICS_MAX {
+        return Err(no_topic(topic, TOPICS_MAX, "topics"));
+    }
+    check_room_for_queues(projection, queues)
+}
+
+pub(super) fn check_room_for_queues(projection: &Projection, more: u32) -> Result<(), Refusal> {
+    if more > 0 && projection.queues + more as usize > QUEUES_MAX {
+        return Err(over_budget(format!(
+            "{more} more queues are refused: this broker name has {}, the limit is {QUEUES_MAX}; \
+             delete unused topics with `ledgermq admin topic delete`",
+            projection.queues
+        )));
+    }
+    Ok(())
+}
+
+fn check_room_for_group_topic(topic: &str, group_topics: usize) -> Result<(), Refusal> {
+    if group_topics >= GROUP_TOPICS_MAX {
+        return Err(no_topic(topic, GROUP_TOPICS_MAX, "retry and dead-letter topics"));
+    }
+    Ok(())
+}
+
+fn no_topic(topic: &str, limit: usize, kind: &str) -> Refusal {
+    over_budget(format!(
+        "topic {topic} is not created: this broker name has {limit} {kind}, the limit; \
+         delete unused ones with `ledgermq admin topic delete`"
+    ))
+}
