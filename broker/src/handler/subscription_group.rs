@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -12,12 +13,19 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::subscription_group::{
     CreateGroupList, GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupWrapper,
 };
+use prost::Message;
 
 use super::{body, carry_out, carry_out_all, header, refused, topic};
 use crate::command::{Command, DeleteSubscriptionGroup, GroupSettings, PutSubscriptionGroup};
 use crate::replica::Replica;
 use crate::server::outbox::Responder;
 use crate::stamp::Refusal;
+
+/// Most groups of one page: some 400 KiB of JSON with the usual settings.
+const PAGE_GROUPS_MAX: usize = 1_024;
+
+/// Bytes of stored settings from which on a page takes no more groups: attributes can be long.
+const PAGE_SETTINGS_BYTES: usize = 256 << 10;
 
 /// Creates a subscription group or changes its settings; answers once the change is in the log and visible here.
 pub async fn create(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
@@ -75,18 +83,40 @@ pub async fn config(replica: Arc<Replica>, request: RemotingCommand, responder: 
     responder.send(answer);
 }
 
-/// Answers with all groups. Without a total a 5.4 client asks no second time.
-pub fn all_groups(replica: &Replica, responder: Responder) {
+/// Answers with all groups, or with one page for [`field::AFTER`]. Without a total a 5.4 client asks no second time.
+pub fn all_groups(replica: &Replica, request: &RemotingCommand, responder: Responder) {
     let tables = replica.tables();
     let data_version = topic::data_version(tables.groups_version(), replica.role().term);
-    let groups = tables.groups().into_iter().map(|(name, settings)| (name.to_string(), config_of(&name, &settings)));
+    let mut answer = responder.command(ResponseCode::SUCCESS);
+    let groups = match request.ext.get(field::AFTER) {
+        None => tables.groups(),
+        Some(after) => {
+            let mut page = tables.groups_after(after, PAGE_GROUPS_MAX + 1);
+            let len = page_len(&page);
+            if len < page.len() {
+                page.truncate(len);
+                answer = answer.with_ext(field::AFTER, &page[len - 1].0);
+            }
+            page
+        }
+    };
+    let groups = groups.into_iter().map(|(name, settings)| (name.to_string(), config_of(&name, &settings)));
     let wrapper = SubscriptionGroupWrapper {
         data_version,
         forbidden_table: BTreeMap::new(),
         subscription_group_table: groups.collect(),
     };
-    let answer = responder.command(ResponseCode::SUCCESS).with_body(wrapper.to_json());
-    responder.send(answer);
+    responder.send(answer.with_body(wrapper.to_json()));
+}
+
+/// How many of these groups fit one page. The first one always does.
+fn page_len(groups: &[(Arc<str>, Arc<GroupSettings>)]) -> usize {
+    let mut bytes = 0;
+    let filled = groups.iter().position(|(_, settings)| {
+        bytes += settings.encoded_len();
+        bytes >= PAGE_SETTINGS_BYTES
+    });
+    filled.map_or(groups.len(), |last| last + 1).min(PAGE_GROUPS_MAX)
 }
 
 fn settings_of(config: &SubscriptionGroupConfig) -> GroupSettings {

@@ -230,7 +230,9 @@ impl Here {
             RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
                 spawn(responder, |to| subscription_group::create_all(shared(), request, to));
             }
-            RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => subscription_group::all_groups(replica, responder),
+            RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
+                subscription_group::all_groups(replica, &request, responder)
+            }
             RequestCode::GET_BROKER_RUNTIME_INFO => spawn(responder, |to| runtime_info::runtime_info(shared(), to)),
             RequestCode::DELETE_TOPIC_IN_BROKER => spawn(responder, |to| topic::delete(shared(), request, to)),
             RequestCode::DELETE_SUBSCRIPTIONGROUP => {

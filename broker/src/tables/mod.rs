@@ -16,6 +16,7 @@ mod timer;
 mod topic;
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -44,7 +45,7 @@ pub struct Tables {
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
     /// How many of the topics are retry or dead-letter topics.
     group_topics: AtomicUsize,
-    groups: RwLock<HashMap<Arc<str>, Arc<GroupSettings>>>,
+    groups: RwLock<BTreeMap<Arc<str>, Arc<GroupSettings>>>,
     offsets: RwLock<Offsets>,
     locks: RwLock<Locks>,
     pops: RwLock<Pops>,
@@ -153,9 +154,14 @@ impl Tables {
 
     /// All subscription groups, by name.
     pub fn groups(&self) -> Vec<(Arc<str>, Arc<GroupSettings>)> {
-        let mut all: Vec<_> = self.groups.read().iter().map(|(name, group)| (name.clone(), group.clone())).collect();
-        all.sort_by(|a, b| a.0.cmp(&b.0));
-        all
+        self.groups_after("", usize::MAX)
+    }
+
+    /// The first `max` subscription groups whose names sort behind `name`.
+    pub fn groups_after(&self, name: &str, max: usize) -> Vec<(Arc<str>, Arc<GroupSettings>)> {
+        let groups = self.groups.read();
+        let behind = groups.range::<str, _>((Bound::Excluded(name), Bound::Unbounded));
+        behind.take(max).map(|(name, group)| (name.clone(), group.clone())).collect()
     }
 
     /// The committed offset of `group` for a queue of this incarnation of a topic.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use ledgermq_protocol::consumer_list::{ConsumerConnection, ProducerTable};
+use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
+use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::{self as headers, ConsumerConnectionList};
 use ledgermq_protocol::remoting::headers::topic::DeleteSubscriptionGroup;
@@ -12,7 +14,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{ConsumeStats, ConsumeStatsList};
 use ledgermq_protocol::subscription_group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 
-use super::Admin;
+use super::{Admin, read};
 use crate::error::CallError;
 
 impl Admin {
@@ -24,9 +26,20 @@ impl Admin {
         &self,
         broker_name: &str,
     ) -> Result<BTreeMap<String, SubscriptionGroupConfig>, CallError> {
-        let request = RemotingCommand::request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, 0);
-        let wrapper: SubscriptionGroupWrapper = self.told(broker_name, &request).await?;
-        Ok(wrapper.subscription_group_table)
+        let (mut groups, mut after) = (BTreeMap::new(), String::new());
+        // A broker that knows no pages answers with everything and names no next page.
+        loop {
+            let request = RemotingCommand::request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, 0);
+            let (addr, answer) = self.question(broker_name, &request.with_ext(field::AFTER, &after)).await?;
+            let page: SubscriptionGroupWrapper = read(addr.clone(), &answer)?;
+            groups.extend(page.subscription_group_table);
+            let Some(next) = answer.ext.get(field::AFTER) else { return Ok(groups) };
+            if next <= after.as_str() || names::check_group(next).is_err() {
+                let why = format!("the page of groups behind {after:?} names no later group to go on from");
+                return Err(CallError::Malformed { addr, why });
+            }
+            after = next.to_owned();
+        }
     }
 
     /// Creates a subscription group on a broker name, or gives it these settings.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_client::{CallError, Cause, Client, Message, NewTopic, ProducerConfig, RequestError, SendError};
-use ledgermq_protocol::extension::code;
+use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::message::id::offset_id;
 use ledgermq_protocol::message::record;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -56,6 +56,30 @@ async fn a_refused_creation_says_why() {
     let namesrv = namesrv(&Routes::new(&broker.addr, &[], true)).await;
     let error = client(&[&namesrv]).admin().create_topic(&NewTopic::new("x y", 4)).await.unwrap_err();
     assert!(error.to_string().contains("bad name") && error.code() == Some(29), "{error}");
+}
+
+/// All groups of a broker name may not fit one frame. A broker that repeats a page must not keep the caller for ever.
+#[tokio::test]
+async fn groups_are_listed_page_by_page() {
+    for repeats in [false, true] {
+        let broker = Fake::start(move |request| {
+            let page = |group| {
+                answer(ResponseCode::SUCCESS).with_body(format!(r#"{{"subscriptionGroupTable":{{"{group}":{{}}}}}}"#))
+            };
+            Reply::Answer(match request.ext.get(field::AFTER).unwrap() {
+                "a" if !repeats => page("b"),
+                _ => page("a").with_ext(field::AFTER, "a"),
+            })
+        })
+        .await;
+        let namesrv = namesrv(&Routes::new(&broker.addr, &[], true)).await;
+        let listed = client(&[&namesrv]).admin().subscription_groups("broker-a").await;
+        if repeats {
+            assert!(matches!(listed, Err(CallError::Malformed { .. })), "{listed:?}");
+        } else {
+            assert_eq!(listed.unwrap().into_keys().collect::<Vec<_>>(), ["a", "b"]);
+        }
+    }
 }
 
 /// The private requests return JSON as it is; brokers that do not know them say so.

@@ -1,13 +1,14 @@
 //! A broker name with as many consumer groups as it keeps.
 
 use ledgermq_dledger::Outcome;
+use ledgermq_protocol::extension::field::AFTER;
 use ledgermq_protocol::heartbeat::HeartbeatData;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, FLAG_SUSPEND};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
+use ledgermq_protocol::subscription_group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 
 use super::deletion::delete_group;
 use super::fixture::*;
@@ -65,5 +66,23 @@ async fn a_group_beyond_the_budget_is_refused_until_another_one_is_deleted() {
     assert_eq!(client.ask(delete_group("pod-8", true)).await.code, 0);
     assert_eq!(bodies(&client.ask(pull("g")).await), ["m"]);
     client.group_exists(&cluster, "g").await;
+    cluster.stop().await;
+}
+
+/// An operator must see each group once, also while groups are being deleted.
+#[tokio::test]
+async fn groups_come_in_pages() {
+    let cluster = Cluster::start(1).await;
+    fill(&cluster.nodes[0].replicas[0], 2_500).await;
+    let mut client = cluster.leader_client().await;
+    let (mut pages, mut next) = (Vec::new(), Some(String::new()));
+    while let Some(after) = next {
+        let request = RemotingCommand::request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, 0);
+        let answer = client.ask(request.with_ext(AFTER, &after)).await;
+        pages.push(SubscriptionGroupWrapper::from_json(&answer.body).unwrap().subscription_group_table.len());
+        next = answer.ext.get(AFTER).map(str::to_owned);
+        assert_eq!(client.ask(delete_group("pod-1", true)).await.code, 0);
+    }
+    assert_eq!(pages, [1_024, 1_024, 452]);
     cluster.stop().await;
 }
