@@ -195,11 +195,7 @@ impl Tables {
 
     /// Names of the groups with a committed offset for this incarnation of a topic, sorted.
     pub fn groups_of_topic(&self, topic: &TopicKey) -> Vec<Arc<str>> {
-        let offsets = self.offsets.read();
-        let mut groups: Vec<Arc<str>> = offsets.of_topic(topic).map(|(group, _)| group.clone()).collect();
-        groups.sort();
-        groups.dedup();
-        groups
+        self.offsets.read().groups_of(topic).cloned().collect()
     }
 
     /// Number of committed offsets.

@@ -1,6 +1,6 @@
 //! Committed consumer offsets in memory: by group, then topic with incarnation, then queue.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::TopicKey;
@@ -47,6 +47,8 @@ pub struct GroupOffset {
 pub(crate) struct Offsets {
     /// The numbers are those of [`Committed::bits`].
     groups: HashMap<Arc<str>, BTreeMap<TopicKey, BTreeMap<u32, u64>>>,
+    /// Each pair of topic and group in `groups`: the deletion of a topic must not walk over all groups.
+    by_topic: BTreeSet<(TopicKey, Arc<str>)>,
     len: usize,
     /// How many of them are resets.
     resets: usize,
@@ -64,7 +66,10 @@ impl Offsets {
         let topics = self.groups.get_mut(group).expect("it was put in above");
         let queues = match topics.get_mut(topic) {
             Some(queues) => queues,
-            None => topics.entry(topic.clone()).or_default(),
+            None => {
+                self.by_topic.insert((topic.clone(), group.clone()));
+                topics.entry(topic.clone()).or_default()
+            }
         };
         self.resets += usize::from(committed.is_reset);
         match queues.insert(queue, committed.bits()) {
@@ -74,18 +79,23 @@ impl Offsets {
     }
 
     pub(crate) fn remove_topic(&mut self, topic: &TopicKey) {
-        let Self { groups, len, resets } = self;
-        groups.retain(|_, topics| {
-            if let Some(queues) = topics.remove(topic) {
-                *len -= queues.len();
-                *resets -= count_resets(&queues);
+        for group in self.groups_of(topic).cloned().collect::<Vec<_>>() {
+            let topics = self.groups.get_mut(&group).expect("the index names groups with offsets");
+            let queues = topics.remove(topic).expect("the index names topics with offsets");
+            self.len -= queues.len();
+            self.resets -= count_resets(&queues);
+            if topics.is_empty() {
+                self.groups.remove(&group);
             }
-            !topics.is_empty()
-        });
+            self.by_topic.remove(&(topic.clone(), group));
+        }
     }
 
     pub(crate) fn remove_group(&mut self, group: &str) {
-        if let Some(topics) = self.groups.remove(group) {
+        if let Some((group, topics)) = self.groups.remove_entry(group) {
+            for topic in topics.keys() {
+                self.by_topic.remove(&(topic.clone(), group.clone()));
+            }
             self.len -= topics.values().map(BTreeMap::len).sum::<usize>();
             self.resets -= topics.values().map(count_resets).sum::<usize>();
         }
@@ -103,12 +113,15 @@ impl Offsets {
             .collect()
     }
 
-    /// Groups and queues with an offset for `topic`, in no order.
+    /// Groups and queues with an offset for `topic`.
     pub(crate) fn of_topic<'a>(&'a self, topic: &'a TopicKey) -> impl Iterator<Item = (&'a Arc<str>, u32)> {
-        self.groups
-            .iter()
-            .filter_map(move |(group, topics)| Some((group, topics.get(topic)?)))
-            .flat_map(|(group, queues)| queues.keys().map(move |&queue| (group, queue)))
+        self.groups_of(topic).flat_map(move |group| self.groups[group][topic].keys().map(move |&queue| (group, queue)))
+    }
+
+    /// Groups with an offset for `topic`, sorted.
+    pub(crate) fn groups_of<'a>(&'a self, topic: &'a TopicKey) -> impl Iterator<Item = &'a Arc<str>> {
+        let from_first = self.by_topic.range((topic.clone(), Arc::from(""))..);
+        from_first.take_while(move |(of, _)| of == topic).map(|(_, group)| group)
     }
 
     /// Names of the groups with offsets, sorted.
