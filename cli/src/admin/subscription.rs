@@ -68,8 +68,9 @@ impl SetArgs {
 /// Whose.
 #[derive(Debug, Clone, Args)]
 pub(super) struct DeleteArgs {
-    /// The consumer group
-    group: String,
+    /// The consumer group, or several
+    #[arg(required = true, value_name = "GROUP")]
+    groups: Vec<String>,
     /// Also the messages that it is to get again, and its dead letters
     #[arg(long)]
     with_messages: bool,
@@ -158,13 +159,20 @@ async fn set(session: &Session, args: &SetArgs) -> Result<()> {
 }
 
 async fn delete(session: &Session, args: &DeleteArgs) -> Result<()> {
-    let DeleteArgs { group, with_messages } = args;
+    let DeleteArgs { groups, with_messages } = args;
     let what = if *with_messages { "its offsets, retries and dead letters" } else { "its offsets" };
-    confirm(format_args!("delete consumer group {group} and {what}"), session.yes)?;
+    confirm(format_args!("delete consumer group {} and {what}", groups.join(", ")), session.yes)?;
+    for group in groups {
+        delete_one(session, group, *with_messages).await?;
+    }
+    Ok(())
+}
+
+async fn delete_one(session: &Session, group: &str, with_messages: bool) -> Result<()> {
     for broker_name in session.broker_names().await? {
         session.admin.delete_subscription_group(&broker_name, group).await?;
     }
-    if *with_messages {
+    if with_messages {
         session.admin.delete_topic(&names::retry_topic(group)).await?;
         session.admin.delete_topic(&names::dlq_topic(group)).await?;
     }

@@ -32,8 +32,9 @@ pub(super) enum TopicCommand {
     },
     /// Delete a topic with all its messages, on every broker name
     Delete {
-        /// Name
-        name: String,
+        /// Name, or several
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
     },
     /// Create a topic where it is not there yet, and change it where it is: there it keeps what is not named
     Create(CreateArgs),
@@ -74,13 +75,15 @@ pub(super) async fn run(session: &Session, command: TopicCommand) -> Result<()> 
     let (admin, as_json) = (&session.admin, session.json);
     match command {
         TopicCommand::Status { name } => status(session, &name).await?,
-        TopicCommand::Delete { name } => {
-            confirm(format_args!("delete topic {name} with all its messages"), session.yes)?;
-            admin.delete_topic(&name).await?;
-            if as_json {
-                say(json!({"topic": name, "deleted": true}));
-            } else {
-                say(format_args!("{name} is deleted"));
+        TopicCommand::Delete { names } => {
+            confirm(format_args!("delete topic {} with all its messages", names.join(", ")), session.yes)?;
+            for name in names {
+                admin.delete_topic(&name).await?;
+                if as_json {
+                    say(json!({"topic": name, "deleted": true}));
+                } else {
+                    say(format_args!("{name} is deleted"));
+                }
             }
         }
         TopicCommand::List => {
