@@ -3,6 +3,7 @@
 //!
 //! Both read rows and records as applied, and block on the disk. That a message still waits is decided at stamping.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -96,7 +97,7 @@ impl Waiting {
                 }
                 found.add(timer, place)
             })?;
-            let moves = found.moves(|timer, place| self.delivered(timer, place));
+            let moves = found.moves(|timer, place, entries| self.delivered(timer, place, entries));
             due.unreadable += found.timers.len() - moves.len();
             if !moves.is_empty() {
                 due.item = Some(TimerItem::new(seen, Purpose::Deliver, moves));
@@ -127,7 +128,7 @@ impl Waiting {
         if found.timers.is_empty() {
             return Ok(Before::Nothing);
         }
-        let moves = found.moves(|timer, place| self.carried(timer, place));
+        let moves = found.moves(|timer, place, entries| self.carried(timer, place, entries));
         if moves.is_empty() {
             return Ok(Before::Unknown);
         }
@@ -212,7 +213,7 @@ impl Waiting {
     }
 
     /// A message as it goes to its own topic.
-    fn delivered(&self, timer: TimerRef, place: TimerPlace) -> Option<TimerMove> {
+    fn delivered(&self, timer: TimerRef, place: TimerPlace, entries: &mut Entries) -> Option<TimerMove> {
         let bytes = self.record(names::TIMER_TOPIC, place)?;
         let waiting = RecordRef::decode(&bytes).ok()?;
         let topic = properties::get(waiting.properties(), name::REAL_TOPIC)?;
@@ -232,7 +233,29 @@ impl Waiting {
         };
         let mut record = BytesMut::new();
         record::encode_with_crc(&message, waiting.stored_body_crc(), &mut record).ok()?;
-        Some(TimerMove::new(timer, self.shared_name(topic), queue, record))
+        let (topic, index) = self.sent_to(topic, place, entries)?;
+        Some(TimerMove::new(timer, Arc::clone(&topic), queue, record).dying_with(topic, index))
+    }
+
+    /// The shared name of a delayed message's topic, and a Raft index at which the topic that the message was sent to existed.
+    ///
+    /// The index of the record's entry is one: a message is stored and carried only while its topic lives. Finding it costs reads
+    /// of the log, so an earlier index is taken where that shows already that today's topic is the older one.
+    fn sent_to(&self, topic: &str, place: TimerPlace, entries: &mut Entries) -> Option<(Arc<str>, u64)> {
+        let pos = LogPos(place.pos);
+        // The store shows a round before the tables do: until then they may have a former topic of this name.
+        if pos < self.tables.applied().end()
+            && let Some(topic) = self.tables.topic(topic)
+        {
+            let of_segment = self.log.segment_start(self.log.layout().base_of(pos)).map(|first| first.index);
+            let earlier = entries.range(..=pos).next_back().map(|(_, index)| *index).max(of_segment);
+            if let Some(index) = earlier.filter(|index| topic.incarnation() <= *index) {
+                return Some((Arc::clone(topic.name()), index));
+            }
+        }
+        let entry = self.log.frame_around(pos).ok()??;
+        entries.insert(entry.pos, entry.index);
+        Some((self.shared_name(topic), entry.index))
     }
 
     /// A topic's name as the tables share it, where they know it.
@@ -241,10 +264,16 @@ impl Waiting {
     }
 
     /// A message as it waits on.
-    fn carried(&self, timer: TimerRef, place: TimerPlace) -> Option<TimerMove> {
+    fn carried(&self, timer: TimerRef, place: TimerPlace, entries: &mut Entries) -> Option<TimerMove> {
         let topic = if timer.is_half() { names::HALF_TOPIC } else { names::TIMER_TOPIC };
         let bytes = self.record(topic, place)?;
-        Some(TimerMove::new(timer, topic.into(), TIMER_QUEUE, BytesMut::from(&bytes[..])))
+        let carried = TimerMove::new(timer, topic.into(), TIMER_QUEUE, BytesMut::from(&bytes[..]));
+        if timer.is_half() {
+            return Some(carried);
+        }
+        let waiting = RecordRef::decode(&bytes).ok()?;
+        let (topic, index) = self.sent_to(properties::get(waiting.properties(), name::REAL_TOPIC)?, place, entries)?;
+        Some(carried.dying_with(topic, index))
     }
 
     /// The record of a message that waits in `topic`.
@@ -272,6 +301,9 @@ impl Waiting {
     }
 }
 
+/// Raft indexes of the entries that were looked up for one page, by log position.
+type Entries = BTreeMap<LogPos, u64>;
+
 /// Messages for one entry.
 #[derive(Default)]
 struct Page {
@@ -290,7 +322,8 @@ impl Page {
         self.timers.len() == MOVED_MAX || self.bytes >= MOVED_BYTES_MAX
     }
 
-    fn moves(&self, of: impl Fn(TimerRef, TimerPlace) -> Option<TimerMove>) -> Vec<TimerMove> {
-        self.timers.iter().filter_map(|(timer, place)| of(*timer, *place)).collect()
+    fn moves(&self, of: impl Fn(TimerRef, TimerPlace, &mut Entries) -> Option<TimerMove>) -> Vec<TimerMove> {
+        let mut entries = Entries::new();
+        self.timers.iter().filter_map(|(timer, place)| of(*timer, *place, &mut entries)).collect()
     }
 }

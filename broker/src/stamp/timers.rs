@@ -80,6 +80,8 @@ pub struct TimerMove {
     pub queue: u32,
     /// Its record for that topic, offsets and store time blank. Empty when it is dropped.
     pub record: BytesMut,
+    /// Of a delayed message: the topic that it was sent to, and a Raft index at which that topic existed.
+    sent_to: Option<(Arc<str>, u64)>,
     /// Set by `admit`.
     queue_offset: u64,
 }
@@ -92,7 +94,12 @@ impl TimerMove {
 
     /// A message that goes to `topic` and `queue` as `record`.
     pub fn new(timer: TimerRef, topic: Arc<str>, queue: u32, record: BytesMut) -> Self {
-        TimerMove { timer, topic, queue, record, queue_offset: 0 }
+        TimerMove { timer, topic, queue, record, sent_to: None, queue_offset: 0 }
+    }
+
+    /// The same, for a message that is dropped if `topic` is gone or was created behind the entry `index`.
+    pub fn dying_with(self, topic: Arc<str>, index: u64) -> Self {
+        TimerMove { sent_to: Some((topic, index)), ..self }
     }
 
     /// A message that goes nowhere.
@@ -275,6 +282,12 @@ fn keep_possible(
         }
         taken += 1;
         len += REF_LEN;
+        if let Some((topic, index)) = &one.sent_to
+            && projection.topics.get(topic).is_none_or(|topic| topic.incarnation > *index)
+        {
+            command.dropped.push(one.timer);
+            return false;
+        }
         let Some(topic) = projection.topics.get_mut(&one.topic) else {
             if !carries {
                 command.dropped.push(one.timer);

@@ -111,6 +111,7 @@ impl Oracle {
             Command::DeleteTopic(delete) => {
                 self.deletions += u64::from(self.topics.remove(&delete.topic).is_some());
                 self.pops.delete(&delete.topic);
+                self.timers.delete(&delete.topic);
             }
             Command::CommitOffsets(commit) => {
                 for OffsetCommit { group, topic, incarnation, queue, offset } in commit.offsets {
@@ -240,7 +241,7 @@ impl Oracle {
         let Command::MoveTimers(timers) = command else { return Err("a transition of something else".to_owned()) };
         for timer in self.timers.end(&timers.dropped)? {
             self.timers.homeless += 1;
-            if self.topics.contains_key(&timer.topic) {
+            if !timer.is_orphan {
                 return Err(format!("message {} is dropped, but topic {} is there", timer.id, timer.topic));
             }
         }

@@ -19,6 +19,8 @@ use ledgermq_protocol::names;
 pub(super) struct WaitingMessage {
     pub(super) id: u64,
     pub(super) topic: String,
+    /// The topic that it was sent to is deleted.
+    pub(super) is_orphan: bool,
     place: TimerPlace,
     half: Option<Half>,
 }
@@ -55,8 +57,13 @@ impl OracleTimers {
         });
         let timer = if is_half { TimerRef::half(pos) } else { TimerRef { due_ms, first_pos: pos } };
         let place = TimerPlace { pos, size: record.len() as u32 };
-        self.waiting.insert(timer, WaitingMessage { id, topic, place, half });
+        self.waiting.insert(timer, WaitingMessage { id, topic, is_orphan: false, place, half });
         Ok(())
+    }
+
+    /// A topic is deleted.
+    pub(super) fn delete(&mut self, topic: &str) {
+        self.waiting.values_mut().for_each(|message| message.is_orphan |= message.topic == topic);
     }
 
     /// Messages whose wait ends.
@@ -98,6 +105,9 @@ impl OracleTimers {
         if (record.store_timestamp_ms() as u64) < timer.due_ms {
             let then = record.store_timestamp_ms();
             return Err(format!("message {id} is delivered at {then}, before its time, {}", timer.due_ms));
+        }
+        if message.is_orphan {
+            return Err(format!("message {id} is delivered to a later topic of the name {}", message.topic));
         }
         self.delivered += 1;
         Ok(())

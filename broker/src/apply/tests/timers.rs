@@ -11,6 +11,7 @@ use super::super::BrokerMachine;
 use super::super::harness::*;
 use crate::command::{Command, DeleteTopic, MoveTimers, PutTopic, TimerRef, TopicSettings, TruncatePrefix};
 use crate::delay::Delay;
+use crate::delay::moves::{Before, Waiting};
 use crate::stamp::{Answer, AutoCreate, Item, Purpose, Sent};
 use crate::store::{Family, Kv, RocksBudget, RocksKv, SimKv, WriteBatch};
 use crate::tables::TimerPlace;
@@ -308,4 +309,39 @@ fn damage_among_what_waits_is_known_to_the_next_start() {
     drop(machine);
     let error = open_kv().err().unwrap();
     assert!(error.is_damage(), "{error}");
+}
+
+/// A topic that is made again gets its own delayed messages only, also when retention has carried all of them behind its creation.
+#[test]
+fn a_delayed_message_dies_with_the_topic_that_it_was_sent_to() {
+    let finder = |machine: &BrokerMachine, log: &Log| Waiting {
+        rows: machine.timers(),
+        log: log.view(),
+        tables: machine.tables(),
+        store_host: "127.0.0.1:2".parse().unwrap(),
+    };
+    for carries in [false, true] {
+        let (mut machine, mut log) = three();
+        log.propose(vec![
+            Item::Command(Command::DeleteTopic(DeleteTopic { topic: "A".into() })),
+            delayed("A", 0, "new", from_template(2), Delay::After(100)),
+            delayed("A", 0, "newer", AutoCreate::No, Delay::After(700)),
+        ]);
+        log.apply_all(&mut machine);
+        if carries {
+            let before = finder(&machine, &log).before(log.last_index(), u64::MAX).unwrap();
+            let Before::Messages(item) = before else { panic!("{before:?}") };
+            log.propose(vec![Item::Timers(item)]);
+            log.apply_all(&mut machine);
+        }
+        log.now_ms = 5_000;
+        let due = finder(&machine, &log).due(TimerRef::default(), log.now_ms).unwrap();
+        log.propose(vec![Item::Timers(due.item.unwrap())]);
+        log.apply_all(&mut machine);
+        let topic = machine.tables().topic("A").unwrap();
+        let units = machine.queues().read(&topic, 0, 0, 9).unwrap();
+        let bodies: Vec<_> = units.iter().map(|unit| log.record_at(unit.physical_offset).body().to_vec()).collect();
+        assert_eq!(bodies, [&b"new"[..], b"newer"]);
+        assert_eq!((topic.messages(), waiting(&machine).len()), (2, 0));
+    }
 }
