@@ -6,6 +6,7 @@ use ledgermq_protocol::lock::{LockBatchRequest, LockBatchResponse};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 
+use super::deletion::delete_topic;
 use super::fixture::*;
 
 fn request(code: i32, client_id: &str, queues: &[(&str, i32)]) -> RemotingCommand {
@@ -64,6 +65,21 @@ async fn a_lock_survives_its_leader() {
         let answer = client.ask(RemotingCommand::request(RequestCode::LOCK_BATCH_MQ, 0).with_body(body)).await;
         assert_ne!(answer.code, 0, "{answer:?}");
     }
+    cluster.stop().await;
+}
+
+/// A lock ends with its topic. The first to ask gets the queue of the new topic, and the former holder's next renewal fails.
+#[tokio::test]
+async fn a_lock_does_not_pass_to_a_topic_that_is_made_again() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    let queue = [("T", 0)];
+    client.produce("T", 0, "old", "").await;
+    assert_eq!(lock(&mut client, "one", &queue).await, named(&queue));
+    assert_eq!(client.ask(delete_topic("T")).await.code, 0);
+    client.produce("T", 0, "new", "").await;
+    assert_eq!(lock(&mut client, "two", &queue).await, named(&queue));
+    assert_eq!(lock(&mut client, "one", &queue).await, []);
     cluster.stop().await;
 }
 
