@@ -4,12 +4,15 @@
 //! Stands behind the raft loop, which hands over only what is committed and locally durable (R6). The state machine
 //! never sees a frame twice, but for the replay at start, which it asks for itself.
 
+mod checkpoints;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
+use self::checkpoints::Checkpoints;
 use crate::background;
 use crate::fs::Fs;
 use crate::group::{ApplyTask, Flush};
@@ -30,7 +33,7 @@ const IDLE_FLUSH: Duration = Duration::from_secs(1);
 /// Bytes of frames after which a round takes no more in, so that readers and the raft loop hear of it in time.
 const ROUND_BYTES_MAX: u64 = 4 << 20;
 
-/// How often the end of a flush is looked for while nothing comes.
+/// How often the end of a flush, or the turn of a checkpoint, is looked for while nothing comes.
 const FLUSH_LOOK: Duration = Duration::from_millis(10);
 
 /// Frames between two rounds of a replay.
@@ -85,13 +88,15 @@ pub struct Applier<M> {
     before: FramePos,
     flushing: Option<Flushing>,
     flush_by: FlushBy,
+    /// Number of flush jobs that have ended.
+    flushes_ended: u64,
 }
 
 impl<M: StateMachine> Applier<M> {
     /// Takes over a state machine at its own position.
     pub fn new(group: GroupId, machine: M) -> Applier<M> {
         let applied = machine.applied().at;
-        Applier { group, machine, applied, before: applied, flushing: None, flush_by: FlushBy::Apply }
+        Applier { group, machine, applied, before: applied, flushing: None, flush_by: FlushBy::Apply, flushes_ended: 0 }
     }
 
     /// Flushes that are due are carried out like this from now on, if the group syncs its log before it commits.
@@ -174,6 +179,10 @@ impl<M: StateMachine> Applier<M> {
         }
         // As much has come again since the last one began: the disk has to catch up, or a start would take ever longer.
         self.end_flush()?;
+        self.begin_flush()
+    }
+
+    fn begin_flush(&mut self) -> Result<(), ApplyError> {
         if self.flush_by == FlushBy::Apply {
             return self.machine.flush();
         }
@@ -215,6 +224,7 @@ impl<M: StateMachine> Applier<M> {
             Some(Flushing::Planned(job)) => job()?,
         }
         self.machine.flushed();
+        self.flushes_ended += 1;
         Ok(())
     }
 
@@ -246,11 +256,20 @@ impl<M: StateMachine> Applier<M> {
     /// # Errors
     /// [`ApplyError`]: the store failed.
     pub fn checkpoint(&mut self, dir: &Path, first: FirstFrame) -> Result<Option<Checkpoint>, ApplyError> {
+        self.begin_checkpoint(dir, first)?.map(|finish| finish()).transpose()
+    }
+
+    /// Fixes the content of a checkpoint. The function that it returns makes the files, on any thread.
+    fn begin_checkpoint(
+        &mut self,
+        dir: &Path,
+        first: FirstFrame,
+    ) -> Result<Option<impl FnOnce() -> Result<Checkpoint, ApplyError> + use<M>>, ApplyError> {
         self.end_flush()?;
-        let files = self.machine.checkpoint(dir)?;
+        let job = self.machine.begin_checkpoint(dir)?;
         let AppliedState { at, membership } = self.machine.applied();
         let at = if plant::on(Bug::SnapshotStateAhead) && self.before.index > 0 { self.before } else { at };
-        Ok(files.map(|files| Checkpoint { first, at, membership, files }))
+        Ok(job.map(|job| move || Ok(Checkpoint { first, at, membership, files: job()? })))
     }
 
     /// Makes everything applied durable.
@@ -271,15 +290,19 @@ pub(crate) fn run<M: StateMachine>(
     mut report: impl FnMut(usize, FramePos, LogPos),
 ) -> Result<Vec<Applier<M>>, (GroupId, ApplyError)> {
     let mut rounds: Vec<ApplyTask> = appliers.iter().map(|_| ApplyTask { frames: Vec::new(), restore: None }).collect();
+    let mut checkpoints: Vec<Checkpoints> = appliers.iter().map(|_| Checkpoints::default()).collect();
     loop {
-        let flushes = appliers.iter().any(Applier::is_flushing);
-        let request = match requests.recv(Some(if flushes { FLUSH_LOOK } else { IDLE_FLUSH })) {
+        let waits = appliers.iter().any(Applier::is_flushing) || checkpoints.iter().any(Checkpoints::is_ordered);
+        let request = match requests.recv(Some(if waits { FLUSH_LOOK } else { IDLE_FLUSH })) {
             Ok(first) => gather(first, requests, &mut rounds),
             Err(error) => Some(Err(error)),
         };
         for (slot, applier) in appliers.iter_mut().enumerate().filter(|(_, applier)| applier.has_flushed()) {
             applier.end_flush().map_err(|error| (applier.group, error))?;
             report(slot, applier.applied, applier.machine.keep_from());
+        }
+        for (checkpoints, applier) in checkpoints.iter_mut().zip(&mut appliers) {
+            checkpoints.go_on(applier).map_err(|error| (applier.group, error))?;
         }
         for (slot, round) in rounds.iter_mut().enumerate().filter(|(_, round)| !round.frames.is_empty()) {
             let applier = &mut appliers[slot];
@@ -290,25 +313,19 @@ pub(crate) fn run<M: StateMachine>(
         let Some(request) = request else { continue };
         match request {
             Ok(ApplyRequest::Apply(slot, task)) => {
+                // A snapshot takes the place of the state that the checkpoint is made from.
+                checkpoints[slot].give_up();
                 let applier = &mut appliers[slot];
                 let at = applier.run(&task).map_err(|error| (applier.group, error))?;
                 report(slot, at, applier.machine.keep_from());
             }
             Ok(ApplyRequest::Checkpoint(slot, giver, first, done)) => {
                 let applier = &mut appliers[slot];
-                let made = match giver.prepare() {
-                    Ok(()) => applier.checkpoint(giver.folder(), first).map_err(|error| (applier.group, error))?,
-                    Err(error) => {
-                        tracing::error!(group = %applier.group, %error, "cannot make room for a checkpoint");
-                        None
-                    }
-                };
-                done(made);
+                checkpoints[slot].order(applier, giver, first, done).map_err(|error| (applier.group, error))?;
             }
-            Ok(ApplyRequest::DropCheckpoint(giver)) => {
-                if let Err(error) = giver.take_back() {
-                    tracing::warn!(folder = %giver.folder().display(), %error, "cannot remove a checkpoint");
-                }
+            Ok(ApplyRequest::DropCheckpoint(slot, giver)) => {
+                let applier = &appliers[slot];
+                checkpoints[slot].remove(applier, giver).map_err(|error| (applier.group, error))?;
             }
             Ok(ApplyRequest::Digest(slot, answer)) => {
                 let applier = &appliers[slot];
@@ -321,7 +338,10 @@ pub(crate) fn run<M: StateMachine>(
                     applier.begin_due_flush().map_err(|error| (applier.group, error))?;
                 }
             }
-            Ok(ApplyRequest::Stop) | Err(Nothing::Ended) => return Ok(appliers),
+            Ok(ApplyRequest::Stop) | Err(Nothing::Ended) => {
+                checkpoints.iter_mut().for_each(Checkpoints::give_up);
+                return Ok(appliers);
+            }
         }
     }
 }

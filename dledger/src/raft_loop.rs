@@ -203,7 +203,7 @@ pub(crate) enum ApplyRequest {
     Digest(usize, oneshot::Sender<Result<(u64, u64), String>>),
     /// Makes a checkpoint; what it consists of goes to the function.
     Checkpoint(usize, Arc<Giver>, FirstFrame, CheckpointDone),
-    DropCheckpoint(Arc<Giver>),
+    DropCheckpoint(usize, Arc<Giver>),
     Stop,
 }
 

@@ -226,6 +226,9 @@ pub enum ApplyError {
 /// The part of a flush that waits for the disk. When it fails the replica stops.
 pub type FlushJob = Box<dyn FnOnce() -> Result<(), ApplyError> + Send>;
 
+/// The part of a checkpoint that takes long. It returns the files of the checkpoint.
+pub type CheckpointJob = Box<dyn FnOnce() -> Result<Vec<CheckpointFile>, ApplyError> + Send>;
+
 /// What committed frames change. `apply` is a pure function of frames and earlier state: no clock, no randomness, no
 /// local config, no map order, so that replay and every replica end in the same state.
 pub trait StateMachine: Send + 'static {
@@ -283,6 +286,15 @@ pub trait StateMachine: Send + 'static {
     fn checkpoint(&mut self, dir: &Path) -> Result<Option<Vec<CheckpointFile>>, ApplyError> {
         let _ = dir;
         Ok(None)
+    }
+
+    /// Begins the same, and leaves the work for each file to the job that it returns. The job runs on any thread. Rounds and flushes
+    /// go on meanwhile and must not change the copy; no [`StateMachine::restore`] comes in between.
+    ///
+    /// # Errors
+    /// [`ApplyError`]: the store failed.
+    fn begin_checkpoint(&mut self, dir: &Path) -> Result<Option<CheckpointJob>, ApplyError> {
+        Ok(self.checkpoint(dir)?.map(|files| Box::new(|| Ok(files)) as CheckpointJob))
     }
 
     /// Takes over the copy in `dir` in place of the state here, for everybody who holds a part of it, and works on in that folder

@@ -55,7 +55,10 @@ impl BrokerMachine {
         }
         let runs_from = self.index.forget_before(kept.pos, &mut self.batch);
         self.write_batch(at)?;
-        let given_up = gives_up.then(|| GivenUp { raised: self.take_raised(), runs_from });
+        // A checkpoint needs the queue files as they are until it has linked them. A later flush removes and punches them.
+        let is_linking = Arc::get_mut(&mut self.linking).is_none();
+        let given_up =
+            gives_up.then(|| GivenUp { raised: if is_linking { Vec::new() } else { self.take_raised() }, runs_from });
         let queues_synced = at.max(self.queues_synced);
         let needs_nothing = gives_up && self.needs_nothing_before(queues_synced, kept);
         self.flushing =
@@ -66,7 +69,7 @@ impl BrokerMachine {
             queues: self.queues.clone(),
             at,
             is_news: at > self.queues_synced,
-            dropped: std::mem::take(&mut self.dropped),
+            dropped: if is_linking { Vec::new() } else { std::mem::take(&mut self.dropped) },
             given_up,
         };
         Ok(Box::new(move || job.run()))

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use ledgermq_dledger::log::LogView;
 use ledgermq_dledger::{
-    AppliedState, ApplyError, CheckpointFile, FlushJob, Frame, FrameKind, FramePos, LogPos, Membership, StateMachine,
+    AppliedState, ApplyError, CheckpointFile, CheckpointJob, FlushJob, Frame, FrameKind, FramePos, LogPos, Membership,
+    StateMachine,
 };
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
@@ -94,6 +95,8 @@ pub struct BrokerMachine {
     pub(super) raised_before: usize,
     /// See [`StateMachine::keep_from`].
     pub(super) released: u64,
+    /// The job of a checkpoint holds a clone until it has linked all queue files.
+    pub(super) linking: Arc<()>,
     /// The flush under way.
     pub(super) flushing: Option<Flushing>,
     /// Bytes of log since the last flush began.
@@ -422,8 +425,11 @@ impl StateMachine for BrokerMachine {
     }
 
     fn checkpoint(&mut self, dir: &Path) -> Result<Option<Vec<CheckpointFile>>, ApplyError> {
-        self.flush()?;
-        self.make_checkpoint(dir).map(Some)
+        self.start_checkpoint(dir)?().map(Some)
+    }
+
+    fn begin_checkpoint(&mut self, dir: &Path) -> Result<Option<CheckpointJob>, ApplyError> {
+        self.start_checkpoint(dir).map(Some)
     }
 
     fn restore(&mut self, dir: &Path) -> Result<(), ApplyError> {

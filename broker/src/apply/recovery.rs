@@ -95,6 +95,7 @@ impl BrokerMachine {
             raised: Vec::new(),
             raised_before: 0,
             released: 0,
+            linking: Arc::default(),
             flushing: None,
             unflushed_bytes: 0,
             flush_bytes,

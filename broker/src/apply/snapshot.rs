@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ledgermq_dledger::{ApplyError, CheckpointFile};
+use ledgermq_dledger::{ApplyError, CheckpointFile, CheckpointJob, StateMachine};
 
 use super::UNIT_LEN;
 use super::live::LiveTopic;
@@ -30,30 +30,33 @@ impl BrokerMachine {
         self.reopen = Some(reopen);
     }
 
-    pub(super) fn make_checkpoint(&mut self, dir: &Path) -> Result<Vec<CheckpointFile>, ApplyError> {
+    /// Copies the store and notes the ends of the queues. The job links their files.
+    pub(super) fn start_checkpoint(&mut self, dir: &Path) -> Result<CheckpointJob, ApplyError> {
+        self.flush()?;
         let at = self.position;
         let names =
             self.kv.checkpoint(&*self.queues.fs(), &dir.join(KV_DIR)).map_err(|error| self.store_failed(at, &error))?;
         let in_kv = |(name, size)| CheckpointFile { name: format!("{KV_DIR}/{name}"), from: 0, size };
         let mut files: Vec<CheckpointFile> = names.into_iter().map(in_kv).collect();
         let to = dir.join(QUEUES_DIR);
-        let mut topics: Vec<&LiveTopic> = self.live.topics.values().collect();
-        topics.sort_unstable_by(|one, other| one.topic.key().cmp(other.topic.key()));
-        for live in topics {
-            for (queue, (min, next)) in live.min.iter().zip(&live.next).enumerate() {
-                if min == next {
-                    continue;
+        let ends = |live: &LiveTopic| (live.topic.key().clone(), live.min.clone(), live.next.clone());
+        let mut topics: Vec<_> = self.live.topics.values().filter(|live| live.min != live.next).map(ends).collect();
+        let (queues, linking) = (self.queues.clone(), Arc::clone(&self.linking));
+        Ok(Box::new(move || {
+            topics.sort_unstable();
+            for (topic, min, next) in topics {
+                for (queue, (min, next)) in min.iter().zip(&next).enumerate().filter(|(_, (min, next))| min != next) {
+                    let name = queues.link(&topic, queue as u32, &to).map_err(|error| queue_failed(at, &error))?;
+                    files.push(CheckpointFile {
+                        name: format!("{QUEUES_DIR}/{name}"),
+                        from: min * UNIT_LEN as u64,
+                        size: next * UNIT_LEN as u64,
+                    });
                 }
-                let linked = self.queues.link(live.topic.key(), queue as u32, &to);
-                let name = linked.map_err(|error| queue_failed(at, &error))?;
-                files.push(CheckpointFile {
-                    name: format!("{QUEUES_DIR}/{name}"),
-                    from: min * UNIT_LEN as u64,
-                    size: next * UNIT_LEN as u64,
-                });
             }
-        }
-        Ok(files)
+            drop(linking);
+            Ok(files)
+        }))
     }
 
     pub(super) fn take_over(&mut self, dir: &Path) -> Result<(), ApplyError> {

@@ -1,6 +1,8 @@
 //! A snapshot from one disk to another, without Raft: what arrives, what damage and interruptions do, and every moment at which
 //! an installation can end.
 
+mod beside_apply;
+
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -126,7 +126,7 @@ impl SnapshotWork {
     /// What to ask the apply thread.
     pub(crate) fn checkpoint(&self, slot: usize, order: CheckpointOrder) -> ApplyRequest {
         let giver = Arc::clone(&self.giver);
-        let CheckpointOrder::Make(first) = order else { return ApplyRequest::DropCheckpoint(giver) };
+        let CheckpointOrder::Make(first) = order else { return ApplyRequest::DropCheckpoint(slot, giver) };
         let (events, group) = (self.events.clone(), self.meta.identity.group);
         let to_publish = Arc::clone(&giver);
         ApplyRequest::Checkpoint(

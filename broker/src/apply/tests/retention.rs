@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ledgermq_dledger::fs::{Fs, OpenMode};
 use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{FRAME_HEADER_LEN, FrameKind, LogPos, StateMachine};
 
 use super::super::harness::*;
 use super::super::{BrokerMachine, UNIT_LEN, Unit};
-use crate::command::{Command, TruncatePrefix};
+use crate::command::{Command, DeleteTopic, TruncatePrefix};
+use crate::stamp::Item;
 use crate::store::{Family, Kv, SimKv};
 use crate::tables::Kept;
 
@@ -166,4 +168,29 @@ fn a_place_behind_the_command_is_refused() {
     log.append(FrameKind::Command, 0, command.encode());
     let error = machine.apply(log.frames.last().unwrap()).unwrap_err().to_string();
     assert!(error.contains("gives up the log before entry"), "{error}");
+}
+
+/// Apply goes on while another thread links the files of a checkpoint. The checkpoint must get them as they were at its begin.
+#[test]
+fn a_flush_spares_the_files_that_a_checkpoint_is_still_to_link() {
+    let (fs, kv) = (SimFs::new(), Arc::new(SimKv::new(0)) as Arc<dyn Kv>);
+    let (mut machine, mut log) = filled(&fs, &kv);
+    let units = machine.queues().read(&machine.tables().topic("A").unwrap(), 1, 0, 99).unwrap();
+    let dir = Path::new("/data/checkpoint");
+    fs.create_dir_all(dir).unwrap();
+    let job = machine.begin_checkpoint(dir).unwrap().unwrap();
+    assert_eq!(fs.list(dir).unwrap(), ["kv"], "apply links no queue");
+    log.propose(vec![send("A", 1, &["later"], "", from_template(4))]);
+    give_up_before(&mut log, &mut machine, 58);
+    machine.flush().unwrap();
+    log.propose(vec![Item::Command(Command::DeleteTopic(DeleteTopic { topic: "A".into() }))]);
+    log.apply_all(&mut machine);
+    machine.flush().unwrap();
+
+    let file = job().unwrap().pop().unwrap();
+    let mut bytes = vec![0; file.size as usize];
+    fs.open(&dir.join(file.name), OpenMode::Read).unwrap().read_at(&mut bytes, file.from).unwrap();
+    assert_eq!(bytes, units.iter().flat_map(Unit::encode).collect::<Vec<_>>());
+    machine.flush().unwrap();
+    assert_eq!(fs.list(&config().queues_dir).unwrap(), [""; 0], "the next flush removes the deleted topic");
 }

@@ -1,0 +1,122 @@
+//! Makes and removes the checkpoints of one group beside the apply thread. A state may have a million files, and that thread works
+//! for all groups of the node.
+//!
+//! ```text
+//! apply thread:   order ---------- rounds go on ---------- fix the content ---- rounds go on ---->
+//! other threads:    '--> remove the old checkpoint; flush --'      '--> link the files --> done
+//! ```
+
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+
+use super::{Applier, FlushBy};
+use crate::log::meta::FirstFrame;
+use crate::node::AbortOnPanic;
+use crate::raft_loop::CheckpointDone;
+use crate::seam::{ApplyError, StateMachine};
+use crate::snapshot::Giver;
+
+/// The work on one group's checkpoint folder.
+#[derive(Default)]
+pub(super) struct Checkpoints {
+    /// The thread of the last step; it returns whether the step succeeded. Each thread first waits for the one before it.
+    step: Option<JoinHandle<bool>>,
+    order: Option<Order>,
+}
+
+/// A checkpoint that waits for its empty folder and for a flush.
+struct Order {
+    giver: Arc<Giver>,
+    first: FirstFrame,
+    done: CheckpointDone,
+    /// What [`Applier::flushes_ended`] must reach.
+    flushes_ended: u64,
+}
+
+impl Checkpoints {
+    /// Whether [`Self::go_on`] has something to wait for.
+    pub(super) fn is_ordered(&self) -> bool {
+        self.order.is_some()
+    }
+
+    /// Begins a checkpoint in place of the last one.
+    pub(super) fn order<M: StateMachine>(
+        &mut self,
+        applier: &mut Applier<M>,
+        giver: Arc<Giver>,
+        first: FirstFrame,
+        done: CheckpointDone,
+    ) -> Result<(), ApplyError> {
+        // The machine flushes on the apply thread when it fixes the content. This flush leaves little for that one.
+        if applier.flush_by == FlushBy::Thread && !applier.is_flushing() {
+            applier.begin_flush()?;
+        }
+        let to_prepare = Arc::clone(&giver);
+        self.start(applier, "make room for", move || to_prepare.prepare())?;
+        let flushes_ended = applier.flushes_ended + u64::from(applier.is_flushing());
+        self.order = Some(Order { giver, first, done, flushes_ended });
+        Ok(())
+    }
+
+    /// Fixes the content of the ordered checkpoint, once nothing is left to wait for. Called between two rounds.
+    pub(super) fn go_on<M: StateMachine>(&mut self, applier: &mut Applier<M>) -> Result<(), ApplyError> {
+        let is_ready = |order: &mut Order| {
+            applier.flushes_ended >= order.flushes_ended && self.step.as_ref().is_some_and(JoinHandle::is_finished)
+        };
+        let Some(Order { giver, first, done, .. }) = self.order.take_if(is_ready) else { return Ok(()) };
+        let has_folder = join(self.step.take());
+        let begun = if has_folder { applier.begin_checkpoint(giver.folder(), first)? } else { None };
+        let Some(finish) = begun else {
+            done(None);
+            return Ok(());
+        };
+        self.start(applier, "make", move || match finish() {
+            Ok(checkpoint) => {
+                done(Some(checkpoint));
+                Ok(())
+            }
+            Err(error) => {
+                done(None);
+                Err(error)
+            }
+        })
+    }
+
+    /// Removes the checkpoint.
+    pub(super) fn remove<M>(&mut self, applier: &Applier<M>, giver: Arc<Giver>) -> Result<(), ApplyError> {
+        self.start(applier, "remove", move || giver.take_back())
+    }
+
+    /// Waits until no thread works in the folder. A checkpoint whose content is not fixed yet is not made.
+    pub(super) fn give_up(&mut self) {
+        join(self.step.take());
+        if let Some(order) = self.order.take() {
+            (order.done)(None);
+        }
+    }
+
+    fn start<M, E: std::fmt::Display>(
+        &mut self,
+        applier: &Applier<M>,
+        verb: &'static str,
+        step: impl FnOnce() -> Result<(), E> + Send + 'static,
+    ) -> Result<(), ApplyError> {
+        assert!(self.order.is_none(), "a group orders nothing while its checkpoint is being made");
+        let (before, group) = (self.step.take(), applier.group);
+        let spawned = Builder::new().name("checkpoint".into()).spawn(move || {
+            let _guard = AbortOnPanic;
+            join(before);
+            step().inspect_err(|error| tracing::error!(%group, %error, "cannot {verb} a checkpoint")).is_ok()
+        });
+        self.step = Some(spawned.map_err(|error| ApplyError::Store {
+            index: applier.applied.index,
+            place: "a thread for a checkpoint".to_owned(),
+            reason: error.to_string(),
+        })?);
+        Ok(())
+    }
+}
+
+fn join(step: Option<JoinHandle<bool>>) -> bool {
+    step.is_none_or(|step| step.join().expect("a panic ends the process"))
+}

@@ -1,0 +1,88 @@
+//! A checkpoint is made and removed while the apply thread goes on.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+
+use super::{GROUP, bed, giver};
+use crate::apply::{self, Applier, FlushBy};
+use crate::group::{ApplyTask, Flush};
+use crate::queue::queue;
+use crate::raft_loop::ApplyRequest;
+use crate::seam::{AppliedState, ApplyError, CheckpointJob, Membership, StateMachine};
+use crate::types::{Frame, FrameKind, FramePos};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A machine whose checkpoint tells of its begin, and then takes as long as the test likes.
+struct Slow {
+    at: FramePos,
+    begun: Sender<()>,
+    may_end: Receiver<()>,
+}
+
+impl StateMachine for Slow {
+    fn applied(&self) -> AppliedState {
+        AppliedState { at: self.at, membership: None }
+    }
+    fn replay_from(&self) -> u64 {
+        self.at.index
+    }
+    fn apply(&mut self, _frame: &Frame) -> Result<(), ApplyError> {
+        Ok(())
+    }
+    fn commit_round(&mut self, applied: FramePos, _membership: Option<&Membership>) -> Result<(), ApplyError> {
+        self.at = applied;
+        Ok(())
+    }
+    fn flush(&mut self) -> Result<(), ApplyError> {
+        Ok(())
+    }
+    fn flush_due(&self) -> bool {
+        false
+    }
+    fn digest(&self) -> Result<u64, ApplyError> {
+        Ok(0)
+    }
+    fn begin_checkpoint(&mut self, _dir: &Path) -> Result<Option<CheckpointJob>, ApplyError> {
+        let (begun, may_end) = (self.begun.clone(), self.may_end.clone());
+        Ok(Some(Box::new(move || {
+            begun.send(()).unwrap();
+            let _ = may_end.recv();
+            Ok(Vec::new())
+        })))
+    }
+}
+
+/// The apply thread works for all groups of a node. The files of 50,000 queues would stop it for seconds.
+#[test]
+fn rounds_go_on_while_a_checkpoint_is_made() {
+    let mut bed = bed(1, 200);
+    let (giver, manifest) = giver(&mut bed);
+    let giver = Arc::new(giver);
+    let ((begun, has_begun), (end, may_end)) = (bounded(1), bounded(1));
+    let mut applier = Applier::new(GROUP, Slow { at: manifest.tail, begun, may_end });
+    applier.flush_by(FlushBy::Thread, Flush::Sync);
+    let ((requests, requested), (report, reports), (done, made)) = (queue(), unbounded(), unbounded());
+    let applying =
+        std::thread::spawn(move || apply::run(&requested, vec![applier], |_, at, _| report.send(at).unwrap()));
+    let ask = |request| assert!(requests.send(request).is_ok());
+
+    let done = Box::new(move |checkpoint| drop(done.send(checkpoint)));
+    ask(ApplyRequest::Checkpoint(0, Arc::clone(&giver), manifest.first, done));
+    has_begun.recv_timeout(PATIENCE).unwrap();
+    assert_eq!(bed.fs.list(giver.folder()).unwrap(), [""; 0], "the former checkpoint is removed first");
+    let next = FramePos { index: manifest.tail.index + 1, ..manifest.tail };
+    let frame = Frame { at: next, kind: FrameKind::Noop, records: 0, payload: bytes::Bytes::new() };
+    ask(ApplyRequest::Apply(0, ApplyTask { frames: vec![(frame, None)], restore: None }));
+    while reports.recv_timeout(PATIENCE).expect("the round is applied") != next {}
+    end.send(()).unwrap();
+    assert_eq!(made.recv_timeout(PATIENCE).unwrap().unwrap().at, manifest.tail);
+
+    ask(ApplyRequest::DropCheckpoint(0, Arc::clone(&giver)));
+    ask(ApplyRequest::Stop);
+    assert!(applying.join().unwrap().is_ok());
+    assert!(!bed.fs.try_exists(giver.folder()).unwrap());
+}
