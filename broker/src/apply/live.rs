@@ -51,6 +51,8 @@ pub(super) struct LiveTopic {
     pub(super) min: Vec<u64>,
     /// Where the message at that offset lies, as far as somebody has looked; else 0. Saves a read per queue and truncation.
     pub(super) min_pos: Vec<u64>,
+    /// Where the last message lies; `u64::MAX` until one has come since the start. A queue that is given up whole then costs no read.
+    pub(super) last_pos: Vec<u64>,
     /// Where in the round's list of queues each queue stands; [`UNTOUCHED`] when it has no new message.
     pub(super) touched: Vec<usize>,
 }
@@ -63,7 +65,8 @@ impl LiveTopic {
         let next: Vec<u64> = (0..topic.queue_count()).map(|queue| topic.next_offset(queue)).collect();
         let min: Vec<u64> = (0..topic.queue_count()).map(|queue| topic.min_offset(queue)).collect();
         let (min_pos, touched) = (vec![0; next.len()], vec![UNTOUCHED; next.len()]);
-        LiveTopic { topic, next, min, min_pos, touched }
+        let last_pos = vec![u64::MAX; next.len()];
+        LiveTopic { topic, next, min, min_pos, last_pos, touched }
     }
 }
 
@@ -130,6 +133,7 @@ impl Live {
                 live.next.resize(queues, 0);
                 live.min.resize(queues, 0);
                 live.min_pos.resize(queues, 0);
+                live.last_pos.resize(queues, u64::MAX);
                 live.touched.resize(queues, UNTOUCHED);
                 live.topic.clone()
             }

@@ -197,6 +197,10 @@ impl BrokerMachine {
             let next = next.unwrap_or_else(|| panic!("entry {index}: topic {} has no queue {queue}", record.topic()));
             assert_eq!(queue_offset, *next, "entry {index}: {}/{queue} has a gap or a double", record.topic());
             *next += 1;
+            live.last_pos[queue as usize] = physical_offset;
+            if live.min[queue as usize] == queue_offset {
+                live.min_pos[queue as usize] = physical_offset;
+            }
             let last = self.live.last_store_ms;
             assert!(store_ms >= last, "entry {index}: store time {store_ms} is before {last}");
             self.live.last_store_ms = store_ms;

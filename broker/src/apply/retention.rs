@@ -48,9 +48,12 @@ impl BrokerMachine {
                 if live.min[at] == live.next[at] || live.min_pos[at] >= kept.pos {
                     continue;
                 }
-                let found = self.first_from(&key, queue, kept.pos);
+                let goes_whole = live.last_pos[at] < kept.pos;
+                let found = if goes_whole { Ok((live.next[at], 0)) } else { self.first_from(&key, queue, kept.pos) };
                 let (mut first, mut pos) = found.map_err(|error| queue_failed(index, &error))?;
-                if let Some(log) = &log {
+                if let Some(log) = &log
+                    && !goes_whole
+                {
                     checked += 1;
                     let whole = self.is_whole_around(log, &key, queue, first, checked <= VERIFIED_QUEUES_MAX);
                     if !whole.map_err(|error| queue_failed(index, &error))? {

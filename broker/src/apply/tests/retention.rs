@@ -194,3 +194,16 @@ fn a_flush_spares_the_files_that_a_checkpoint_is_still_to_link() {
     machine.flush().unwrap();
     assert_eq!(fs.list(&config().queues_dir).unwrap(), [""; 0], "the next flush removes the deleted topic");
 }
+
+/// Of very many queues most have few messages. Apply must not open all their files for a truncation.
+#[test]
+fn queues_that_go_or_stay_whole_cost_no_read() {
+    let (mut machine, mut log) = filled(&SimFs::new(), &(Arc::new(SimKv::new(0)) as Arc<dyn Kv>));
+    log.propose(vec![send("A", 2, &["young"], "", from_template(4))]);
+    log.apply_all(&mut machine);
+    // This closes all files.
+    machine.queues.move_to(config().queues_dir);
+    give_up_before(&mut log, &mut machine, 60);
+    let topic = machine.tables().topic("A").unwrap();
+    assert_eq!(([0, 1, 2].map(|queue| topic.min_offset(queue)), machine.queues.open_files()), ([30, 30, 0], 0));
+}
