@@ -1,7 +1,7 @@
 //! LEDGER_WATCH_ROUTE: a route, once it differs from what the asker has. How our client learns of a new leader in milliseconds.
 //!
 //! A watch that cannot be answered yet is a task that waits for the table's next change; there is a bound on their number, over
-//! all and per connection. It holds no lock and no snapshot while it waits.
+//! all and per connection. It holds no lock, no snapshot and no bytes of its request while it waits.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,7 +45,9 @@ pub(super) fn watch(server: &Arc<Server>, peer: &Arc<Peer>, request: RemotingCom
     if let Ok(place) = place {
         place.forget();
     }
-    tokio::spawn(hold(Arc::clone(server), Arc::clone(peer), request, asked));
+    // The answer needs only the request's id and encoding. Its body and fields count against no budget from here on.
+    let stub = RemotingCommand::request(request.code, request.opaque).with_serialize(request.serialize);
+    tokio::spawn(hold(Arc::clone(server), Arc::clone(peer), stub, asked));
 }
 
 async fn hold(server: Arc<Server>, peer: Arc<Peer>, request: RemotingCommand, asked: Asked) {

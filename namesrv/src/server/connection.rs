@@ -150,7 +150,13 @@ fn next_request(
     limits: &FrameLimits,
     outbox: &Outbox,
 ) -> Result<Option<Option<RemotingCommand>>, FrameError> {
-    match frame::decode(buf, limits) {
+    let len_before = buf.len();
+    let decoded = frame::decode(buf, limits);
+    if len_before - buf.len() > SMALL_FRAME_LEN {
+        // The rest shares the frame's allocation, and would keep it for as long as the connection lives.
+        *buf = BytesMut::from(&buf[..]);
+    }
+    match decoded {
         Ok(None) => Ok(None),
         // We ask our peers nothing, so a response belongs to nobody.
         Ok(Some(command)) if command.is_response() => Ok(Some(None)),
@@ -165,5 +171,33 @@ fn next_request(
             Ok(Some(None))
         }
         Err(lost) => Err(lost),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ledgermq_protocol::extension::{code, field};
+
+    use super::*;
+    use crate::NamesrvConfig;
+
+    /// Would break: the bound on memory. Each parked watch and each idle connection could keep 16 MiB.
+    #[tokio::test]
+    async fn nothing_keeps_a_large_request_after_it_was_handled() {
+        let server = Arc::new(Server::new(NamesrvConfig::default(), tokio::sync::watch::channel(false).1));
+        let (outbox, _queued) = outbox::outbox(1 << 20);
+        let (id, listener) = (1, ListenerId::USUAL);
+        let peer = Arc::new(Peer { id, listener, outbox, is_broker: false.into(), watches: 0.into() });
+        let watch = RemotingCommand::request(code::LEDGER_WATCH_ROUTE, 1).with_ext(field::TOPIC, "T");
+        let mut buf = BytesMut::new();
+        frame::encode(&watch.with_body(vec![0; 1 << 20]), &mut buf).unwrap();
+        buf.extend_from_slice(b"next");
+
+        let request = next_request(&mut buf, &FrameLimits::default(), &peer.outbox).unwrap().flatten().unwrap();
+        let body = request.body.clone();
+        handler::handle(&server, &peer, request);
+        assert_eq!(peer.watches.load(std::sync::atomic::Ordering::Acquire), 1, "the watch is parked");
+        assert!(body.is_unique(), "the watch or the read buffer keeps the frame");
+        assert_eq!(&buf[..], b"next");
     }
 }
