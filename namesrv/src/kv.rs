@@ -13,8 +13,14 @@ pub const NAME_LEN_MAX: usize = 255;
 /// Longest value in bytes.
 pub const VALUE_LEN_MAX: usize = 4_096;
 
-/// Bytes of all namespaces, keys and values together.
+/// Bytes of memory that the table may take.
 pub const BYTES_MAX: usize = 8 << 20;
+
+/// Memory of a key beside its text: two `String`s in a half-full B-tree node, and the allocator's rounding.
+const KEY_OVERHEAD_BYTES: usize = 128;
+
+/// Memory of a namespace beside its keys: its own entry, and a first B-tree node with room for 11 keys.
+const NAMESPACE_OVERHEAD_BYTES: usize = 700;
 
 /// Why nothing was stored.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -57,7 +63,8 @@ impl KvConfig {
             return Err(KvError::Value(value.len()));
         }
         let old = self.get(&namespace, &key).map_or(0, |old| size(&namespace, &key, old));
-        let bytes = self.bytes - old + size(&namespace, &key, &value);
+        let new_namespace = if self.namespaces.contains_key(&namespace) { 0 } else { NAMESPACE_OVERHEAD_BYTES };
+        let bytes = self.bytes - old + size(&namespace, &key, &value) + new_namespace;
         if bytes > BYTES_MAX {
             return Err(KvError::Full);
         }
@@ -84,13 +91,14 @@ impl KvConfig {
         }
         if keys.is_empty() {
             self.namespaces.remove(namespace);
+            self.bytes -= NAMESPACE_OVERHEAD_BYTES;
         }
     }
 }
 
 /// What an entry counts.
 fn size(namespace: &str, key: &str, value: &str) -> usize {
-    namespace.len() + key.len() + value.len()
+    namespace.len() + key.len() + value.len() + KEY_OVERHEAD_BYTES
 }
 
 #[cfg(test)]
@@ -127,9 +135,18 @@ mod tests {
         assert_eq!(put(&mut kv, "N", "k", &"v".repeat(4_097)), Err(KvError::Value(4_097)));
         let value = "v".repeat(VALUE_LEN_MAX);
         let taken = (0..10_000).take_while(|n| put(&mut kv, "N", &format!("{n:04}"), &value).is_ok()).count();
-        assert_eq!(taken, BYTES_MAX / (VALUE_LEN_MAX + 5));
+        assert_eq!(taken, (BYTES_MAX - NAMESPACE_OVERHEAD_BYTES) / (VALUE_LEN_MAX + 5 + KEY_OVERHEAD_BYTES));
         assert_eq!(put(&mut kv, "N", "9999", &value), Err(KvError::Full));
         assert_eq!(put(&mut kv, "N", "0000", &value), Ok(()), "in place of what is there");
         assert!(kv.get("N", "9999").is_none() && kv.bytes <= BYTES_MAX);
+    }
+
+    /// Would break: the bound on memory. A namespace with one tiny key was measured at 757 bytes.
+    #[test]
+    fn tiny_entries_count_with_their_overhead() {
+        let mut kv = KvConfig::default();
+        assert!((0..BYTES_MAX / 757).any(|n| put(&mut kv, &n.to_string(), "k", "") == Err(KvError::Full)));
+        let mut kv = KvConfig::default();
+        assert!((0..100_000).any(|n| put(&mut kv, "N", &n.to_string(), "") == Err(KvError::Full)));
     }
 }
