@@ -22,8 +22,10 @@ use crate::leader::{ClaimRefused, Epoch, GroupName, LeaderSlot};
 use crate::liveness::{ConnectionId, LiveTable, MemberKey};
 use crate::readiness::Readiness;
 use snapshot::RouteSnapshot;
+use watchers::{TopicWatch, Watchers};
 
 pub mod snapshot;
+mod watchers;
 
 /// How many members one broker name may have: far above any Raft group.
 const MEMBERS_PER_NAME_MAX: usize = 64;
@@ -225,7 +227,7 @@ pub struct RouteTable {
     /// come back when its successors seem dead to this name server. At most `members_max` names; beyond that one is forgotten.
     last_terms: BTreeMap<String, (Uuid, u64)>,
     readiness: Readiness,
-    generation: u64,
+    watchers: Watchers,
 }
 
 impl RouteTable {
@@ -240,13 +242,13 @@ impl RouteTable {
             read_only: BTreeSet::new(),
             last_terms: BTreeMap::new(),
             readiness: Readiness::new(limits.ready_max_ms),
-            generation: 0,
+            watchers: Watchers::default(),
         }
     }
 
-    /// Goes up with every change that any route or cluster answer shows.
-    pub fn generation(&self) -> u64 {
-        self.generation
+    /// Begins to watch the route of a topic, which need not exist yet.
+    pub(crate) fn watch(&self, topic: &str) -> TopicWatch {
+        self.watchers.watch(topic)
     }
 
     /// Enters a registration and returns the leader's address as it is afterwards.
@@ -581,7 +583,7 @@ impl RouteTable {
             let topic = self.topics.entry(name.clone()).or_insert_with(|| Topic::new(listeners));
             if topic.queues.insert(broker_name.to_owned(), queues) != Some(queues) {
                 topic.outdate();
-                self.generation += 1;
+                self.watchers.wake(&name);
             }
             if let Some(broker) = self.brokers.get_mut(broker_name) {
                 broker.topics.insert(name);
@@ -596,7 +598,7 @@ impl RouteTable {
         let Some(topic) = self.topics.get_mut(topic_name) else { return };
         if topic.queues.remove(broker_name).is_some() {
             topic.outdate();
-            self.generation += 1;
+            self.watchers.wake(topic_name);
         }
         if topic.queues.is_empty() {
             self.topics.remove(topic_name);
@@ -623,7 +625,6 @@ impl RouteTable {
                 }
                 self.last_terms.insert(key.broker_name.clone(), highest);
             }
-            self.generation += 1;
         } else {
             self.broker_changed(&key.broker_name);
         }
@@ -635,15 +636,15 @@ impl RouteTable {
             // They may all live, and this name server be cut off: it then hears from one after the other, as after a start.
             self.readiness = Readiness::new(self.limits.ready_max_ms);
         } else if !self.is_whole() && self.readiness.look(self.groups(), self.all_led(), now_ms) {
-            self.generation += 1;
+            self.watchers.wake_all();
         }
     }
 
     /// Something that the routes of this broker name show has changed.
     fn broker_changed(&mut self, broker_name: &str) {
-        self.generation += 1;
         let Some(broker) = self.brokers.get(broker_name) else { return };
         for topic in &broker.topics {
+            self.watchers.wake(topic);
             if let Some(topic) = self.topics.get_mut(topic) {
                 topic.outdate();
             }

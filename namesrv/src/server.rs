@@ -1,6 +1,6 @@
 //! The running name server: the listener, its connections, the sweep of the dead, and what they share.
 //!
-//! The table stands behind one lock that is held for table work only, never across an await; watchers are woken by a counter.
+//! The table stands behind one lock that is held for table work only, never across an await.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -118,8 +118,6 @@ pub(crate) struct Server {
     pub(crate) table: RwLock<RouteTable>,
     /// What tools keep here.
     pub(crate) kv: RwLock<KvConfig>,
-    /// The table's generation, for those who wait for a change.
-    pub(crate) changes: watch::Sender<u64>,
     /// Route watches that may still be parked.
     pub(crate) watches: Semaphore,
     /// Budget of [`connection::BUDGET_UNIT`] bytes each for large requests.
@@ -140,7 +138,6 @@ impl Server {
         Self {
             table: RwLock::new(RouteTable::new(limits, config.listeners.keys().cloned().collect())),
             kv: RwLock::default(),
-            changes: watch::Sender::new(0),
             watches: Semaphore::new(config.watches_max),
             large_requests: Semaphore::new(config.inflight_bytes_max / connection::BUDGET_UNIT),
             started: Instant::now(),
@@ -156,20 +153,10 @@ impl Server {
         self.started.elapsed().as_millis() as u64
     }
 
-    /// Changes the table and wakes the watchers if that changed what they see.
+    /// Changes the table, at the current time.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut RouteTable, u64) -> T) -> T {
         let now_ms = self.now_ms();
-        let mut table = self.table.write();
-        let outcome = change(&mut table, now_ms);
-        let generation = table.generation();
-        drop(table);
-        // Two changes may get here in either order: the counter must not go back, or a watcher would sleep on.
-        self.changes.send_if_modified(|known| {
-            let newer = *known < generation;
-            *known = generation.max(*known);
-            newer
-        });
-        outcome
+        change(&mut self.table.write(), now_ms)
     }
 
     /// Whether an unknown topic can be said not to exist.

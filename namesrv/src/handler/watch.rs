@@ -1,6 +1,6 @@
 //! LEDGER_WATCH_ROUTE: a route, once it differs from what the asker has. How our client learns of a new leader in milliseconds.
 //!
-//! A watch that cannot be answered yet is a task that waits for the table's next change; there is a bound on their number, over
+//! A watch that cannot be answered yet is a task that waits for its topic's next change; there is a bound on their number, over
 //! all and per connection. It holds no lock, no snapshot and no bytes of its request while it waits.
 
 use std::sync::Arc;
@@ -101,10 +101,9 @@ impl Asked {
 
     async fn answer(&self, server: &Server, request: &RemotingCommand) -> RemotingCommand {
         let deadline = Instant::now() + Duration::from_millis(WATCH_HOLD_MS);
-        let mut changes = server.changes.subscribe();
+        // The watch begins before the first look, so no change falls between a look and the wait.
+        let mut changes = server.table.read().watch(&self.topic);
         loop {
-            // Seen before the look: a change after it ends the wait.
-            changes.mark_unchanged();
             if let Some(outcome) = self.look(server, request) {
                 return outcome.unwrap_or_else(|refusal| refusal.answer(request));
             }

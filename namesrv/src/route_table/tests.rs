@@ -86,9 +86,9 @@ fn a_broker_name_without_write_permission_stays_so() {
             .perm
     };
     table.register(registration("a:1", 0, 1), 0).unwrap();
-    let generation = table.generation();
+    let watch = table.watch("TopicTest");
     assert_eq!(table.set_read_only("broker-a", true), Ok(1));
-    assert!(table.generation() > generation, "watchers are woken");
+    assert!(watch.is_woken(), "watchers are woken");
     assert_eq!((perm(&table), table.set_read_only("nobody", true)), (4, Ok(0)));
     table.register(registration("b:1", 0, 2), 10).unwrap();
     assert_eq!(perm(&table), 4, "whoever leads");
@@ -128,9 +128,9 @@ fn a_follower_refreshes_just_its_own_entry() {
     table.register(registration("a:1", 1, 5), 10).unwrap();
     assert_eq!(shown(&table), ids(&[(0, "a:1"), (2, "b:1")]));
     assert_eq!(table.route("TopicTest", ListenerId::USUAL).unwrap().suspects, "broker-a");
-    let generation = table.generation();
+    let watch = table.watch("TopicTest");
     table.register(registration("a:1", 1, 5), 15).unwrap();
-    assert_eq!(table.generation(), generation, "a repetition is no change");
+    assert!(!watch.is_woken(), "a repetition is no change");
     table.register(registration("a:1", 0, 5), 20).unwrap();
     assert_eq!(shown(&table), ids(&[(0, "a:1"), (2, "b:1")]));
     assert_eq!(table.route("TopicTest", ListenerId::USUAL).unwrap().suspects, "");
@@ -202,9 +202,9 @@ fn topics_follow_the_leader() {
     second.partial = true;
     table.register(second.clone(), 1).unwrap();
     assert_eq!(table.topic_names(), ["T2", "TopicTest"]);
-    let generation = table.generation();
+    let watch = table.watch("T2");
     table.register(second.clone(), 2).unwrap();
-    assert_eq!(table.generation(), generation, "a repetition is no change: it must wake nobody");
+    assert!(!watch.is_woken(), "a repetition is no change: it must wake nobody");
     second.partial = false;
     table.register(second, 3).unwrap();
     assert_eq!(table.topic_names(), ["T2"]);
@@ -304,7 +304,7 @@ proptest! {
 
     /// Random registrations, heartbeats, departures, cuts and time: the tables stay consistent (so at most one leader is shown),
     /// the leader's term never goes back within a group, a living leader is never replaced by another group, nobody outlives
-    /// its time, and every visible change moves the generation.
+    /// its time, and every change of a route wakes its watch.
     #[test]
     fn tables_hold_together(steps in proptest::collection::vec(step(), 1..80)) {
         let mut table = table();
@@ -313,7 +313,7 @@ proptest! {
         let mut last_sign: HashMap<String, u64> = HashMap::new();
         for step in steps {
             let now_ms = now.as_millis() as u64;
-            let before = (table.generation(), table.cluster_info(ListenerId::USUAL), table.route("TopicTest", ListenerId::USUAL));
+            let (watch, before) = (table.watch("TopicTest"), table.route("TopicTest", ListenerId::USUAL));
             match step {
                 Step::Wait { ms } => {
                     now += Duration::from_millis(ms);
@@ -363,8 +363,7 @@ proptest! {
                     prop_assert!(last_sign[addr] + EXPIRY_MS > now_ms, "{} outlived its time", addr);
                 }
             }
-            let after = (table.generation(), table.cluster_info(ListenerId::USUAL), table.route("TopicTest", ListenerId::USUAL));
-            prop_assert!(before.0 != after.0 || (before.1, before.2) == (after.1, after.2), "a silent change");
+            prop_assert!(watch.is_woken() || before == table.route("TopicTest", ListenerId::USUAL), "a silent change");
         }
     }
 }
@@ -381,11 +380,11 @@ fn a_forgotten_topic_comes_back_only_from_its_leader() {
     let beat = |table: &mut RouteTable, addr: &str, id| table.heartbeat(&key(addr), Some((id, epoch)), 97, 1);
     table.forget_topic("TopicTest", Some("D"));
     assert!(table.route("TopicTest", ListenerId::USUAL).is_some(), "of another cluster");
-    let generation = table.generation();
+    let watch = table.watch("TopicTest");
     table.forget_topic("TopicTest", Some("C"));
     table.assert_consistent();
     assert!(table.route("TopicTest", ListenerId::USUAL).is_none() && table.topics_of_cluster("C").is_empty());
-    assert!(table.generation() > generation, "watchers must be woken");
+    assert!(watch.is_woken(), "watchers must be woken");
     assert_eq!(beat(&mut table, "b:1", 2), Sign::Known(DataVersion::default()), "a follower has nothing to tell");
     assert_eq!(beat(&mut table, "a:1", 0), Sign::Unknown);
     let partial = Registration { topics: vec![("Other".to_owned(), queues(1))], partial: true, ..full() };
@@ -444,7 +443,21 @@ fn routes_are_whole_again_with_the_last_group() {
     }
     table.expire(6 * EXPIRY_MS);
     table.register(of("broker-a"), 6 * EXPIRY_MS).unwrap();
-    let generation = table.generation();
+    let watch = table.watch("TopicTest");
     table.expire(6 * EXPIRY_MS + 5_000);
-    assert!(table.is_whole() && table.generation() > generation, "watchers are woken when the time is over");
+    assert!(table.is_whole() && watch.is_woken(), "watchers are woken when the time is over");
+}
+
+/// Would break: a name server with many clients, where each new topic costs as much as all parked watches.
+#[test]
+fn a_change_wakes_only_the_watches_of_its_topic() {
+    let mut table = table();
+    table.register(registration("a:1", 0, 1), 0).unwrap();
+    let watches = ["New", "TopicTest", "Unborn"].map(|topic| table.watch(topic));
+    let mut more = registration("a:1", 0, 1);
+    more.topics.push(("New".to_owned(), queues(1)));
+    table.register(more, 1).unwrap();
+    assert_eq!(watches.each_ref().map(TopicWatch::is_woken), [true, false, false]);
+    table.register(registration("b:1", 0, 2), 2).unwrap();
+    assert_eq!(watches.each_ref().map(TopicWatch::is_woken), [true, true, false]);
 }

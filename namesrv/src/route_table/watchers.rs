@@ -1,0 +1,79 @@
+//! The parked route watches by topic, so that a change wakes only the watches of its own topic.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// One channel for each topic that has a watch. The topic need not exist.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Watchers(Arc<Mutex<HashMap<String, watch::Sender<()>>>>);
+
+impl Watchers {
+    pub(super) fn watch(&self, topic: &str) -> TopicWatch {
+        let changes = self.0.lock().entry(topic.to_owned()).or_default().subscribe();
+        TopicWatch { changes, _cleanup: Cleanup { watchers: self.clone(), topic: topic.to_owned() } }
+    }
+
+    pub(super) fn wake(&self, topic: &str) {
+        if let Some(changes) = self.0.lock().get(topic) {
+            changes.send_replace(());
+        }
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.0.lock().values().for_each(|changes| changes.send_replace(()));
+    }
+}
+
+/// Reports the changes of one topic's route.
+pub(crate) struct TopicWatch {
+    changes: watch::Receiver<()>,
+    /// Fields drop in order, so the cleanup no longer counts `changes` as a receiver.
+    _cleanup: Cleanup,
+}
+
+impl TopicWatch {
+    /// Returns when the route may have changed since the last return, or since the watch began.
+    pub(crate) async fn changed(&mut self) {
+        self.changes.changed().await.expect("a channel stays while it has a receiver");
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_woken(&self) -> bool {
+        self.changes.has_changed().unwrap()
+    }
+}
+
+/// Removes a topic's channel with its last watch.
+struct Cleanup {
+    watchers: Watchers,
+    topic: String,
+}
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        let mut topics = self.watchers.0.lock();
+        if topics.get(&self.topic).is_some_and(watch::Sender::is_closed) {
+            topics.remove(&self.topic);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Would break: the bound on memory, since clients choose the names.
+    #[test]
+    fn a_channel_ends_with_its_last_watch() {
+        let watchers = Watchers::default();
+        let (first, second) = (watchers.watch("T"), watchers.watch("T"));
+        drop(first);
+        watchers.wake("T");
+        assert!(second.is_woken());
+        drop(second);
+        assert!(watchers.0.lock().is_empty());
+    }
+}
