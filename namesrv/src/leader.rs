@@ -40,7 +40,10 @@ pub enum ClaimRefused {
         claimed: GroupName,
     },
     /// The claim is older than one that was accepted from the same group.
-    #[error("a leader of term {known} has registered, the claim is of term {claimed}")]
+    #[error(
+        "a leader of term {known} has registered, the claim is of term {claimed}; a group that was restored from an older copy \
+         is accepted once no member has spoken in a higher term for expiry_ms"
+    )]
     TermBehind {
         /// The highest term accepted from the group.
         known: u64,
@@ -89,6 +92,11 @@ impl LeaderSlot {
     /// The last group that held the place and its highest accepted term.
     pub fn highest(&self) -> Option<(Uuid, u64)> {
         self.highest
+    }
+
+    /// The same, to lower the term of a group that was restored from an older copy.
+    pub(crate) fn highest_mut(&mut self) -> Option<&mut (Uuid, u64)> {
+        self.highest.as_mut()
     }
 
     /// Who holds the place.

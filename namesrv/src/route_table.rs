@@ -21,9 +21,11 @@ use uuid::Uuid;
 use crate::leader::{ClaimRefused, Epoch, GroupName, LeaderSlot};
 use crate::liveness::{ConnectionId, LiveTable, MemberKey};
 use crate::readiness::Readiness;
+use restored::LowerClaims;
 use snapshot::RouteSnapshot;
 use watchers::{TopicWatch, Watchers};
 
+mod restored;
 pub mod snapshot;
 mod watchers;
 
@@ -226,6 +228,7 @@ pub struct RouteTable {
     /// For broker names without a living member: the last group and its highest term, so that a leader that was cut off cannot
     /// come back when its successors seem dead to this name server. At most `members_max` names; beyond that one is forgotten.
     last_terms: BTreeMap<String, (Uuid, u64)>,
+    lower_claims: LowerClaims,
     readiness: Readiness,
     watchers: Watchers,
 }
@@ -241,6 +244,7 @@ impl RouteTable {
             live: LiveTable::default(),
             read_only: BTreeSet::new(),
             last_terms: BTreeMap::new(),
+            lower_claims: LowerClaims::default(),
             readiness: Readiness::new(limits.ready_max_ms),
             watchers: Watchers::default(),
         }
@@ -257,6 +261,7 @@ impl RouteTable {
     /// [`RegisterRefused`]; nothing has changed then, but that the dead were expired.
     pub fn register(&mut self, registration: Registration, now_ms: u64) -> Result<Option<String>, RegisterRefused> {
         self.expire(now_ms);
+        self.lower_claims.dispute(&registration.speaker.broker_name, registration.speaker.epoch);
         self.check_bounds(&registration)?;
         let Registration { speaker, listeners, cluster, data_version, topics, partial, groups } = registration;
         let broker = self.brokers.get(&speaker.broker_name);
@@ -278,6 +283,7 @@ impl RouteTable {
         let connection = speaker.connection;
         let name = speaker.broker_name.clone();
         let mut changed = if leads {
+            self.rewind_if_restored(&speaker, now_ms);
             self.enter_leader(speaker, cluster, data_version)?
         } else {
             self.enter_follower(speaker, cluster, data_version)?
@@ -309,6 +315,9 @@ impl RouteTable {
         now_ms: u64,
     ) -> Sign {
         self.expire(now_ms);
+        if let Some((_, epoch)) = role {
+            self.lower_claims.dispute(&key.broker_name, epoch);
+        }
         let Some(broker) = self.brokers.get(&key.broker_name) else { return Sign::Unknown };
         let Some(member) = broker.members.get(&key.addr) else { return Sign::Unknown };
         if let Some((broker_id, epoch)) = role {
@@ -342,6 +351,7 @@ impl RouteTable {
 
     /// Drops those that were not heard of for their time.
     pub fn expire(&mut self, now_ms: u64) -> Vec<MemberKey> {
+        self.lower_claims.expire(now_ms);
         let expired = self.live.take_expired(now_ms);
         for key in &expired {
             self.drop_member(key);
@@ -474,6 +484,21 @@ impl RouteTable {
             }
         }
         Ok(())
+    }
+
+    /// Lowers the remembered term of a group to the claimed one, once the group has turned out to be [`restored`].
+    fn rewind_if_restored(&mut self, speaker: &Speaker, now_ms: u64) {
+        let highest = match self.brokers.get_mut(&speaker.broker_name) {
+            Some(broker) => broker.leader.highest_mut(),
+            None => self.last_terms.get_mut(&speaker.broker_name),
+        };
+        if let Some((group, term)) = highest
+            && speaker.epoch.group == Some(*group)
+            && speaker.epoch.term < *term
+            && self.lower_claims.has_lasted(speaker, now_ms)
+        {
+            *term = speaker.epoch.term;
+        }
     }
 
     fn enter_leader(

@@ -303,13 +303,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
     /// Random registrations, heartbeats, departures, cuts and time: the tables stay consistent (so at most one leader is shown),
-    /// the leader's term never goes back within a group, a living leader is never replaced by another group, nobody outlives
-    /// its time, and every change of a route wakes its watch.
+    /// the leader's term goes back only after the higher one has expired, a living leader is never replaced by another group,
+    /// nobody outlives its time, and every change of a route wakes its watch.
     #[test]
     fn tables_hold_together(steps in proptest::collection::vec(step(), 1..80)) {
         let mut table = table();
         let mut now = Duration::ZERO;
-        let mut highest: HashMap<u8, u64> = HashMap::new();
+        let mut highest: HashMap<u8, (u64, u64)> = HashMap::new();
         let mut last_sign: HashMap<String, u64> = HashMap::new();
         for step in steps {
             let now_ms = now.as_millis() as u64;
@@ -335,10 +335,10 @@ proptest! {
                             if let Some(held) = held {
                                 prop_assert_eq!(held.epoch.group, Some(Uuid::from_u128(u128::from(group))));
                             }
-                            let known = highest.insert(group, term);
+                            let known = highest.insert(group, (term, now_ms));
                             // Another group in between starts afresh.
                             highest.retain(|other, _| *other == group);
-                            prop_assert!(known.is_none_or(|known| known <= term));
+                            prop_assert!(known.is_none_or(|(known, at_ms)| known <= term || at_ms + EXPIRY_MS <= now_ms));
                             let addr = format!("{addr}:1");
                             prop_assert_eq!(table.leader_of("broker-a"), Some(addr.as_str()));
                         }
@@ -460,4 +460,42 @@ fn a_change_wakes_only_the_watches_of_its_topic() {
     assert_eq!(watches.each_ref().map(TopicWatch::is_woken), [true, false, false]);
     table.register(registration("b:1", 0, 2), 2).unwrap();
     assert_eq!(watches.each_ref().map(TopicWatch::is_woken), [true, true, false]);
+}
+
+/// Term 6 was registered at time 0. From `from_ms` on, b claims term 4 every `step_ms`. Returns how long it was refused.
+fn lower_term_accepted_after_ms(from_ms: u64, step_ms: usize, meanwhile: fn(&mut RouteTable, u64)) -> Option<u64> {
+    let mut table = table();
+    table.register(registration("a:1", 0, 6), 0).unwrap();
+    let after_ms = (0..5 * EXPIRY_MS).step_by(step_ms).find(|after_ms| {
+        meanwhile(&mut table, from_ms + after_ms);
+        table.register(registration("b:1", 0, 4), from_ms + after_ms).is_ok()
+    })?;
+    assert_eq!(shown(&table)[0], (0, "b:1".to_owned()));
+    Some(after_ms)
+}
+
+/// Would break: restoring a group from a backup, which would have no route until every name server is restarted.
+#[test]
+fn a_restored_group_gets_its_route_back() {
+    let former_leader_follows = |table: &mut RouteTable, now_ms| {
+        table.register(registration("a:1", 1, 4), now_ms).unwrap();
+    };
+    for from_ms in [1_000, 3 * EXPIRY_MS] {
+        assert_eq!(lower_term_accepted_after_ms(from_ms, 1_000, |_, _| {}), Some(EXPIRY_MS));
+        assert_eq!(lower_term_accepted_after_ms(from_ms, 1_000, former_leader_follows), Some(EXPIRY_MS));
+    }
+}
+
+/// Would break: routes that name a deposed leader.
+#[test]
+fn a_lower_term_that_is_disputed_or_interrupted_stays_out() {
+    let leader_beats = |table: &mut RouteTable, now_ms| {
+        table.heartbeat(&key("a:1"), Some((0, registration("a:1", 0, 6).speaker.epoch)), 1, now_ms);
+    };
+    let follower_registers = |table: &mut RouteTable, now_ms| {
+        table.register(registration("c:1", 3, 6), now_ms).unwrap();
+    };
+    assert_eq!(lower_term_accepted_after_ms(0, 1_000, leader_beats), None);
+    assert_eq!(lower_term_accepted_after_ms(0, 1_000, follower_registers), None);
+    assert_eq!(lower_term_accepted_after_ms(0, 6_000, |_, _| {}), None, "its process stands still in between");
 }

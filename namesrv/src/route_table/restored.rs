@@ -1,0 +1,50 @@
+//! Tells the leader of a restored group from a deposed leader. Both claim a lower term than the name server has seen.
+//!
+//! A deposed leader steps down within two election timeouts, because it hears no majority (Raft's `check_quorum`). The leader of a
+//! group that was restored from an older copy repeats its claim, and no member speaks in a higher term.
+
+use std::collections::BTreeMap;
+
+use super::Speaker;
+use crate::leader::Epoch;
+
+/// A leader repeats a refused claim every second. A longer gap means that its process stood still, and the claim begins anew.
+const GAP_MAX_MS: u64 = 3_000;
+
+/// A claim of brokerId 0 in a lower term.
+#[derive(Debug)]
+struct Claim {
+    epoch: Epoch,
+    first_ms: u64,
+    last_ms: u64,
+}
+
+/// At most one such claim for each broker name whose term the table remembers.
+#[derive(Debug, Default)]
+pub(super) struct LowerClaims(BTreeMap<String, Claim>);
+
+impl LowerClaims {
+    /// Notes a claim in a lower term. Returns whether it has lasted, undisputed, for as long as a silent member takes to expire.
+    pub(super) fn has_lasted(&mut self, speaker: &Speaker, now_ms: u64) -> bool {
+        let new = Claim { epoch: speaker.epoch, first_ms: now_ms, last_ms: now_ms };
+        let claim = self.0.entry(speaker.broker_name.clone()).or_insert(new);
+        if claim.epoch != speaker.epoch {
+            return false;
+        }
+        claim.last_ms = now_ms;
+        now_ms.saturating_sub(claim.first_ms) >= speaker.timeout_ms
+    }
+
+    /// A member has spoken in `epoch`. That ends a claim of its group in a lower term.
+    pub(super) fn dispute(&mut self, broker_name: &str, epoch: Epoch) {
+        let is_lower = |claim: &Claim| claim.epoch.group == epoch.group && claim.epoch.term < epoch.term;
+        if self.0.get(broker_name).is_some_and(is_lower) {
+            self.0.remove(broker_name);
+        }
+    }
+
+    /// Forgets the claims that were not repeated.
+    pub(super) fn expire(&mut self, now_ms: u64) {
+        self.0.retain(|_, claim| now_ms.saturating_sub(claim.last_ms) <= GAP_MAX_MS);
+    }
+}
