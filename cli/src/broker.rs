@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use clap::Args;
 use ledgermq_broker::config::BrokerConfig;
 use ledgermq_broker::node::{BrokerNode, FILES_PER_GROUP};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::dev::parent::ParentArgs;
+use crate::open_files::{fit_connections, raise_files_max};
 
 /// A broker node.
 #[derive(Debug, Args)]
@@ -38,7 +38,8 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
         tracing::warn!(bug = bug.name(), "runs with a planted bug");
     }
     let mut config = load(&args.config, args.insecure)?;
-    leave_files_to_groups(&mut config, files_max);
+    let of_groups = config.groups.len() as u64 * FILES_PER_GROUP;
+    config.limits.connections_max = fit_connections(config.limits.connections_max, of_groups, files_max);
     tracing::info!(?config, "effective config");
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
@@ -55,40 +56,6 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
         node.stop().await?;
         Ok(())
     })
-}
-
-/// Allows this process as many open files as the system lets it have, and returns how many: most systems begin with 1,024, which some
-/// hundred clients and queues use up.
-fn raise_files_max() -> u64 {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::warn!(%error, "cannot raise the limit of open files");
-    }
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
-}
-
-/// Warns when the node may need more open files than it is allowed. A flood of clients must not take those that the log needs, for the
-/// node would end: it takes fewer connections then.
-fn leave_files_to_groups(config: &mut BrokerConfig, files_max: u64) {
-    let of_groups = config.groups.len() as u64 * FILES_PER_GROUP;
-    let wanted = config.limits.connections_max as u64 + of_groups;
-    if wanted <= files_max {
-        return;
-    }
-    let connections_max = connections_beside(of_groups, files_max).min(config.limits.connections_max as u64);
-    config.limits.connections_max = connections_max as usize;
-    tracing::warn!(
-        files_max,
-        wanted,
-        connections_max,
-        "this node may need more open files than the system allows, so it takes no more than connections_max connections: \
-         raise the hard limit (ulimit -Hn, LimitNOFILE= of systemd, --ulimit nofile= of Docker)"
-    );
-}
-
-/// Connections that there may be beside the files of the groups: what these leave, and half of all files at least.
-fn connections_beside(of_groups: u64, files_max: u64) -> u64 {
-    files_max.saturating_sub(of_groups).max(files_max / 2)
 }
 
 /// Flags count before the file is judged: `--insecure` may be what makes it valid.
@@ -153,16 +120,4 @@ pub(crate) fn parse_bug(name: &str) -> Result<ledgermq_dledger::plant::Bug, Stri
         let names: Vec<&str> = Bug::ALL.into_iter().map(Bug::name).collect();
         format!("no such planted bug; there are {}", names.join(", "))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Would break: a node whose clients take the files that its log needs, or that takes no clients at all.
-    #[test]
-    fn connections_leave_files_to_the_groups() {
-        assert_eq!(connections_beside(FILES_PER_GROUP, 524_288), 524_288 - FILES_PER_GROUP);
-        assert_eq!(connections_beside(3 * FILES_PER_GROUP, 4_096), 2_048);
-    }
 }

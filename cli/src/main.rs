@@ -11,6 +11,7 @@ mod dev;
 mod drill;
 mod inspect;
 mod namesrv;
+mod open_files;
 mod probe;
 mod proc;
 mod produce;

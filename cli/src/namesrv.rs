@@ -5,10 +5,15 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ledgermq_namesrv::config::GUESTS_MAX;
 use ledgermq_namesrv::{Namesrv, NamesrvConfig};
 
 use crate::broker::Signals;
 use crate::dev::parent::ParentArgs;
+use crate::open_files::{fit_connections, raise_files_max};
+
+/// Open files beside connections: listeners, standard streams and those of the runtime.
+const OWN_FILES: usize = 32;
 
 /// A name server.
 #[derive(Debug, Args)]
@@ -47,6 +52,9 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
     }
     config.listeners.extend(args.listeners);
     config.insecure |= args.insecure;
+    config.validate()?;
+    let reserved = (config.members_max + GUESTS_MAX + OWN_FILES) as u64;
+    config.connections_max = fit_connections(config.connections_max, reserved, raise_files_max());
     tracing::info!(?config, "effective config");
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;

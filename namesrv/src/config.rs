@@ -11,6 +11,9 @@ use ledgermq_protocol::extension::{LISTENERS_MAX, ListenerAddresses};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+/// Connections beyond `connections_max` that are served until newer ones need their slots.
+pub const GUESTS_MAX: usize = 256;
+
 /// The whole file. `Default` is the production setting on a loopback address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -29,7 +32,8 @@ pub struct NamesrvConfig {
     /// How long after the start an unknown topic is answered "not ready" instead of "does not exist" at least, in milliseconds.
     /// Default 3,000 (three heartbeats of a LedgerMQ broker); 0 to `ready_max_ms`.
     pub ready_min_ms: u64,
-    /// Open connections. Default 10,000; 1 to 1,000,000. One more is closed at once.
+    /// Connections that may stay open. Default 10,000; 1 to 1,000,000. Brokers get in beyond it. Other further connections get
+    /// answers, but cannot watch routes, and only the newest [`GUESTS_MAX`] of them stay open.
     pub connections_max: usize,
     /// Milliseconds without a byte from the peer after which a connection is closed. Default 120,000; 1,000 to 3,600,000.
     pub idle_ms: u64,

@@ -77,7 +77,11 @@ pub(crate) fn handle(server: &Arc<Server>, peer: &Arc<Peer>, request: RemotingCo
         code => Err(not_supported(code)),
     };
     if !request.is_oneway() {
-        peer.outbox.send(&outcome.unwrap_or_else(|refusal| refusal.answer(&request)));
+        let mut answer = outcome.unwrap_or_else(|refusal| refusal.answer(&request));
+        if peer.slot.is_guest() {
+            answer.remark.get_or_insert_with(|| server.admission.why_full.clone());
+        }
+        peer.outbox.send(&answer);
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -17,11 +17,13 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use self::admission::Admission;
 use crate::config::{ConfigError, NamesrvConfig};
 use crate::kv::KvConfig;
 use crate::liveness::ConnectionId;
 use crate::route_table::{ListenerId, RouteTable, TableLimits};
 
+mod admission;
 pub(crate) mod connection;
 mod outbox;
 
@@ -124,7 +126,7 @@ pub(crate) struct Server {
     large_requests: Semaphore,
     started: Instant,
     stopped: watch::Receiver<bool>,
-    connections: AtomicUsize,
+    pub(crate) admission: Admission,
     next_connection: AtomicU64,
 }
 
@@ -142,7 +144,7 @@ impl Server {
             large_requests: Semaphore::new(config.inflight_bytes_max / connection::BUDGET_UNIT),
             started: Instant::now(),
             stopped,
-            connections: AtomicUsize::new(0),
+            admission: Admission::new(&config),
             next_connection: AtomicU64::new(1),
             config,
         }
@@ -204,14 +206,10 @@ async fn accept(server: Arc<Server>, listeners: Vec<TcpListener>) {
     loop {
         tokio::select! {
             (listener, accepted) = next_connection(&listeners) => match accepted {
-                Ok((socket, peer)) => {
-                    if server.connections.load(Ordering::Relaxed) >= server.config.connections_max {
-                        warn!(%peer, max = server.config.connections_max, "connection refused: connections_max are open");
-                        continue;
-                    }
-                    server.connections.fetch_add(1, Ordering::Relaxed);
+                Ok((socket, _)) => {
+                    let slot = server.admission.admit().await;
                     let id = server.next_connection.fetch_add(1, Ordering::Relaxed);
-                    connections.spawn(connection::serve(Arc::clone(&server), id, listener, socket));
+                    connections.spawn(connection::serve(Arc::clone(&server), id, listener, slot, socket));
                 }
                 Err(error) => {
                     warn!(%error, "cannot accept a connection");
@@ -219,7 +217,6 @@ async fn accept(server: Arc<Server>, listeners: Vec<TcpListener>) {
                 }
             },
             Some(ended) = connections.join_next() => {
-                server.connections.fetch_sub(1, Ordering::Relaxed);
                 if let Err(error) = ended {
                     warn!(%error, "a connection's task ended badly");
                 }

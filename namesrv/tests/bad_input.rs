@@ -128,22 +128,6 @@ async fn watches_are_bounded() {
     }
 }
 
-/// One connection too many is closed, and the others go on.
-#[tokio::test]
-async fn connections_are_bounded() {
-    let namesrv = namesrv_with(|config| {
-        config.ready_max_ms = 0;
-        config.connections_max = 2;
-    })
-    .await;
-    let mut first = Peer::connect(&namesrv).await;
-    let mut second = Peer::connect(&namesrv).await;
-    first.ask(route("T")).await;
-    second.ask(route("T")).await;
-    assert!(Peer::connect(&namesrv).await.receive().await.is_none());
-    first.ask(route("T")).await;
-}
-
 /// What cannot work must stop the start with a sentence that says how to mend it; a stopped server frees its port.
 #[tokio::test]
 async fn a_start_that_cannot_work_says_why() {

@@ -34,6 +34,10 @@ pub(super) fn watch(server: &Arc<Server>, peer: &Arc<Peer>, request: RemotingCom
     if let Some(outcome) = asked.look(server, &request) {
         return peer.outbox.send(&outcome.unwrap_or_else(|refusal| refusal.answer(&request)));
     }
+    if peer.slot.is_guest() {
+        let refusal = Refusal::new(ResponseCode::SYSTEM_BUSY, &server.admission.why_full);
+        return peer.outbox.send(&refusal.answer(&request));
+    }
     let on_connection = peer.watches.fetch_add(1, Ordering::AcqRel);
     let place = server.watches.try_acquire();
     if on_connection >= WATCHES_PER_CONNECTION || place.is_err() {

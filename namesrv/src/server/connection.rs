@@ -4,6 +4,7 @@
 //! bytes are no Remoting. A request that cannot be read is answered when its id could be; other connections never notice.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};
 
 use super::Server;
+use super::admission::Slot;
 use super::outbox::{self, Outbox};
 use crate::handler;
 use crate::liveness::ConnectionId;
@@ -42,20 +44,21 @@ pub(crate) struct Peer {
     pub(crate) id: ConnectionId,
     /// Where it came in: decides which addresses it is told.
     pub(crate) listener: ListenerId,
+    pub(crate) slot: Slot,
     pub(crate) outbox: Outbox,
     /// Whether a broker has spoken on it, so that its loss means something.
-    pub(crate) is_broker: std::sync::atomic::AtomicBool,
+    pub(crate) is_broker: AtomicBool,
     /// Route watches parked on it.
-    pub(crate) watches: std::sync::atomic::AtomicUsize,
+    pub(crate) watches: AtomicUsize,
 }
 
 /// Serves one accepted socket until either side ends it.
-pub(super) async fn serve(server: Arc<Server>, id: ConnectionId, listener: ListenerId, socket: TcpStream) {
+pub(super) async fn serve(server: Arc<Server>, id: ConnectionId, listener: ListenerId, slot: Slot, socket: TcpStream) {
     // Latency matters more than the number of packets; a socket that refuses is still usable.
     let _ = socket.set_nodelay(true);
     let (reader, writer) = socket.into_split();
     let (outbox, queued) = outbox::outbox(server.config.unread_bytes_max);
-    let peer = Arc::new(Peer { id, listener, outbox, is_broker: false.into(), watches: 0.into() });
+    let peer = Arc::new(Peer { id, listener, slot, outbox, is_broker: false.into(), watches: 0.into() });
     let writing = tokio::spawn(queued.drain_into(writer));
     let finished = tokio::select! {
         end = read_requests(&server, &peer, reader) => {
@@ -64,6 +67,10 @@ pub(super) async fn serve(server: Arc<Server>, id: ConnectionId, listener: Liste
         }
         () = peer.outbox.closed() => {
             debug!(connection = id, "connection closed");
+            false
+        }
+        () = server.admission.evicted(&peer.slot, &peer.outbox) => {
+            debug!(connection = id, "guest evicted");
             false
         }
         () = server.stopped() => false,
@@ -75,7 +82,7 @@ pub(super) async fn serve(server: Arc<Server>, id: ConnectionId, listener: Liste
     peer.outbox.close();
     // The writer sees the closed outbox; it cannot fail otherwise.
     let _ = writing.await;
-    if peer.is_broker.load(std::sync::atomic::Ordering::Acquire) {
+    if peer.is_broker.load(Ordering::Acquire) {
         server.lose_connection(id);
     }
 }
@@ -112,6 +119,7 @@ async fn read_requests(server: &Arc<Server>, peer: &Arc<Peer>, mut socket: impl 
                         return End::NotReading;
                     }
                     handler::handle(server, peer, request);
+                    server.admission.after_request(&peer.slot, peer.is_broker.load(Ordering::Acquire));
                 }
                 claim = None;
                 continue;
@@ -186,8 +194,8 @@ mod tests {
     async fn nothing_keeps_a_large_request_after_it_was_handled() {
         let server = Arc::new(Server::new(NamesrvConfig::default(), tokio::sync::watch::channel(false).1));
         let (outbox, _queued) = outbox::outbox(1 << 20);
-        let (id, listener) = (1, ListenerId::USUAL);
-        let peer = Arc::new(Peer { id, listener, outbox, is_broker: false.into(), watches: 0.into() });
+        let (id, listener, slot) = (1, ListenerId::USUAL, server.admission.admit().await);
+        let peer = Arc::new(Peer { id, listener, slot, outbox, is_broker: false.into(), watches: 0.into() });
         let watch = RemotingCommand::request(code::LEDGER_WATCH_ROUTE, 1).with_ext(field::TOPIC, "T");
         let mut buf = BytesMut::new();
         frame::encode(&watch.with_body(vec![0; 1 << 20]), &mut buf).unwrap();
@@ -196,7 +204,7 @@ mod tests {
         let request = next_request(&mut buf, &FrameLimits::default(), &peer.outbox).unwrap().flatten().unwrap();
         let body = request.body.clone();
         handler::handle(&server, &peer, request);
-        assert_eq!(peer.watches.load(std::sync::atomic::Ordering::Acquire), 1, "the watch is parked");
+        assert_eq!(peer.watches.load(Ordering::Acquire), 1, "the watch is parked");
         assert!(body.is_unique(), "the watch or the read buffer keeps the frame");
         assert_eq!(&buf[..], b"next");
     }
