@@ -182,7 +182,7 @@ impl BrokerNode {
             identities.push(Arc::new(identity(&config, group, n).await?));
         }
 
-        let budget = RocksBudget::default();
+        let budget = RocksBudget::new(config.groups.len());
         let (setups, parts): (Vec<_>, Vec<_>) =
             config.groups.iter().map(|group| set_up(&config, group, &budget)).unzip();
         let scrub = Scrub {
@@ -273,7 +273,8 @@ impl BrokerNode {
             }
         }
         let http = http_listener.local_addr().unwrap_or(config.http_listen);
-        timers.spawn(http::serve(http_listener, Arc::new(Health { replicas: replicas.clone(), server: settings })));
+        let health = Health { replicas: replicas.clone(), server: settings, stores: budget };
+        timers.spawn(http::serve(http_listener, Arc::new(health)));
         tracing::info!(node = config.node_id, groups = replicas.len(), %http, "broker node started");
         let drain_linger = Duration::from_millis(config.drain_linger_ms);
         Ok(Self {

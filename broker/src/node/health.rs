@@ -12,6 +12,7 @@ use crate::handler::raft_status::role_name;
 use crate::http::{Readiness, ReadyReport};
 use crate::replica::Replica;
 use crate::server::{self, accept::ServerSettings};
+use crate::store::RocksBudget;
 use crate::tables::DedupWindow;
 
 /// How far the applied index may lie behind the committed one on a node that is ready: a moment's work.
@@ -24,6 +25,21 @@ type Figure = (&'static str, &'static str, fn(&Replica) -> u64);
 pub(super) struct Health {
     pub(super) replicas: Vec<Arc<Replica>>,
     pub(super) server: ServerSettings,
+    pub(super) stores: RocksBudget,
+}
+
+impl Health {
+    /// Figures of the node as a whole, in the text format of Prometheus.
+    fn node_metrics(&self) -> String {
+        let mut text = String::new();
+        let mut add = |name: &str, kind: &str, help: &str, value: u64| {
+            text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n"));
+        };
+        let written = self.stores.writes();
+        add("ledgermq_store_files_total", "counter", "table files that RocksDB has made", written.files);
+        add("ledgermq_store_written_bytes_total", "counter", "bytes that RocksDB has written for them", written.bytes);
+        text
+    }
 }
 
 impl Readiness for Health {
@@ -53,7 +69,7 @@ impl Readiness for Health {
     }
 
     fn metrics(&self) -> String {
-        metrics(&self.replicas) + &server::metrics::text(&self.server)
+        self.node_metrics() + &metrics(&self.replicas) + &server::metrics::text(&self.server)
     }
 }
 

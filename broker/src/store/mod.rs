@@ -4,6 +4,7 @@
 //! It has no log of its own: the CommitLog is the log, and after a crash the store is as of some earlier batch, from which
 //! apply goes on.
 
+mod budget;
 mod kv;
 mod rocks;
 pub(crate) mod rows;
@@ -12,8 +13,9 @@ mod sim_kv;
 #[cfg(test)]
 mod suite;
 
+pub use budget::{RocksBudget, RocksWrites};
 pub use kv::{Family, Kv, KvError, To, Visitor, WriteBatch};
-pub use rocks::{RocksBudget, RocksKv};
+pub use rocks::RocksKv;
 pub use sim_kv::SimKv;
 
 pub(crate) use kv::scan_prefix;

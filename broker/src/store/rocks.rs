@@ -10,35 +10,11 @@ use ledgermq_dledger::background;
 use ledgermq_dledger::fs::Fs;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Direction, FlushOptions,
-    IngestExternalFileOptions, IteratorMode, Options, ReadOptions, SstFileWriter, WriteBufferManager, WriteOptions,
+    ColumnFamily, ColumnFamilyDescriptor, DB, Direction, FlushOptions, IngestExternalFileOptions, IteratorMode,
+    Options, ReadOptions, SstFileWriter, WriteOptions,
 };
 
-use super::{Family, Kv, KvError, To, Visitor, WriteBatch};
-
-/// Memory of all stores of one node together: give the same budget to each of them.
-#[derive(Clone)]
-pub struct RocksBudget {
-    cache: Cache,
-    write_buffers: WriteBufferManager,
-}
-
-impl RocksBudget {
-    /// So many bytes of cached blocks, and of changes that are not flushed yet.
-    pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
-        RocksBudget {
-            cache: Cache::new_lru_cache(cache_bytes),
-            write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes, false),
-        }
-    }
-}
-
-impl Default for RocksBudget {
-    /// 64 MiB and 64 MiB: the state is small, what is large (messages, ConsumeQueues) is not in it.
-    fn default() -> Self {
-        Self::new(64 << 20, 64 << 20)
-    }
-}
+use super::{Family, Kv, KvError, RocksBudget, To, Visitor, WriteBatch};
 
 /// Start of the names of files that are about to be ingested. RocksDB's own begin with digits or capital letters.
 const RUN_FILE_PREFIX: &str = "ingest-";
@@ -53,6 +29,7 @@ const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 pub struct RocksKv {
     db: DB,
     dir: PathBuf,
+    budget: RocksBudget,
     /// Number in the names of files that are about to be ingested.
     run: AtomicU64,
 }
@@ -73,16 +50,15 @@ impl RocksKv {
             let reason = format!("Corruption was found while it was in use: {words}");
             return Err(KvError { place: mark.display().to_string(), reason });
         }
-        let mut options = Options::default();
+        let mut options = budget.store_options();
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
-        options.set_write_buffer_manager(&budget.write_buffers);
         options.set_max_open_files(Self::OPEN_FILES_MAX);
         options.set_keep_log_file_num(INFO_LOGS_KEPT);
         options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
         options.set_max_background_jobs(2);
-        let families = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family_options(budget)));
+        let families = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), budget.family_options()));
         let failed = |reason: String| KvError { place: dir.display().to_string(), reason };
         // RocksDB starts its threads, which flush and compact, with the first store: they are to be as patient as the one that opens it.
         let path = dir.to_owned();
@@ -91,7 +67,7 @@ impl RocksKv {
         let opened = opened.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let db = opened.map_err(|error| failed(error.to_string()))?;
         remove_left_runs(dir)?;
-        Ok(RocksKv { db, dir: dir.to_owned(), run: AtomicU64::new(0) })
+        Ok(RocksKv { db, dir: dir.to_owned(), budget: budget.clone(), run: AtomicU64::new(0) })
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -117,7 +93,9 @@ impl RocksKv {
         for key in rest {
             writer.put(key, b"")?;
         }
-        writer.finish()
+        writer.finish()?;
+        self.budget.count_ingested_file(writer.file_size());
+        Ok(())
     }
 }
 
@@ -132,15 +110,6 @@ fn remove_left_runs(dir: &Path) -> Result<(), KvError> {
         }
     }
     Ok(())
-}
-
-fn family_options(budget: &RocksBudget) -> Options {
-    let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(&budget.cache);
-    let mut options = Options::default();
-    options.set_block_based_table_factory(&blocks);
-    options.set_compression_type(rocksdb::DBCompressionType::Lz4);
-    options
 }
 
 impl Kv for RocksKv {
