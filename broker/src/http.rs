@@ -3,19 +3,30 @@
 //! Stands beside the Remoting servers and asks the node through [`Readiness`]. It reads one bounded request per connection,
 //! answers and closes; it never takes a request body and never touches messages.
 
+use std::collections::VecDeque;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// Longest request head; probes send some hundred bytes.
 const REQUEST_MAX: usize = 4096;
 
-/// Connections at a time; one more waits in the listener's backlog.
+/// Connections at a time; one more ends the oldest.
 const CONNECTIONS_MAX: usize = 64;
+
+/// How long a connection is safe from that. A probe needs this time when a burst of connections follows it.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// The body of `/healthz` once the node has opened its logs and its ports.
+pub const STARTED: &str = "ok\n";
+
+/// The body of all three pages before that.
+const STARTING: &str = "starting: the logs are being opened\n";
 
 /// Time for a whole exchange.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,19 +49,29 @@ pub trait Readiness: Send + Sync + 'static {
     fn metrics(&self) -> String;
 }
 
-/// Serves until the task is aborted.
-pub async fn serve<R: Readiness>(listener: TcpListener, readiness: Arc<R>) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+/// Serves until the task is aborted. While `node` is empty, the node is alive but not ready.
+pub async fn serve<R: Readiness>(listener: TcpListener, node: Arc<OnceLock<R>>) {
+    serve_with_timeout(listener, node, EXCHANGE_TIMEOUT).await;
+}
+
+async fn serve_with_timeout<R: Readiness>(listener: TcpListener, node: Arc<OnceLock<R>>, timeout: Duration) {
+    let mut open: VecDeque<(Instant, JoinHandle<()>)> = VecDeque::new();
     loop {
-        let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
             Ok((socket, _)) => {
-                let readiness = Arc::clone(&readiness);
-                tokio::spawn(async move {
-                    let _slot = slot;
+                open.retain(|(_, task)| !task.is_finished());
+                if open.len() >= CONNECTIONS_MAX
+                    && let Some((accepted, mut oldest)) = open.pop_front()
+                {
+                    let _ = tokio::time::timeout_at(accepted + GRACE, &mut oldest).await;
+                    oldest.abort();
+                }
+                let node = Arc::clone(&node);
+                let task = tokio::spawn(async move {
                     // A probe that hangs up or stalls gets nothing, and nobody has to know.
-                    let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange(socket, &*readiness)).await;
+                    let _ = tokio::time::timeout(timeout, exchange(socket, &node)).await;
                 });
+                open.push_back((Instant::now(), task));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept an HTTP connection");
@@ -60,7 +81,7 @@ pub async fn serve<R: Readiness>(listener: TcpListener, readiness: Arc<R>) {
     }
 }
 
-async fn exchange<R: Readiness>(mut socket: TcpStream, readiness: &R) -> std::io::Result<()> {
+async fn exchange<R: Readiness>(mut socket: TcpStream, node: &OnceLock<R>) -> std::io::Result<()> {
     let mut head = Vec::with_capacity(512);
     while !head.windows(4).any(|end| end == b"\r\n\r\n") {
         if head.len() >= REQUEST_MAX {
@@ -79,18 +100,29 @@ async fn exchange<R: Readiness>(mut socket: TcpStream, readiness: &R) -> std::io
     let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
     let mut words = line.split(|byte| *byte == b' ');
     match (words.next(), words.next()) {
-        (Some(b"GET" | b"HEAD"), Some(b"/healthz")) => respond(&mut socket, "200 OK", "ok\n").await,
-        (Some(b"GET" | b"HEAD"), Some(b"/readyz")) => {
-            let report = readiness.report().await;
-            let status = if report.ready { "200 OK" } else { "503 Service Unavailable" };
-            respond(&mut socket, status, &report.text).await
-        }
-        (Some(b"GET" | b"HEAD"), Some(b"/metrics")) => respond(&mut socket, "200 OK", &readiness.metrics()).await,
-        (Some(b"GET" | b"HEAD"), Some(_)) => {
-            respond(&mut socket, "404 Not Found", "know /healthz, /readyz and /metrics\n").await
+        (Some(b"GET" | b"HEAD"), Some(path)) => {
+            let (status, text) = page(path, node.get()).await;
+            respond(&mut socket, status, &text).await
         }
         (Some(_), Some(_)) => respond(&mut socket, "405 Method Not Allowed", "only GET\n").await,
         _ => respond(&mut socket, "400 Bad Request", "not an HTTP request\n").await,
+    }
+}
+
+/// Status and body of a page.
+async fn page<R: Readiness>(path: &[u8], node: Option<&R>) -> (&'static str, String) {
+    const OK: &str = "200 OK";
+    const UNAVAILABLE: &str = "503 Service Unavailable";
+    match (path, node) {
+        (b"/healthz", None) => (OK, STARTING.to_owned()),
+        (b"/healthz", Some(_)) => (OK, STARTED.to_owned()),
+        (b"/readyz" | b"/metrics", None) => (UNAVAILABLE, STARTING.to_owned()),
+        (b"/readyz", Some(node)) => {
+            let report = node.report().await;
+            (if report.ready { OK } else { UNAVAILABLE }, report.text)
+        }
+        (b"/metrics", Some(node)) => (OK, node.metrics()),
+        _ => ("404 Not Found", "know /healthz, /readyz and /metrics\n".to_owned()),
     }
 }
 
@@ -122,7 +154,7 @@ mod tests {
     async fn ask(ready: bool, request: &[u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let server = tokio::spawn(serve(listener, Arc::new(Fixed(ready))));
+        let server = tokio::spawn(serve(listener, Arc::new(OnceLock::from(Fixed(ready)))));
         let mut socket = TcpStream::connect(address).await.unwrap();
         socket.write_all(request).await.unwrap();
         let mut answer = String::new();
@@ -143,5 +175,26 @@ mod tests {
         assert!(ask(true, b"POST /healthz HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405"));
         assert!(ask(true, b"\x00\x00\r\n\r\n").await.starts_with("HTTP/1.1 400"));
         assert!(ask(true, &[b'x'; REQUEST_MAX]).await.starts_with("HTTP/1.1 431"));
+    }
+
+    /// Would break: liveness probes, which restart a node that does not answer them.
+    #[tokio::test]
+    async fn silent_connections_make_room_for_a_probe() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        // No connection ends by its timeout.
+        tokio::spawn(serve_with_timeout(listener, Arc::new(OnceLock::from(Fixed(true))), Duration::from_secs(3_600)));
+        let probed = async {
+            let mut silent = Vec::new();
+            for _ in 0..2 * CONNECTIONS_MAX {
+                silent.push(TcpStream::connect(address).await.unwrap());
+            }
+            let (mut probe, mut answer) = (TcpStream::connect(address).await.unwrap(), String::new());
+            probe.write_all(b"GET /healthz HTTP/1.1\r\n\r\n").await.unwrap();
+            probe.read_to_string(&mut answer).await.unwrap();
+            assert!(answer.ends_with(STARTED), "{answer}");
+            assert_eq!(silent[0].read(&mut [0]).await.unwrap(), 0, "the oldest connection was closed");
+        };
+        tokio::time::timeout(Duration::from_secs(30), probed).await.expect("the probe is answered");
     }
 }

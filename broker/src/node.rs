@@ -23,8 +23,8 @@ use std::collections::HashSet;
 use std::fs::{File, TryLockError};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::fs::OsFs;
@@ -170,7 +170,24 @@ impl BrokerNode {
     pub async fn start(config: BrokerConfig) -> Result<Self, StartError> {
         config.validate()?;
         let lock = lock_data_dir(&config.data_dir)?;
-        let http_port = Port::take("http_listen", config.http_listen)?;
+        // The health page comes first, or a liveness probe would end the node in the middle of a long recovery.
+        let listener = Port::take("http_listen", config.http_listen)?.open()?;
+        let http = listener.local_addr().unwrap_or(config.http_listen);
+        let (health, mut timers) = (Arc::new(OnceLock::new()), JoinSet::new());
+        timers.spawn(http::serve(listener, Arc::clone(&health)));
+        let started = Self::start_groups(config, lock, http, &health, &mut timers).await;
+        timers.shutdown().await;
+        started
+    }
+
+    /// The rest of a start. It fills `health`, and a node that has started takes all `timers` with it.
+    async fn start_groups(
+        config: BrokerConfig,
+        lock: File,
+        http: SocketAddr,
+        health: &OnceLock<Health>,
+        timers: &mut JoinSet<()>,
+    ) -> Result<Self, StartError> {
         // Of each group: first its usual port, then the named ones.
         let mut ports = Vec::new();
         for (n, group) in config.groups.iter().enumerate() {
@@ -203,7 +220,7 @@ impl BrokerNode {
         // Recovery reads the log: not on a runtime thread.
         let started = tokio::task::spawn_blocking(move || Node::start(node_config, setups)).await;
         let (node, handles) = started.expect("opening a node does not panic on what it finds")?;
-        let (http_listener, listeners) = match open_all(http_port, ports) {
+        let listeners = match open_all(ports) {
             Ok(open) => open,
             Err(error) => {
                 let stopped = tokio::task::spawn_blocking(move || node.stop()).await;
@@ -215,7 +232,7 @@ impl BrokerNode {
         let settings = server_settings(&config.limits);
         let (stop_clients, clients_stop) = watch::channel(false);
         let (stop_reports, reports_stop) = watch::channel(false);
-        let (mut clients, mut reports, mut timers) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
+        let (mut clients, mut reports) = (JoinSet::new(), JoinSet::new());
         let (mut replicas, mut woken) = (Vec::new(), Vec::new());
         let segment_sizes = handles.iter().map(|handle| handle.reader().layout().segment_size);
         let room = Room::new(&config.data_dir, config.disk_keep_bytes, segment_sizes, Arc::clone(&faults));
@@ -272,9 +289,7 @@ impl BrokerNode {
                 reports.spawn(registration::report(Arc::clone(replica), namesrv.clone(), changed, stop));
             }
         }
-        let http = http_listener.local_addr().unwrap_or(config.http_listen);
-        let health = Health { replicas: replicas.clone(), server: settings, stores: budget };
-        timers.spawn(http::serve(http_listener, Arc::new(health)));
+        health.get_or_init(|| Health { replicas: replicas.clone(), server: settings, stores: budget });
         tracing::info!(node = config.node_id, groups = replicas.len(), %http, "broker node started");
         let drain_linger = Duration::from_millis(config.drain_linger_ms);
         Ok(Self {
@@ -284,7 +299,7 @@ impl BrokerNode {
             drain_linger,
             clients,
             reports,
-            timers,
+            timers: std::mem::take(timers),
             stop_clients,
             stop_reports,
             http,
@@ -441,10 +456,10 @@ async fn join_all(tasks: &mut JoinSet<()>, what: &str) {
     }
 }
 
-/// Lets clients in: to the health page, and to each group.
-fn open_all(http: Port, groups: Vec<Vec<Port>>) -> Result<(TcpListener, Vec<Vec<TcpListener>>), StartError> {
+/// Lets clients in to each group.
+fn open_all(groups: Vec<Vec<Port>>) -> Result<Vec<Vec<TcpListener>>, StartError> {
     let open = |ports: Vec<Port>| ports.into_iter().map(Port::open).collect();
-    Ok((http.open()?, groups.into_iter().map(open).collect::<Result<_, _>>()?))
+    groups.into_iter().map(open).collect()
 }
 
 /// What drills say of the machine's boot: `LEDGERMQ_BOOT_ID_FILE` names a file, seen from the data folder, with a UUID that

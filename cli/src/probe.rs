@@ -25,6 +25,11 @@ pub(crate) async fn http_ok(address: SocketAddr, path: &str) -> bool {
     http_text(address, path).await.is_some()
 }
 
+/// Whether a node has opened its logs and its ports. `/healthz` answers with 200 before that, too.
+pub(crate) async fn has_started(address: SocketAddr) -> bool {
+    http_text(address, "/healthz").await.is_some_and(|text| text == ledgermq_broker::http::STARTED)
+}
+
 /// The body of a `GET path` that is answered with 200. The address may have a name, which is looked up.
 pub(crate) async fn http_text(address: impl ToSocketAddrs + Display, path: &str) -> Option<String> {
     let ask = async {
@@ -83,16 +88,17 @@ mod tests {
             let _ = socket.read(&mut request).await.unwrap();
             socket.write_all(with).await.unwrap();
         });
-        let ok = http_ok(address, "/healthz").await;
+        let ok = has_started(address).await;
         server.await.unwrap();
         ok
     }
 
     /// Would break: waiting for a node that is there, or not waiting for one that is not.
     #[tokio::test]
-    async fn only_a_200_counts() {
+    async fn only_a_200_of_a_started_node_counts() {
         assert!(answer(b"HTTP/1.1 200 OK\r\n\r\nok\n").await);
-        assert!(!answer(b"HTTP/1.1 503 Service Unavailable\r\n\r\n").await);
+        assert!(!answer(b"HTTP/1.1 503 Service Unavailable\r\n\r\nok\n").await);
+        assert!(!answer(b"HTTP/1.1 200 OK\r\n\r\nstarting\n").await);
         assert!(!answer(b"").await);
         // The port stays taken, or another test might listen there.
         let nobody = TcpSocket::new_v4().unwrap();

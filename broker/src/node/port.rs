@@ -1,4 +1,4 @@
-//! The ports of a node: taken before anything else, so that a start which cannot have one fails at once, and opened last.
+//! The ports of a node: taken before anything else, so that a start which cannot have one fails at once. The clients' ports open last.
 //!
 //! A node that still reads its log turns clients away. They try elsewhere then, where they would wait for it otherwise.
 

@@ -21,6 +21,7 @@ mod queries;
 mod registering;
 mod resets;
 mod sends;
+mod starting;
 mod tools;
 mod transactions;
 mod waking;

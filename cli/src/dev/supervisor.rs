@@ -442,7 +442,7 @@ impl Supervisor {
             tokio::spawn(async move {
                 let until = Instant::now() + START_TIMEOUT;
                 while Instant::now() < until {
-                    if probe::http_ok(http, "/healthz").await {
+                    if probe::has_started(http).await {
                         let _ = tell.send(Happened::Up(role, pid)).await;
                         return;
                     }

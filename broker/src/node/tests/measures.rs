@@ -9,8 +9,13 @@ use tokio::net::TcpStream;
 use super::fixture::*;
 
 pub(super) async fn page(cluster: &Cluster) -> String {
-    let mut socket = TcpStream::connect(cluster.nodes[0].http()).await.unwrap();
-    socket.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.unwrap();
+    get(cluster.nodes[0].http(), "/metrics").await
+}
+
+/// The whole answer to a GET.
+pub(super) async fn get(address: std::net::SocketAddr, path: &str) -> String {
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
     let mut text = String::new();
     socket.read_to_string(&mut text).await.unwrap();
     text
