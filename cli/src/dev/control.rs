@@ -30,7 +30,7 @@ const WAITING_MAX: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum Request {
-    /// Start a node that does not run; answered once its process answers `/healthz`.
+    /// Start a node that does not run; answered once it has opened its logs and ports, or is late with that.
     RestartNode {
         /// Number of the node.
         id: u64,
@@ -67,6 +67,11 @@ pub(crate) enum Request {
 pub(crate) enum Reply {
     /// The node runs, as this process.
     Started {
+        /// Its pid.
+        pid: u32,
+    },
+    /// The node runs, but has not finished its start in time. The supervisor goes on watching it.
+    Late {
         /// Its pid.
         pid: u32,
     },

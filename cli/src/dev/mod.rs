@@ -152,6 +152,10 @@ pub(crate) fn run(args: DevArgs) -> Result<()> {
 pub(crate) async fn restart_node(dir: &Path, id: u64) -> Result<u32> {
     match control::ask(dir, &control::Request::RestartNode { id }).await? {
         control::Reply::Started { pid } => Ok(pid),
+        control::Reply::Late { pid } => bail!(
+            "node {id} runs as process {pid} but does not serve yet: wait for it, or read {}/broker.log",
+            plan::node_dir(dir, id).display()
+        ),
         control::Reply::Refused(reason) => bail!("node {id} was not started: {reason}"),
         _ => bail!("the cluster's supervisor speaks another version"),
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -69,7 +70,10 @@ impl std::fmt::Display for Role {
 enum Happened {
     Ended(Role, u32, std::io::Result<ExitStatus>),
     Leaders(BTreeMap<String, String>),
-    Up(Role, u32),
+    /// A node, by its number and its pid, has opened its logs and ports.
+    Up(u64, u32),
+    /// It has not after [`START_TIMEOUT`].
+    Late(u64, u32),
     /// A request that is looked at again, for the last time when 0 looks are left.
     AskedAgain(Asked, u32),
 }
@@ -179,7 +183,7 @@ impl Supervisor {
         match happened {
             Happened::Ended(role, pid, status) => self.handle_end(role, pid, status),
             Happened::Leaders(leaders) => self.handle_leaders(leaders),
-            Happened::Up(Role::Node(id), pid) => {
+            Happened::Up(id, pid) => {
                 if let Some(starting) = self.starting_as(id, pid) {
                     self.write_cluster_file()?;
                     say(format_args!("node {id} is back as process {pid}"));
@@ -187,7 +191,15 @@ impl Supervisor {
                 }
                 Ok(())
             }
-            Happened::Up(Role::Namesrv(_), _) => Ok(()),
+            Happened::Late(id, pid) => {
+                if let Some(starting) = self.starting_as(id, pid) {
+                    self.write_cluster_file()?;
+                    let _ = starting.answer.send(Reply::Late { pid });
+                    // The node's return is still announced, though nobody waits for an answer.
+                    self.starting.insert(id, Starting { pid, answer: oneshot::channel().0 });
+                }
+                Ok(())
+            }
             Happened::AskedAgain(asked, looks_left) => {
                 self.handle_request(asked, looks_left);
                 Ok(())
@@ -432,24 +444,17 @@ impl Supervisor {
         let pid = child.id().context("the process was gone at once")?;
         self.running.insert(role, pid);
         let tell = self.tell.clone();
+        let start = match role {
+            Role::Node(id) => Some(tokio::spawn(watch_start(id, pid, self.plan.http(id), START_TIMEOUT, tell.clone()))),
+            Role::Namesrv(_) => None,
+        };
         tokio::spawn(async move {
             let status = child.wait().await;
+            if let Some(start) = start {
+                start.abort();
+            }
             let _ = tell.send(Happened::Ended(role, pid, status)).await;
         });
-        if let Role::Node(id) = role {
-            let http = self.plan.http(id);
-            let tell = self.tell.clone();
-            tokio::spawn(async move {
-                let until = Instant::now() + START_TIMEOUT;
-                while Instant::now() < until {
-                    if probe::has_started(http).await {
-                        let _ = tell.send(Happened::Up(role, pid)).await;
-                        return;
-                    }
-                    tokio::time::sleep(LOOK_INTERVAL).await;
-                }
-            });
-        }
         Ok(pid)
     }
 
@@ -564,6 +569,18 @@ fn can_serve_without(role: Role, left: usize, started: usize) -> bool {
     matches!(role, Role::Node(_)) && 2 * left > started
 }
 
+/// Tells when a node is up, however long that takes. It also tells when the node is not up after `patience`.
+async fn watch_start(id: u64, pid: u32, http: SocketAddr, patience: Duration, tell: mpsc::Sender<Happened>) {
+    let mut late_at = Some(Instant::now() + patience);
+    while !probe::has_started(http).await {
+        if late_at.take_if(|at| Instant::now() >= *at).is_some() {
+            let _ = tell.send(Happened::Late(id, pid)).await;
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+    let _ = tell.send(Happened::Up(id, pid)).await;
+}
+
 /// Tells, again and again, which address leads each group, as the name server knows it.
 async fn watch_leaders(probe: LeaderProbe, tell: mpsc::Sender<Happened>) {
     let mut known = BTreeMap::new();
@@ -582,6 +599,8 @@ async fn watch_leaders(probe: LeaderProbe, tell: mpsc::Sender<Happened>) {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
 
     /// Would break: starting a cluster again of which one node cannot start, or a word at once when too few can.
@@ -591,5 +610,38 @@ mod tests {
         assert!(can(2, 3) && can(3, 5));
         assert!(!can(1, 3) && !can(1, 2) && !can(0, 1));
         assert!(!can_serve_without(Role::Namesrv(1), 3, 3));
+    }
+
+    async fn handle_next(supervisor: &mut Supervisor) {
+        let happened = tokio::time::timeout(START_TIMEOUT, supervisor.happened.recv()).await.expect("an event comes");
+        supervisor.handle(happened.unwrap()).unwrap();
+    }
+
+    /// Would break: `restart-node` of a node with a long recovery, and scripts that look for its process.
+    #[tokio::test]
+    async fn a_late_node_is_reported_and_still_awaited() {
+        let (dir, plan) = (tempfile::tempdir().unwrap(), Plan::draw(1, 1, 1, 20_000).unwrap());
+        let mut supervisor = Supervisor::start(dir.path().to_owned(), plan, false, None).unwrap();
+        let (pid, (answer, mut reply)) = (u32::MAX, oneshot::channel());
+        supervisor.serving = true;
+        supervisor.running.insert(Role::Node(1), pid);
+        supervisor.starting.insert(1, Starting { pid, answer });
+        let port = tokio::net::TcpSocket::new_v4().unwrap();
+        port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        tokio::spawn(watch_start(1, pid, port.local_addr().unwrap(), Duration::ZERO, supervisor.tell.clone()));
+
+        handle_next(&mut supervisor).await;
+        assert_eq!(reply.try_recv(), Ok(Reply::Late { pid }));
+        assert_eq!(ClusterFile::read(dir.path()).unwrap().nodes[0].pid, pid);
+
+        let listener = port.listen(8).unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut socket, _)) = listener.accept().await {
+                let _ = socket.read(&mut [0; 256]).await;
+                let _ = socket.write_all(b"HTTP/1.1 200 OK\r\n\r\nok\n").await;
+            }
+        });
+        handle_next(&mut supervisor).await;
+        assert!(supervisor.starting.is_empty());
     }
 }
