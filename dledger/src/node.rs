@@ -147,6 +147,7 @@ pub struct Node<M: StateMachine> {
     apply: JoinHandle<Vec<Applier<M>>>,
     apply_requests: QueueSender<ApplyRequest>,
     runtime: tokio::runtime::Runtime,
+    expiry: Option<transport::CertificateExpiry>,
     /// The scrub thread, and what ends it when it is dropped.
     scrub: (JoinHandle<()>, crossbeam_channel::Sender<()>),
 }
@@ -269,9 +270,11 @@ impl<M: StateMachine> Node<M> {
             .enable_time()
             .build()?;
         let local = Arc::new(Local::new(config.cluster_id, own_address, local_groups).secured(peer_tls.clone()));
+        peer_tls.iter().try_for_each(|certificates| certificates.check_host(&local))?;
+        let expiry = peer_tls.as_deref().map(PeerTls::expiry);
         let links = {
             let _in_runtime = runtime.enter();
-            peer_tls.map(|certificates| runtime.spawn(certificates.follow()));
+            peer_tls.map(|certificates| runtime.spawn(certificates.follow(Arc::clone(&local))));
             let listener = tokio::net::TcpListener::from_std(listener)?;
             let told = events.clone();
             let gives = Box::new(move |group, peer| {
@@ -342,7 +345,15 @@ impl<M: StateMachine> Node<M> {
                 .run()
                 .unwrap_or_else(|error| fatal(&error.to_string()))
         })?;
-        Ok((Node { events, raft_loop, log_io, log_io_requests, apply, apply_requests, runtime, scrub }, handles))
+        Ok((
+            Node { events, raft_loop, log_io, log_io_requests, apply, apply_requests, runtime, expiry, scrub },
+            handles,
+        ))
+    }
+
+    /// When the peer certificate in use expires; `None` without TLS.
+    pub fn certificate_expiry(&self) -> Option<transport::CertificateExpiry> {
+        self.expiry.clone()
     }
 
     /// Stops: no more messages, everything written is synced, everything applied is flushed, the meta files say that

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ledgermq_dledger::log::Reader;
-use ledgermq_dledger::{Role, Unfit};
+use ledgermq_dledger::{CertificateExpiry, Role, Unfit};
 
 use super::measures;
 use crate::command::DEDUP_ID_BYTES;
@@ -26,6 +26,7 @@ pub(super) struct Health {
     pub(super) replicas: Vec<Arc<Replica>>,
     pub(super) server: ServerSettings,
     pub(super) stores: RocksBudget,
+    pub(super) expiry: Option<CertificateExpiry>,
 }
 
 impl Health {
@@ -38,6 +39,10 @@ impl Health {
         let written = self.stores.writes();
         add("ledgermq_store_files_total", "counter", "table files that RocksDB has made", written.files);
         add("ledgermq_store_written_bytes_total", "counter", "bytes that RocksDB has written for them", written.bytes);
+        if let Some(expiry) = &self.expiry {
+            let help = "when the peer certificate in use expires, since 1970";
+            add("ledgermq_peer_certificate_expiry_seconds", "gauge", help, expiry.unix_seconds());
+        }
         text
     }
 }

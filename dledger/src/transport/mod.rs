@@ -13,6 +13,7 @@
 //! runtime makes its handshake, the raft loop seals and opens.
 
 pub mod codec;
+mod expiry;
 mod handshake;
 mod incoming;
 mod link;
@@ -40,6 +41,7 @@ use uuid::Uuid;
 use crate::seam::Membership;
 use crate::types::{GroupId, RaftId};
 
+pub use expiry::CertificateExpiry;
 use handshake::{Hello, Opinion};
 pub(crate) use link::connect_for_files;
 pub(crate) use links::Links;

@@ -13,12 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::client::{Resumption, verify_server_name};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{AlertDescription, ClientConfig, InvalidMessage, RootCertStore, ServerConfig};
+
+use super::Local;
+use super::expiry::{self, CertificateExpiry};
 
 /// How often the files are looked at.
 const LOOK_PERIOD: Duration = Duration::from_secs(2);
@@ -71,6 +74,14 @@ pub enum PeerTlsError {
         /// What is wrong.
         reason: String,
     },
+    /// The certificate is of another host.
+    #[error("peer_tls.cert {cert} does not name the host of this node's peer address {address}; peers would refuse it, have the CA sign one for that host", cert = .cert.display())]
+    Host {
+        /// The certificate's file.
+        cert: PathBuf,
+        /// Where peers dial this node.
+        address: String,
+    },
 }
 
 /// Contents of the three files.
@@ -86,6 +97,8 @@ struct Contents {
 pub(super) struct Keys {
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
+    certificate: CertificateDer<'static>,
+    end_unix_seconds: u64,
 }
 
 /// A node's certificates, as last read.
@@ -94,6 +107,7 @@ pub(crate) struct PeerTls {
     keys: Mutex<Keys>,
     /// What they were made of.
     used: Mutex<Contents>,
+    expiry: CertificateExpiry,
 }
 
 impl std::fmt::Debug for PeerTls {
@@ -103,14 +117,39 @@ impl std::fmt::Debug for PeerTls {
 }
 
 impl PeerTls {
-    /// Reads and checks the files.
+    /// Reads and checks the files. [`PeerTls::check_host`] follows once the node knows its address.
     ///
     /// # Errors
     /// [`PeerTlsError`], which names the file and how to mend it.
     pub(crate) fn load(files: PeerTlsFiles) -> Result<PeerTls, PeerTlsError> {
         let contents = read(&files)?;
         let keys = make(&files, &contents)?;
-        Ok(PeerTls { files, keys: Mutex::new(keys), used: Mutex::new(contents) })
+        let expiry = CertificateExpiry::default();
+        expiry.set(keys.end_unix_seconds);
+        Ok(PeerTls { files, keys: Mutex::new(keys), used: Mutex::new(contents), expiry })
+    }
+
+    /// Checks that the certificate in use names this node's host.
+    ///
+    /// # Errors
+    /// [`PeerTlsError::Host`].
+    pub(crate) fn check_host(&self, local: &Local) -> Result<(), PeerTlsError> {
+        self.of_own_host(self.keys(), local).map(drop)
+    }
+
+    /// The config and the log may disagree on the address while a node moves, and either may be the stale one. So either counts.
+    fn of_own_host(&self, keys: Keys, local: &Local) -> Result<Keys, PeerTlsError> {
+        let groups = local.groups.lock().clone();
+        let logged = groups.iter().filter_map(|group| Some(&group.membership.members.get(&group.raft_id)?.peer));
+        if logged.chain([&local.address]).any(|address| names(&keys.certificate, address).is_ok()) {
+            return Ok(keys);
+        }
+        Err(PeerTlsError::Host { cert: self.files.cert.clone(), address: local.address.clone() })
+    }
+
+    /// When the certificate in use expires.
+    pub(crate) fn expiry(&self) -> CertificateExpiry {
+        self.expiry.clone()
     }
 
     /// What a new connection uses.
@@ -119,23 +158,31 @@ impl PeerTls {
     }
 
     /// Looks at the files for as long as the runtime lives, and has new connections use what is new.
-    pub(crate) async fn follow(self: Arc<PeerTls>) {
-        let mut seen = None;
+    pub(crate) async fn follow(self: Arc<PeerTls>, local: Arc<Local>) {
+        let (mut seen, mut warned_seconds) = (None, 0);
         loop {
+            let now_seconds = UnixTime::now().as_secs();
+            if self.expiry.is_warning_due(now_seconds, warned_seconds) {
+                warned_seconds = now_seconds;
+                let hours_left = self.expiry.unix_seconds().saturating_sub(now_seconds) / 3_600;
+                let cert = self.files.cert.display();
+                tracing::warn!(%cert, hours_left, "peers refuse this node once its certificate has expired: renew it");
+            }
             tokio::time::sleep(LOOK_PERIOD).await;
-            let this = Arc::clone(&self);
-            let looked = tokio::task::spawn_blocking(move || this.look(seen)).await;
+            let (this, local) = (Arc::clone(&self), Arc::clone(&local));
+            let looked = tokio::task::spawn_blocking(move || this.look(&local, seen)).await;
             seen = looked.unwrap_or_default();
         }
     }
 
     /// One look. What is wrong is told when it is found for the second time in a row, since three files are not replaced in one
     /// step; `seen` is what the last look found wrong, and whether it was told.
-    pub(super) fn look(&self, seen: Option<(PeerTlsError, bool)>) -> Option<(PeerTlsError, bool)> {
+    pub(super) fn look(&self, local: &Local, seen: Option<(PeerTlsError, bool)>) -> Option<(PeerTlsError, bool)> {
         let error = match read(&self.files) {
             Ok(contents) if contents == *self.used.lock() => return None,
-            Ok(contents) => match make(&self.files, &contents) {
+            Ok(contents) => match make(&self.files, &contents).and_then(|keys| self.of_own_host(keys, local)) {
                 Ok(keys) => {
+                    self.expiry.set(keys.end_unix_seconds);
                     *self.keys.lock() = keys;
                     *self.used.lock() = contents;
                     tracing::info!(cert = %self.files.cert.display(), "new connections of peers use the new certificates");
@@ -202,7 +249,14 @@ fn make(files: &PeerTlsFiles, contents: &Contents) -> Result<Keys, PeerTlsError>
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
         .build()
         .map_err(|error| bad_ca(error.to_string()))?;
-    verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map_err(|error| refused(error.to_string()))?;
+    // Peers check the certificate as a client's when this node dials, and as a server's when they dial.
+    let (now, algorithms) = (UnixTime::now(), provider.signature_verification_algorithms.all);
+    verifier
+        .verify_client_cert(&chain[0], &chain[1..], now)
+        .and_then(|_| ParsedCertificate::try_from(&chain[0]))
+        .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &chain[1..], now, algorithms))
+        .map_err(|error| refused(error.to_string()))?;
+    let (certificate, end_unix_seconds) = (chain[0].clone(), expiry::end_of(&chain, &*verifier));
 
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])
@@ -219,7 +273,7 @@ fn make(files: &PeerTlsFiles, contents: &Contents) -> Result<Keys, PeerTlsError>
         .with_client_auth_cert(chain, key()?)
         .map_err(pair)?;
     client.resumption = Resumption::disabled();
-    Ok(Keys { client: Arc::new(client), server: Arc::new(server) })
+    Ok(Keys { client: Arc::new(client), server: Arc::new(server), certificate, end_unix_seconds })
 }
 
 /// The host of `host:port`, as a name that a certificate may have.

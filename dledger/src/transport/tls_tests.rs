@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tempfile::TempDir;
@@ -41,8 +41,14 @@ impl Authority {
 
     /// Signs a certificate for a host: the PEM texts of it and of its key.
     fn sign(&self, host: &str) -> (String, String) {
+        self.sign_with(host, |_| {})
+    }
+
+    fn sign_with(&self, host: &str, change: fn(&mut CertificateParams)) -> (String, String) {
         let key = KeyPair::generate().unwrap();
-        let certificate = CertificateParams::new(vec![host.to_owned()]).unwrap().signed_by(&key, &self.issuer).unwrap();
+        let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
+        change(&mut params);
+        let certificate = params.signed_by(&key, &self.issuer).unwrap();
         (certificate.pem(), key.serialize_pem())
     }
 
@@ -255,28 +261,72 @@ fn certificates_are_replaced_while_the_node_runs() {
     let acceptor = node(2, Some(Arc::new(PeerTls::load(old.files("b", "127.0.0.1", &[&old, &new])).unwrap())));
     let shown = || introduce(&dialer, &acceptor).1.unwrap().0.unwrap();
     assert_eq!(shown(), first_of(&files.cert));
-    assert_eq!(dialling.look(None), None, "nothing is new");
+    assert_eq!(dialling.look(&dialer, None), None, "nothing is new");
 
     let before = shown();
     replace(&new.files("a", "127.0.0.1", &[&old, &new]), &files);
-    assert_eq!(dialling.look(None), None);
+    assert_eq!(dialling.look(&dialer, None), None);
     assert_ne!(shown(), before);
     assert_eq!(shown(), first_of(&files.cert));
 
     // Half of a replacement, then garbage, then another CA's: told once when it lasts, and without effect.
     let before = shown();
     std::fs::write(&files.key, new.sign("127.0.0.1").1).unwrap();
-    let first = dialling.look(None).unwrap();
+    let first = dialling.look(&dialer, None).unwrap();
     assert!(matches!(&first, (PeerTlsError::Pair { .. }, false)), "{first:?}");
-    assert!(matches!(dialling.look(Some(first)), Some((PeerTlsError::Pair { .. }, true))));
+    assert!(matches!(dialling.look(&dialer, Some(first)), Some((PeerTlsError::Pair { .. }, true))));
     std::fs::write(&files.cert, "no certificate").unwrap();
-    let words = dialling.look(None).unwrap().0.to_string();
+    let words = dialling.look(&dialer, None).unwrap().0.to_string();
     assert!(words.contains("peer_tls.cert") && words.contains(&files.cert.display().to_string()), "{words}");
     replace(&Authority::new("third").files("a", "127.0.0.1", &[&old, &new]), &files);
-    assert!(matches!(dialling.look(None), Some((PeerTlsError::Certificate { .. }, false))));
+    assert!(matches!(dialling.look(&dialer, None), Some((PeerTlsError::Certificate { .. }, false))));
     std::fs::remove_file(&files.ca).unwrap();
-    assert!(matches!(dialling.look(None), Some((PeerTlsError::Read { key: "ca", .. }, false))));
+    assert!(matches!(dialling.look(&dialer, None), Some((PeerTlsError::Read { key: "ca", .. }, false))));
     assert_eq!(shown(), before);
+}
+
+fn renew(files: &PeerTlsFiles, (cert, key): (String, String)) {
+    std::fs::write(&files.cert, cert).unwrap();
+    std::fs::write(&files.key, key).unwrap();
+}
+
+/// Would break: a cluster whose nodes were all renewed with the same mistake. It loses its majority at the next reconnect.
+#[test]
+fn a_certificate_that_peers_would_refuse_is_not_taken() {
+    let ca = Authority::new("ca");
+    let files = ca.files("a", "127.0.0.1", &[&ca]);
+    let tls = Arc::new(PeerTls::load(files.clone()).unwrap());
+    let (own, peer) = (node(1, Some(Arc::clone(&tls))), node(2, Some(ca.node("b"))));
+    let for_clients =
+        ca.sign_with("127.0.0.1", |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
+    for (wrong, words) in [(for_clients, "server authentication"), (ca.sign("other.example"), "127.0.0.1:1")] {
+        renew(&files, wrong);
+        let (error, _) = tls.look(&own, None).expect("it is refused");
+        assert!(error.to_string().contains(words), "{error}");
+        assert_eq!(introduce(&peer, &own).0, Ok(()), "the old one stays in use");
+        assert_eq!(PeerTls::load(files.clone()).and_then(|at_start| at_start.check_host(&own)), Err(error));
+    }
+    let mut moved = Membership::clone(&membership(&[1, 2, 3]));
+    moved.members.get_mut(&1).unwrap().peer = "other.example:9".to_owned();
+    own.set_membership(GROUP, &Arc::new(moved));
+    assert_eq!(tls.look(&own, None), None, "the log has the node at that host now");
+}
+
+/// Would break: alerts before a certificate expires.
+#[test]
+fn the_expiry_follows_renewals_and_is_warned_of_daily() {
+    const YEAR_2100: u64 = 4_102_444_800;
+    let ca = Authority::new("ca");
+    let files = ca.files("a", "127.0.0.1", &[&ca]);
+    let tls = PeerTls::load(files.clone()).unwrap();
+    let expiry = tls.expiry();
+    assert!(expiry.unix_seconds() > YEAR_2100);
+    renew(&files, ca.sign_with("127.0.0.1", |it| it.not_after = rcgen::date_time_ymd(2100, 1, 1)));
+    assert_eq!(tls.look(&node(1, None), None), None);
+    assert_eq!(expiry.unix_seconds(), YEAR_2100);
+    let before = |days: u64| YEAR_2100 - days * 86_400;
+    assert!(!expiry.is_warning_due(before(22), 0) && expiry.is_warning_due(before(20), 0));
+    assert!(!expiry.is_warning_due(before(20) + 2, before(20)) && expiry.is_warning_due(before(19), before(20)));
 }
 
 /// A connection that stands outlives the replacement, and a lost one is made with the new certificates.
@@ -289,7 +339,7 @@ fn a_connection_outlives_the_certificates_that_it_began_with() {
     let tls = Arc::new(PeerTls::load(files.clone()).unwrap());
     let (mut a, mut b) = pair(Some(Arc::clone(&tls)), Some(ca.node("b")));
     replace(&ca.files("next", "127.0.0.1", &[&ca]), &files);
-    assert_eq!(tls.look(None), None);
+    assert_eq!(tls.look(&node(1, None), None), None);
     assert!(a.send(2, 7, &[]));
     until(&mut [&mut a, &mut b], "it arrives", |nodes| nodes[1].got.iter().any(|it| it.raft.index == 7));
     assert!(a.lost.is_empty(), "a connection ended");

@@ -1,0 +1,49 @@
+//! When the peer certificate in use expires. Standing connections hide an expired certificate until they break.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+
+const DAY_SECONDS: u64 = 86_400;
+
+/// Warnings begin so long before the end.
+const WARN_AHEAD_SECONDS: u64 = 21 * DAY_SECONDS;
+
+/// The end of a node's peer certificate. A clone follows renewals.
+#[derive(Debug, Clone, Default)]
+pub struct CertificateExpiry(Arc<AtomicU64>);
+
+impl CertificateExpiry {
+    /// The last second since 1970 in which the certificate and its intermediates are valid.
+    pub fn unix_seconds(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set(&self, unix_seconds: u64) {
+        self.0.store(unix_seconds, Ordering::Relaxed);
+    }
+
+    /// Whether a warning is due: once a day when the end is near or past. Times are seconds since 1970.
+    pub(super) fn is_warning_due(&self, now_seconds: u64, warned_seconds: u64) -> bool {
+        now_seconds + WARN_AHEAD_SECONDS >= self.unix_seconds() && now_seconds.abs_diff(warned_seconds) >= DAY_SECONDS
+    }
+}
+
+/// The earliest end in a valid chain, in seconds since 1970.
+pub(super) fn end_of(chain: &[CertificateDer<'_>], verifier: &dyn ClientCertVerifier) -> u64 {
+    // rustls 0.23 shows a certificate's end only in the error for a later time (`check_validity` of rustls-webpki 0.103).
+    // Each pass finds one certificate that ends before the others seen so far.
+    let mut end = UnixTime::since_unix_epoch(Duration::MAX);
+    for _ in chain {
+        if let Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) =
+            verifier.verify_client_cert(&chain[0], &chain[1..], end)
+        {
+            end = not_after;
+        }
+    }
+    end.as_secs()
+}
