@@ -313,25 +313,26 @@ impl Links {
 
     /// Writes what was queued, as far as the sockets take it.
     pub(crate) fn flush(&mut self) {
+        self.each_lane(Outgoing::flush_new);
+    }
+
+    /// Cuts off peers that take no bytes. Once a tick.
+    pub(crate) fn tick(&mut self, now: Instant) {
+        self.each_lane(|lane, poller| lane.check_progress(now, poller));
+    }
+
+    /// Runs `step` on every outgoing lane, and gives up those on which it fails.
+    fn each_lane(&mut self, step: impl Fn(&mut Outgoing, &Poller) -> io::Result<()>) {
         let mut broken = Vec::new();
         for (at, peer) in &mut self.peers {
             for lane in [Lane::Control, Lane::Bulk] {
-                if let Err(error) = peer.lanes[lane as usize].flush_new(&self.poller) {
+                if let Err(error) = step(&mut peer.lanes[lane as usize], &self.poller) {
                     broken.push((*at, lane, error));
                 }
             }
         }
         for (at, lane, error) in broken {
             self.broke(at, lane, &error);
-        }
-    }
-
-    /// Cuts off peers that take no bytes. Once a tick.
-    pub(crate) fn tick(&mut self, now: Instant) {
-        let lanes = self.peers.iter().flat_map(|(at, peer)| [Lane::Control, Lane::Bulk].map(|lane| (*at, peer, lane)));
-        let stalled = lanes.filter(|(_, peer, lane)| peer.lanes[*lane as usize].is_stalled(now));
-        for (at, lane) in stalled.map(|(at, _, lane)| (at, lane)).collect::<Vec<_>>() {
-            self.broke(at, lane, &io::Error::new(io::ErrorKind::TimedOut, "peer takes no bytes"));
         }
     }
 

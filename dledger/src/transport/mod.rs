@@ -21,6 +21,8 @@ mod links;
 mod listen;
 mod outgoing;
 mod poller;
+#[cfg(test)]
+mod stall_tests;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -24,7 +24,7 @@ const FLUSH_BYTES_MAX: usize = 4 << 20;
 /// Slices in one `writev` (`IOV_MAX` is 1,024).
 const SLICES_MAX: usize = 128;
 /// A peer that takes no bytes for this long is cut off, so that Raft learns of it.
-const STALL_MAX: Duration = Duration::from_secs(5);
+pub(super) const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// One lane to one peer.
 #[derive(Default)]
@@ -98,6 +98,7 @@ impl Outgoing {
         let Some(open) = &mut self.open else { return Ok(()) };
         let mut flushed = 0;
         let mut full = false;
+        let sealed_before = open.stream.sealed_bytes_sent();
         while (!self.pieces.is_empty() || open.stream.holds_unsent()) && flushed < FLUSH_BYTES_MAX {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let count = self.pieces.len().min(SLICES_MAX);
@@ -131,6 +132,9 @@ impl Outgoing {
         while self.ends.front().is_some_and(|end| *end <= self.written) {
             self.ends.pop_front();
         }
+        if open.stream.sealed_bytes_sent() != sealed_before {
+            open.stalled_since = None;
+        }
         if full {
             open.stalled_since.get_or_insert_with(Instant::now);
         }
@@ -159,10 +163,26 @@ impl Outgoing {
         }
     }
 
-    /// Whether the peer has taken nothing for too long.
-    pub(super) fn is_stalled(&self, now: Instant) -> bool {
-        let since = self.open.as_ref().and_then(|open| open.stalled_since);
-        since.is_some_and(|since| now.saturating_duration_since(since) > STALL_MAX)
+    /// Tells a slow peer from a stalled one, once the socket has been full for [`STALL_MAX`].
+    ///
+    /// Linux reports a socket as writable only when a third of its send buffer is free (`sk_stream_is_writeable`), which takes
+    /// longer than that on a slow line. A write succeeds as soon as any room is free, so this tries one.
+    ///
+    /// # Errors
+    /// The peer has taken nothing, or the connection broke.
+    pub(super) fn check_progress(&mut self, now: Instant, poller: &Poller) -> io::Result<()> {
+        let since = self.stalled_since();
+        if since.is_some_and(|since| now.saturating_duration_since(since) > STALL_MAX) {
+            self.flush(poller)?;
+            if self.stalled_since() == since {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "peer takes no bytes"));
+            }
+        }
+        Ok(())
+    }
+
+    fn stalled_since(&self) -> Option<Instant> {
+        self.open.as_ref()?.stalled_since
     }
 
     #[cfg(test)]

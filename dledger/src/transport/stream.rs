@@ -31,6 +31,8 @@ pub(crate) struct Secured {
     filled: usize,
     /// Whether opened bytes may wait to be taken.
     opened: bool,
+    /// Sealed bytes that the socket has taken.
+    sent: u64,
 }
 
 impl PeerStream {
@@ -39,7 +41,8 @@ impl PeerStream {
         let mut tls = tls.into();
         tls.set_buffer_limit(Some(SEALED_MAX));
         // What came right behind the handshake is opened already.
-        PeerStream::Tls(Box::new(Secured { socket, tls, cipher: Vec::new(), next: 0, filled: 0, opened: true }))
+        let secured = Secured { socket, tls, cipher: Vec::new(), next: 0, filled: 0, opened: true, sent: 0 };
+        PeerStream::Tls(Box::new(secured))
     }
 
     /// The socket, for its options.
@@ -55,6 +58,14 @@ impl PeerStream {
         match self {
             PeerStream::Plain(_) => false,
             PeerStream::Tls(secured) => secured.opened || secured.next < secured.filled,
+        }
+    }
+
+    /// Sealed bytes that the socket has taken; 0 without TLS. They also grow during a write that ends with `WouldBlock`.
+    pub(super) fn sealed_bytes_sent(&self) -> u64 {
+        match self {
+            PeerStream::Plain(_) => 0,
+            PeerStream::Tls(secured) => secured.sent,
         }
     }
 
@@ -163,7 +174,7 @@ impl Secured {
         while self.tls.wants_write() {
             match self.tls.write_tls(&mut self.socket) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(_) => {}
+                Ok(sent) => self.sent += sent as u64,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }

@@ -20,7 +20,7 @@ use crate::snapshot::serve::Gifts;
 use crate::types::{FrameKind, FramePos, GroupId, RaftId};
 
 pub(super) const GROUP: GroupId = GroupId(Uuid::from_u128(5));
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct Node {
     id: RaftId,
@@ -104,7 +104,7 @@ impl Node {
     }
 }
 
-fn message(from: RaftId, to: RaftId, n: u64, payloads: &[Bytes]) -> PeerMessage {
+pub(super) fn message(from: RaftId, to: RaftId, n: u64, payloads: &[Bytes]) -> PeerMessage {
     let kind = if payloads.is_empty() { MessageType::MsgHeartbeat } else { MessageType::MsgAppend };
     let mut raft = Message { from, to, term: 3, index: n, ..Message::default() };
     raft.set_msg_type(kind);

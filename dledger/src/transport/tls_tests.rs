@@ -74,11 +74,11 @@ fn local(cluster: u128, id: RaftId, membership: Arc<Membership>, tls: Option<Arc
     Local::new(Uuid::from_u128(cluster), "127.0.0.1:1".to_owned(), vec![group]).secured(tls)
 }
 
-fn node(id: RaftId, tls: Option<Arc<PeerTls>>) -> Local {
+pub(super) fn node(id: RaftId, tls: Option<Arc<PeerTls>>) -> Local {
     local(1, id, membership(&[1, 2, 3]), tls)
 }
 
-fn inbox() -> Inbox<LoopEvent> {
+pub(super) fn inbox() -> Inbox<LoopEvent> {
     Inbox::new(crossbeam_channel::unbounded().0, Doorbell::new().unwrap())
 }
 

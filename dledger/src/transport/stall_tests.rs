@@ -1,0 +1,69 @@
+//! A lane whose socket is full: a slow peer keeps it, and a stalled peer loses it.
+
+use std::io::{ErrorKind, Read};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rustix::net::sockopt;
+
+use super::outgoing::{Outgoing, STALL_MAX};
+use super::poller::Poller;
+use super::tests::{PATIENCE, message, no_gifts, runtime};
+use super::tls_tests::{Authority, inbox, node};
+use super::{Lane, PeerStream, PeerTls, link, listen};
+use crate::doorbell::Doorbell;
+
+/// What the peer reads at a time: more than its receive buffer, and less than a batch under TLS.
+const READ_BYTES: usize = 96 << 10;
+
+/// The sending and the receiving end of a lane.
+async fn connect(tls: Option<Arc<PeerTls>>) -> (PeerStream, PeerStream) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    sockopt::set_socket_recv_buffer_size(&listener, 16 << 10).unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (dialer, acceptor) = (node(1, tls.clone()), node(2, tls));
+    let accepts = async {
+        let (stream, from) = listener.accept().await.unwrap();
+        listen::welcome(stream, from, &acceptor, &inbox(), &no_gifts()).await.unwrap().unwrap().stream
+    };
+    let (dialled, accepted) = tokio::join!(link::open(&dialer, &address, Lane::Bulk), accepts);
+    (dialled.unwrap().0, accepted)
+}
+
+fn only_a_stalled_peer_is_cut_off(tls: Option<Arc<PeerTls>>) {
+    let (sender, receiver) = runtime().block_on(connect(tls));
+    // The test moves the lane's time, and cannot move the kernel's.
+    sockopt::set_tcp_user_timeout(&sender, 0).unwrap();
+    sockopt::set_socket_send_buffer_size(&sender, 2 * READ_BYTES).unwrap();
+    receiver.socket().set_nonblocking(false).unwrap();
+    receiver.socket().set_read_timeout(Some(PATIENCE)).unwrap();
+    let (poller, mut lane) = (Poller::new(Doorbell::new().unwrap()).unwrap(), Outgoing::default());
+    lane.connected(sender, tokio::sync::oneshot::channel().0, 1, &poller).unwrap();
+    assert!(lane.queue(&message(1, 2, 1, &[Bytes::from(vec![7; 4 << 20])])));
+    lane.flush(&poller).unwrap();
+    let mut await_verdict = |wanted: Result<(), ErrorKind>| {
+        let deadline = Instant::now() + PATIENCE;
+        while lane.check_progress(Instant::now() + 2 * STALL_MAX, &poller).map_err(|error| error.kind()) != wanted {
+            assert!(Instant::now() < deadline, "the verdict is never {wanted:?}");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    for _ in 0..5 {
+        await_verdict(Err(ErrorKind::TimedOut));
+        receiver.socket().read_exact(&mut vec![0; READ_BYTES]).unwrap();
+        await_verdict(Ok(()));
+    }
+}
+
+/// Would break: a member behind a slow line, which would lose its bulk lane again and again while it catches up.
+#[test]
+fn a_slow_peer_keeps_its_lane() {
+    only_a_stalled_peer_is_cut_off(None);
+}
+
+/// The same where a part of a sealed batch is all that leaves.
+#[test]
+fn a_slow_peer_keeps_its_lane_over_tls() {
+    only_a_stalled_peer_is_cut_off(Some(Authority::new("ca").node("a")));
+}
