@@ -23,6 +23,10 @@ if [ -z "$from" ] || [ -z "$to" ]; then
     echo "error: ledgermq inspect compare tells no range to compare; a replica is damaged or still runs" >&2
     exit 1
 fi
+if grep -q '"nothing_in_common": *true' <<<"$range"; then
+    echo "NOT COMPARED: the replicas have no committed entry in common; leave out the one that lags, or let it catch up" >&2
+    exit 1
+fi
 
 first=$1
 shift

@@ -149,6 +149,12 @@ fn comparison_text(found: &Comparison) -> String {
     let mut text = table(&["REPLICA", "LAST ENTRY", "LOG END", "COMMITTED"], &rows);
     let range = format!("log positions {} to {} (up to entry {})", found.from, found.to, found.commit_index);
     let _ = match &found.difference {
+        None if found.nothing_in_common() => write!(
+            text,
+            "\nNOT COMPARED: the replicas have no committed entry in common; leave out the one that has committed only {} \
+             entries, or let it catch up",
+            found.commit_index
+        ),
         None => write!(text, "\nequal: {range}"),
         Some(difference) => {
             let byte = |byte: Option<u8>| byte.map_or("nothing".to_owned(), |byte| format!("{byte:02x}"));
@@ -187,6 +193,7 @@ fn comparison_json(found: &Comparison) -> serde_json::Value {
     });
     json!({
         "equal": found.equal(),
+        "nothing_in_common": found.nothing_in_common(),
         "from": found.from.0,
         "to": found.to.0,
         "commit_index": found.commit_index,

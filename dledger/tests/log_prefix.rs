@@ -247,3 +247,22 @@ fn the_tools_understand_logs_that_begin_later() {
     assert!(found.equal(), "{found:?}");
     assert_eq!(found.from, firsts[1].pos, "from where both have something");
 }
+
+/// Would break: trust in "equal", where one replica was away until retention had passed it.
+#[test]
+fn logs_without_a_common_entry_are_not_called_equal() {
+    for common_entries in [0, 1] {
+        let dir = tempfile::tempdir().unwrap();
+        let fs: Arc<dyn Fs> = Arc::new(OsFs);
+        let beds = ["ahead", "behind"].map(|name| Bed::create(fs.clone(), &dir.path().join(name), SMALL));
+        let [mut ahead, behind] = beds.each_ref().map(|bed| filled(bed).0);
+        let first = start(&ahead.view(), 3);
+        ahead.remove_before(first).unwrap();
+        for (writer, commit_hint) in [(ahead, 40), (behind, first.index - 1 + common_entries)] {
+            let meta = Meta { commit_hint, ..writer.meta().clone() };
+            writer.close(&meta).unwrap();
+        }
+        let found = inspect::compare(&fs, &beds.map(|bed| bed.dir)).unwrap();
+        assert_eq!((found.equal(), found.nothing_in_common()), (common_entries > 0, common_entries == 0), "{found:?}");
+    }
+}

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::checker::BROKEN_PROMISE;
-use crate::cluster::{Cluster, GROUP, Node, PATIENCE, POLL};
+use crate::cluster::{Cluster, GROUP, Node, PATIENCE, POLL, report};
 use crate::program;
 use crate::wire::Connection;
 
@@ -74,6 +74,11 @@ pub fn stop_and_compare(cluster: &mut Cluster) -> Result<()> {
     for group in groups {
         let logs: Vec<PathBuf> = folders.iter().map(|folder| folder.join(&group)).collect();
         let inspect = compare_by_inspect(&logs)?;
+        // Retention goes on while the nodes stop, and may pass the commit position of the first one. That breaks no promise.
+        if String::from_utf8_lossy(&inspect.stdout).contains("NOT COMPARED") {
+            report(&format!("{group}: the stopped replicas have no entry in common, so their logs were not compared"));
+            continue;
+        }
         ensure!(inspect.status.success(), "{BROKEN_PROMISE}: {group}: inspect compare: {}", program::words(&inspect));
         let script = compare_by_script(&logs)?;
         ensure!(script.status.success(), "{BROKEN_PROMISE}: {group}: compare-logs.sh: {}", program::words(&script));

@@ -27,9 +27,14 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Whether all compared bytes are equal.
+    /// Whether the logs were compared and all compared bytes are equal.
     pub fn equal(&self) -> bool {
-        self.difference.is_none()
+        self.difference.is_none() && !self.nothing_in_common()
+    }
+
+    /// Whether there are entries, but none that every replica holds and knows to be committed. No byte was compared then.
+    pub fn nothing_in_common(&self) -> bool {
+        self.from == self.to && self.replicas.iter().any(|(_, tail, _)| tail.index > 0)
     }
 }
 
