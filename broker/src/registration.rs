@@ -27,9 +27,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::handler::topic::topic_table;
+use crate::handler::topic::{topic_config, topic_table};
 use crate::identity::Identity;
 use crate::replica::Replica;
+use crate::tables::Tables;
 
 /// Pause between two signs of life.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,8 +41,8 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for connecting, and for one request: a name server that is slower is as good as away.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Changes of topics are told at once, as long as a tenth of one processor is enough for that: each takes a look at all topics. The
-/// rest between two looks is so many times as long as a look, and at most a heartbeat's interval.
+/// Changes of topics are told at once, as long as a tenth of one processor is enough for that: a deletion sends all topics. The
+/// rest between two registrations is so many times as long as it took to make one, and at most a heartbeat's interval.
 const REST: u32 = 9;
 
 /// How long a registration counts without a sign of life, as asked of an official name server; ours has its own rule.
@@ -56,6 +57,16 @@ struct Statement {
     broker_id: i64,
     term: u64,
     version: DataVersion,
+}
+
+/// What a name server knows.
+#[derive(Debug, Clone, Copy)]
+struct Told {
+    statement: Statement,
+    /// The number of the first change of a topic that it may lack.
+    next_change: u64,
+    /// Whether it was shown the template of automatically created topics.
+    auto_create: bool,
 }
 
 /// Why a name server was not told, or did not answer.
@@ -126,7 +137,7 @@ struct Reporter {
     namesrv: String,
     link: Option<Link>,
     /// What the name server knows, when it was told on this connection.
-    told: Option<(Statement, BTreeMap<String, TopicConfig>)>,
+    told: Option<Told>,
     /// How many groups the name server knew when it last said so. One that takes its place is told, to wait for them all.
     groups: usize,
     /// Whether the last report went well, to log changes only.
@@ -149,9 +160,9 @@ impl Reporter {
             self.link = Some(Link::connect(&self.namesrv).await?);
         }
         let statement = self.statement();
-        match &self.told {
-            Some((told, _)) if *told == statement => self.heartbeat(statement).await,
-            Some((told, _)) if (told.broker_id, told.term) == (statement.broker_id, statement.term) => {
+        match self.told.map(|told| told.statement) {
+            Some(told) if told == statement => self.heartbeat(statement).await,
+            Some(told) if (told.broker_id, told.term) == (statement.broker_id, statement.term) => {
                 self.register(statement, true).await
             }
             _ => self.register(statement, false).await,
@@ -165,17 +176,19 @@ impl Reporter {
     async fn register(&mut self, statement: Statement, partial: bool) -> Result<(), TellError> {
         let began = Instant::now();
         let identity = Arc::clone(self.replica.identity());
-        let mut table = topic_table(self.replica.tables(), statement.term);
-        if !self.replica.config().rules().auto_create_topics {
+        // The statement's version and this number are read before the topics. A change in between is told twice, and never lost.
+        let next_change = self.replica.tables().topic_changes.read().next_number();
+        let auto_create = self.replica.config().rules().auto_create_topics;
+        let known = self.told.take().filter(|told| partial && told.auto_create == auto_create);
+        let changed = known.and_then(|told| changed(self.replica.tables(), told.next_change));
+        let partial = changed.is_some();
+        let mut topics =
+            changed.unwrap_or_else(|| topic_table(self.replica.tables(), statement.term).topic_config_table);
+        if !auto_create {
             // Without automatic creation nobody may find brokers for unknown topics by it.
-            table.topic_config_table.remove(names::AUTO_CREATE_TOPIC);
+            topics.remove(names::AUTO_CREATE_TOPIC);
         }
-        let statement = Statement { version: table.data_version, ..statement };
-        let known = self.told.take().map(|(_, topics)| topics).filter(|_| partial);
-        let (wrapper, partial) = match known.and_then(|known| changed(&known, &table.topic_config_table)) {
-            Some(topics) => (TopicConfigSerializeWrapper::new(table.data_version, topics), true),
-            None => (table.clone(), false),
-        };
+        let wrapper = TopicConfigSerializeWrapper::new(statement.version, topics);
         let mut request = register_request(&identity, &self.group(), statement, wrapper);
         if partial {
             request.ext.insert(field::PARTIAL, "true");
@@ -185,7 +198,7 @@ impl Reporter {
         }
         self.rested = Instant::now() + (began.elapsed() * REST).min(HEARTBEAT_INTERVAL);
         self.ask(request).await?;
-        self.told = Some((statement, table.topic_config_table));
+        self.told = Some(Told { statement, next_change, auto_create });
         Ok(())
     }
 
@@ -324,16 +337,11 @@ fn register_request(
     request.with_ext(field::LISTENERS, &identity.listeners.to_string())
 }
 
-/// The topics that are new or other than `known`; `None` when one is gone, which only a full registration can say.
-fn changed(
-    known: &BTreeMap<String, TopicConfig>,
-    now: &BTreeMap<String, TopicConfig>,
-) -> Option<BTreeMap<String, TopicConfig>> {
-    if known.keys().any(|topic| !now.contains_key(topic)) {
-        return None;
-    }
-    let other = now.iter().filter(|(topic, config)| known.get(*topic) != Some(config));
-    Some(other.map(|(topic, config)| (topic.clone(), config.clone())).collect())
+/// The topics of change `number` and of all later ones. `None` asks for a full registration: the changes are forgotten, or a topic
+/// is gone, which only a full one can say.
+fn changed(tables: &Tables, number: u64) -> Option<BTreeMap<String, TopicConfig>> {
+    let names = tables.topic_changes.read().since(number)?;
+    names.iter().map(|name| Some((name.to_string(), topic_config(&*tables.topic(name)?)))).collect()
 }
 
 /// A connection to a name server, one request at a time.
@@ -376,6 +384,8 @@ mod tests {
     use ledgermq_protocol::extension::ListenerAddresses;
 
     use super::*;
+    use crate::command::TopicSettings;
+    use crate::tables::{Applied, Effect, Topic, TopicKey};
 
     fn topics(names: &[(&str, i32)]) -> BTreeMap<String, TopicConfig> {
         names.iter().map(|(name, queues)| ((*name).to_owned(), TopicConfig::new(*name, *queues, 6))).collect()
@@ -384,10 +394,25 @@ mod tests {
     /// A partial registration must carry every change, and never be used where a topic is gone: it would stay routable.
     #[test]
     fn only_changed_topics_travel() {
-        let known = topics(&[("a", 4), ("b", 4)]);
-        assert_eq!(changed(&known, &topics(&[("a", 4), ("b", 8), ("c", 1)])), Some(topics(&[("b", 8), ("c", 1)])));
-        assert_eq!(changed(&known, &known), Some(topics(&[])));
-        assert_eq!(changed(&known, &topics(&[("a", 4)])), None);
+        let tables = Tables::default();
+        let topic = |name: &str, queues| {
+            Arc::new(Topic::new(TopicKey { name: name.into(), incarnation: 1 }, TopicSettings::plain(queues)))
+        };
+        let next_number = || tables.topic_changes.read().next_number();
+        let changed_by = |effects: &[Effect]| {
+            let number = next_number();
+            tables.publish(effects, Applied::default());
+            changed(&tables, number)
+        };
+        for round in [[("a", 4), ("b", 4)], [("b", 8), ("c", 1)]] {
+            let effects = round.map(|(name, queues)| Effect::TopicPut(topic(name, queues as u32)));
+            assert_eq!(changed_by(&effects), Some(topics(&round)));
+        }
+        assert_eq!(changed_by(&[]), Some(topics(&[])));
+        assert_eq!(changed_by(&[Effect::TopicDropped(topic("b", 8))]), None);
+        let number = next_number();
+        tables.take_over(&Tables::default());
+        assert_eq!(changed(&tables, number), None, "a snapshot may have changed any topic");
     }
 
     /// What the name server decides by must be in every registration, under the names that it reads.

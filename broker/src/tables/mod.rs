@@ -14,6 +14,7 @@ mod pops;
 mod request_mode;
 mod timer;
 mod topic;
+mod topic_changes;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -45,6 +46,7 @@ pub struct Tables {
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
     /// How many of the topics are retry or dead-letter topics.
     group_topics: AtomicUsize,
+    pub(crate) topic_changes: RwLock<topic_changes::TopicChanges>,
     groups: RwLock<BTreeMap<Arc<str>, Arc<GroupSettings>>>,
     offsets: RwLock<Offsets>,
     locks: RwLock<Locks>,
@@ -313,12 +315,14 @@ impl Tables {
                     if is_new && names::is_group_topic(topic.name()) {
                         self.group_topics.fetch_add(1, Ordering::Relaxed);
                     }
+                    self.topic_changes.write().note(topic.name());
                 }
                 Effect::TopicDropped(topic) => {
                     self.topics.write().remove(topic.name());
                     if names::is_group_topic(topic.name()) {
                         self.group_topics.fetch_sub(1, Ordering::Relaxed);
                     }
+                    self.topic_changes.write().note(topic.name());
                     if !plant::on(Bug::IncarnationIgnored) {
                         self.offsets.write().remove_topic(topic.key());
                     }
@@ -366,6 +370,7 @@ impl Tables {
     pub(crate) fn take_over(&self, other: &Tables) {
         *self.topics.write() = std::mem::take(&mut *other.topics.write());
         self.group_topics.store(other.group_topic_count(), Ordering::Relaxed);
+        self.topic_changes.write().note_all();
         *self.groups.write() = std::mem::take(&mut *other.groups.write());
         *self.offsets.write() = std::mem::take(&mut *other.offsets.write());
         self.resets.store(self.offsets.read().resets(), Ordering::Release);

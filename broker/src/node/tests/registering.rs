@@ -154,6 +154,8 @@ async fn a_heartbeat_is_small_however_many_topics_there_are() {
         told.extend(topics.into_keys().filter(|topic| topic.starts_with("topic-")));
     }
     let settled = Instant::now();
+    // A topic that was made during a registration is told once more.
+    namesrv.await_request("heartbeat", |request| request.code == RequestCode::BROKER_HEARTBEAT).await;
     for _ in 0..2 {
         let heartbeat = namesrv.await_request("anything", |_| true).await;
         assert_eq!(heartbeat.code, RequestCode::BROKER_HEARTBEAT, "{:?} after everything was told", settled.elapsed());

@@ -1,0 +1,63 @@
+//! The names of the topics that changed last, so that a registration need not compare all topics.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Changes that are remembered. A reader that lags more takes all topics.
+const NAMES_MAX: usize = 4_096;
+
+/// A journal in memory. Changes are numbered from the start of the process.
+#[derive(Debug, Default)]
+pub(crate) struct TopicChanges {
+    names: VecDeque<Arc<str>>,
+    next: u64,
+}
+
+impl TopicChanges {
+    /// A topic was made, changed or deleted. The tables must show that already.
+    pub(super) fn note(&mut self, name: &Arc<str>) {
+        if self.names.len() == NAMES_MAX {
+            self.names.pop_front();
+        }
+        self.names.push_back(Arc::clone(name));
+        self.next += 1;
+    }
+
+    /// Any topic may have changed.
+    pub(super) fn note_all(&mut self) {
+        self.names.clear();
+        self.next += 1;
+    }
+
+    /// The number that the next change gets.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next
+    }
+
+    /// The topics of change `number` and of all later ones; `None` when some of them are forgotten.
+    pub(crate) fn since(&self, number: u64) -> Option<Vec<Arc<str>>> {
+        let first = self.names.len().checked_sub((self.next - number) as usize)?;
+        Some(self.names.range(first..).cloned().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Would break: a registration that costs as much as all topics, or that misses one.
+    #[test]
+    fn a_reader_gets_exactly_the_new_names_or_none() {
+        let mut changes = TopicChanges::default();
+        (0..NAMES_MAX).for_each(|n| changes.note(&n.to_string().into()));
+        assert_eq!(changes.since(0).unwrap().len(), NAMES_MAX);
+        let seen = changes.next_number();
+        changes.note(&"new".into());
+        assert_eq!(changes.since(seen), Some(vec!["new".into()]));
+        assert_eq!(changes.since(0), None);
+        let seen = changes.next_number();
+        assert_eq!(changes.since(seen), Some(Vec::new()));
+        changes.note_all();
+        assert_eq!(changes.since(seen), None);
+    }
+}
