@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use ledgermq_dledger::Role;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
@@ -50,6 +50,9 @@ const LIFETIME_MS: i64 = 10_000;
 
 /// Topics from which on a registration is sent compressed.
 const COMPRESS_TOPICS: usize = 64;
+
+/// Largest registration that fits a frame uncompressed.
+const PLAIN_BYTES_MAX: usize = frame::DEFAULT_MAX_FRAME_LEN - frame::DEFAULT_MAX_HEADER_LEN;
 
 /// What a name server was told, or is to be told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -308,15 +311,27 @@ fn statement(replica: &Replica) -> Statement {
     Statement { broker_id, term: role.term, version }
 }
 
+/// Whether the body of a registration is compressed, and the body with its checksum.
+///
+/// RocketMQ's compressed form has no field for a topic's flags, and one flag keeps a `dedup` topic in one group. So topics with
+/// flags travel uncompressed as long as they fit a frame.
+fn encode(wrapper: TopicConfigSerializeWrapper) -> (bool, (Bytes, i32)) {
+    let topics = &wrapper.topic_config_table;
+    let wants_plain = topics.len() < COMPRESS_TOPICS || topics.values().any(|topic| topic.topic_sys_flag != 0);
+    let body = RegisterBrokerBody { filter_server_list: Vec::new(), topic_config_serialize_wrapper: wrapper };
+    match wants_plain.then(|| body.encode(false)) {
+        Some(plain) if plain.0.len() <= PLAIN_BYTES_MAX => (false, plain),
+        _ => (true, body.encode(true)),
+    }
+}
+
 fn register_request(
     identity: &Identity,
     group: &str,
     statement: Statement,
     wrapper: TopicConfigSerializeWrapper,
 ) -> RemotingCommand {
-    let compressed = wrapper.topic_config_table.len() >= COMPRESS_TOPICS;
-    let body = RegisterBrokerBody { filter_server_list: Vec::new(), topic_config_serialize_wrapper: wrapper };
-    let (body, body_crc32) = body.encode(compressed);
+    let (compressed, (body, body_crc32)) = encode(wrapper);
     let header = RegisterBroker {
         broker_name: identity.broker_name.clone(),
         broker_addr: identity.advertised.clone(),
@@ -381,7 +396,7 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
-    use ledgermq_protocol::extension::ListenerAddresses;
+    use ledgermq_protocol::extension::{ListenerAddresses, TOPIC_IN_ONE_GROUP};
 
     use super::*;
     use crate::command::TopicSettings;
@@ -430,9 +445,10 @@ mod tests {
         };
         let version = DataVersion { counter: 5, state_version: 9, timestamp: 0 };
         let statement = Statement { broker_id: 2, term: 9, version };
-        for count in [1, COMPRESS_TOPICS] {
+        for (count, flag) in [(1, 0), (COMPRESS_TOPICS, 0), (COMPRESS_TOPICS, TOPIC_IN_ONE_GROUP)] {
             let names: Vec<String> = (0..count).map(|n| format!("t{n}")).collect();
-            let table = topics(&names.iter().map(|name| (name.as_str(), 4)).collect::<Vec<_>>());
+            let mut table = topics(&names.iter().map(|name| (name.as_str(), 4)).collect::<Vec<_>>());
+            table.get_mut("t0").unwrap().topic_sys_flag = flag;
             let wrapper = TopicConfigSerializeWrapper::new(version, table.clone());
             let request = register_request(&identity, "uuid", statement, wrapper);
             assert_eq!(request.ext.get(field::GROUP), Some("uuid"));
