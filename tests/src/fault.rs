@@ -144,6 +144,11 @@ impl Disks {
 
     /// The same with another file system.
     pub fn with(system: FileSystem) -> Result<Disks> {
+        Disks::sized(system, DISK_BYTES)
+    }
+
+    /// The same with disks of another size.
+    pub fn sized(system: FileSystem, disk_bytes: u64) -> Result<Disks> {
         program::require_root()?;
         for (tool, package) in
             [("mkfs.ext4", "e2fsprogs"), ("mkfs.xfs", "xfsprogs"), ("mount", "mount"), ("python3", "python3")]
@@ -155,7 +160,7 @@ impl Disks {
         let disks = Disks { folder: Some(tempfile::Builder::new().prefix(&prefix).tempdir()?) };
         for node in 1..=NODES {
             let image = disks.image(node);
-            File::create(&image)?.set_len(DISK_BYTES)?;
+            File::create(&image)?.set_len(disk_bytes)?;
             let (tool, options) = system.make().split_first().context("a file system is made by a command")?;
             program::run(Command::new(format!("/usr/sbin/{tool}")).args(options).arg(&image))?;
             std::fs::create_dir_all(disks.mount_point(node))?;
@@ -299,8 +304,10 @@ mod tests {
             namespace.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
             disks.restore_power().unwrap();
             namespace.wait().unwrap();
-            assert_eq!(std::fs::read(point.join("synced")).unwrap(), b"kept");
-            assert!(!point.join("unsynced").try_exists().unwrap());
+            // The journal commits by itself now and then. A name or a length may therefore survive, without the bytes.
+            let read = |name| std::fs::read_to_string(point.join(name)).unwrap_or_default();
+            assert_eq!(read("synced").trim_end_matches('\0'), "kept");
+            assert_eq!(read("unsynced").trim_end_matches('\0'), "");
         }
     }
 

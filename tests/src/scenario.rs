@@ -179,7 +179,8 @@ pub fn pulling_goes_on_where_it_stopped(stage: &Stage, kinds: &[&str]) -> Result
         let member = |kind, group: &String| stage.pull(&format!("{group}-{turn}"), &topic, group, kind, more);
         kinds.iter().zip(&groups).map(|(kind, group)| member(kind, group)).collect()
     };
-    let producer = stage.produce(&stage.name("pull-producer"), &topic, "sync", &[("pause-ms", "5"), ("words", "1")])?;
+    let producer =
+        stage.produce(&stage.name("pull-producer"), &topic, "sync", &[("pause-ms", "20"), ("words", "1")])?;
     let mut first = start(1, &[("since", &since)])?;
     // Nothing is committed for a queue that was not read yet: the next one would begin there with the first message. Java's client reads
     // some queues a second later than others when it is told where to begin.

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ledgermq_tests::checker::{Expect, check};
-use ledgermq_tests::cluster::{Cluster, PATIENCE, report, signal};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, report, signal};
 use ledgermq_tests::history::{Event, History, monotonic_ns};
 use ledgermq_tests::load::{self, Load, Plan};
 use ledgermq_tests::peer::{Library, Peer};
@@ -54,8 +54,8 @@ fn three_groups_are_led_by_three_nodes_and_a_node_that_comes_back_leads_again() 
 #[test]
 fn a_single_node_serves_alone_and_says_that_it_is_for_development() {
     let mut cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
-    let log = std::fs::read_to_string(cluster.dir().join("dev.log")).unwrap();
-    assert!(log.contains("for development only"), "{log}");
+    let warns = || Ok(std::fs::read_to_string(cluster.dir().join("dev.log"))?.contains("for development only"));
+    await_that("dev warns", PATIENCE, warns).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("alone")).unwrap();
     load.await_acked(BETWEEN).unwrap();

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ledgermq_tests::cluster::{Cluster, GROUP, NODES, PATIENCE};
 use ledgermq_tests::history::{Event, History, monotonic_ns};
@@ -492,20 +492,20 @@ fn asked_directly(
 
 fn asked_to_consume(mqadmin: &mut Mqadmin, topic: &str, (group, client_id): (&str, &str), offset_id: &str) {
     let directly = ["queryMsgById", "-t", topic, "-i", offset_id, "-g", group, "-d", client_id];
-    let printed = mqadmin.run(&directly).unwrap();
+    let printed = ask_client(mqadmin, &directly);
     assert!(printed.contains("consumeResult=CR_SUCCESS"), "{printed}");
+}
+
+/// Runs a command that asks a client for its state. Go's client divides by zero while a statistic has only one sample.
+fn ask_client(mqadmin: &mut Mqadmin, words: &[&str]) -> String {
+    mqadmin.run_until(words, "answered", |printed| !printed.contains("unsupported value: NaN")).unwrap()
 }
 
 /// What a consumer of a topic with four queues says of itself.
 fn asked_what_it_holds(mqadmin: &mut Mqadmin, library: Library, topic: &str, (group, client_id): (&str, &str)) {
     // What it prints names settings that have "Exception" in their names.
     let status = ["consumerStatus", "-g", group, "-i", client_id];
-    let mut printed = mqadmin.print(&status).unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    // Go's client divides by the number of its pulls, and cannot say what comes out when there was none for a while.
-    while library == Library::Go && printed.contains("unsupported value: NaN") && Instant::now() < deadline {
-        printed = mqadmin.print(&status).unwrap();
-    }
+    let printed = ask_client(mqadmin, &status);
     for part in ["#Consumer Properties#", "#Consumer Subscription#", "#Consumer Offset#", "#Consumer MQ Detail#"] {
         assert!(printed.contains(part), "{part}: {printed}");
     }

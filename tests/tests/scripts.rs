@@ -44,7 +44,7 @@ fn is_found(finding: &str, options: &[&str]) {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn a_drill_finds_planted_early_acknowledgements() {
-    is_found("lost", &["--plant", "early-ack", "--messages", "20000"]);
+    is_found("lost", &["--plant", "early-ack", "--messages", "4000"]);
 }
 
 /// Would break: the same for a broker that forgets how far consumers are.

@@ -17,6 +17,7 @@ import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueByConfi
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueByMachineRoom;
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueConsistentHash;
 import org.apache.rocketmq.client.exception.MQClientException;
+import org.apache.rocketmq.client.impl.factory.MQClientInstance;
 import org.apache.rocketmq.common.UtilAll;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.MessageExt;
@@ -39,6 +40,16 @@ public final class Consume {
 
     private Consume() {}
 
+    /** The client skips the check of its expression when its first call for a route times out, as on a busy machine. */
+    @SuppressWarnings("deprecation")
+    private static void checkExpression(DefaultMQPushConsumer member, String topic) throws Exception {
+        MQClientInstance client = member.getDefaultMQPushConsumerImpl().getmQClientFactory();
+        for (int n = 0; n < Options.FIRST_CALLS_MAX && client.findBrokerAddrByTopic(topic) == null; n++) {
+            client.updateTopicRouteInfoFromNameServer(topic);
+        }
+        client.checkClientInBroker();
+    }
+
     public static void main(String[] args) throws Exception {
         Options options = new Options(args);
         History history = new History(options.text("process"));
@@ -48,6 +59,9 @@ public final class Consume {
             for (String strategy : options.text("strategies", "").split(",")) {
                 DefaultMQPushConsumer member = member(options, strategy, history);
                 member.start();
+                if (!options.text("sql", "").isEmpty()) {
+                    checkExpression(member, options.text("topic"));
+                }
                 members.add(member);
             }
         } catch (MQClientException e) {

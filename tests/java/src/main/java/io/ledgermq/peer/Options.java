@@ -14,7 +14,7 @@ import org.apache.rocketmq.remoting.exception.RemotingException;
 final class Options {
     /** Longest wait for an answer. The client's own 3 s are too few for a first call on a busy machine: it loads its classes then. */
     static final int PATIENCE_MS = 30_000;
-    private static final int FIRST_CALLS_MAX = 5;
+    static final int FIRST_CALLS_MAX = 5;
 
     private final Map<String, String> values = new HashMap<>();
 
