@@ -26,6 +26,7 @@ pub mod java;
 pub mod later;
 pub mod load;
 pub mod lossy;
+pub mod memory;
 pub mod mqadmin;
 pub mod network;
 pub mod payload;
