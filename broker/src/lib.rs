@@ -21,6 +21,7 @@ pub mod node;
 mod plant;
 pub mod registration;
 pub mod replica;
+pub mod retention;
 mod routes;
 pub mod server;
 pub mod stamp;

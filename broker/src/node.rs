@@ -289,7 +289,12 @@ impl BrokerNode {
                 reports.spawn(registration::report(Arc::clone(replica), namesrv.clone(), changed, stop));
             }
         }
-        health.get_or_init(|| Health { replicas: replicas.clone(), server: settings, stores: budget, expiry: node.certificate_expiry() });
+        health.get_or_init(|| Health {
+            replicas: replicas.clone(),
+            server: settings,
+            stores: budget,
+            expiry: node.certificate_expiry(),
+        });
         tracing::info!(node = config.node_id, groups = replicas.len(), %http, "broker node started");
         let drain_linger = Duration::from_millis(config.drain_linger_ms);
         Ok(Self {

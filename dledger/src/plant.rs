@@ -102,6 +102,8 @@ pub enum Bug {
     TimerClaimsIgnored,
     /// The log is given up where delayed messages wait.
     TimersNotCarried,
+    /// Retention carries its own copies again, although no client writes.
+    CopiesCarriedAgain,
     /// Delayed messages are delivered a second before their time.
     TimersEarly,
     /// A second copy of a message is looked for among those that are applied, not among those in flight.
@@ -122,7 +124,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 55] = [
+    pub const ALL: [Bug; 56] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -170,6 +172,7 @@ impl Bug {
         Bug::RecoveryKeepsIdentity,
         Bug::TimerClaimsIgnored,
         Bug::TimersNotCarried,
+        Bug::CopiesCarriedAgain,
         Bug::TimersEarly,
         Bug::DedupForgetsFlight,
         Bug::DedupNotRestored,
@@ -230,6 +233,7 @@ impl Bug {
             Bug::RecoveryKeepsIdentity => "recovery-keeps-identity",
             Bug::TimerClaimsIgnored => "timer-claims-ignored",
             Bug::TimersNotCarried => "timers-not-carried",
+            Bug::CopiesCarriedAgain => "copies-carried-again",
             Bug::TimersEarly => "timers-early",
             Bug::DedupForgetsFlight => "dedup-forgets-flight",
             Bug::DedupNotRestored => "dedup-not-restored",

@@ -13,5 +13,5 @@ mod oracle;
 mod pops;
 mod timers;
 
-pub use host::BrokerHost;
+pub use host::{BrokerHost, LogExtent, LogLimits};
 pub use operations::Wish;

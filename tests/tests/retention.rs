@@ -262,6 +262,7 @@ fn a_log_comes_to_rest_when_more_waits_than_is_to_be_kept() {
     })
     .unwrap();
     assert_eq!(figure("ledgermq_delayed_messages"), waiting);
+    assert!(figure("ledgermq_retention_carried_bytes_total") >= copies_bytes / 2);
     let kept_bytes = load::drain(&cluster, "resting").unwrap().len() as u64 * BODY_BYTES;
     assert!((KEPT / 4..=KEPT).contains(&kept_bytes), "{kept_bytes} bytes of other messages are kept");
     replicas::judge(&mut cluster).unwrap();

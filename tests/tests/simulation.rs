@@ -50,7 +50,7 @@ const SOMETIMES: [&str; 30] = [
     "late acknowledgement",
 ];
 
-/// The same for thousands of seeds. Some hundred fresh ones may miss these by chance.
+/// Events that thousands of seeds must meet. Some hundred fresh seeds may miss them by chance.
 const RARELY: [&str; 4] =
     ["state lost beside a lost minority", "snapshot installed", "torn job", "half message asked about again"];
 

@@ -39,6 +39,8 @@ const MIXED_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Timer {
     pub(crate) bell: Arc<TimerBell>,
+    /// Bytes of waiting messages that retention has proposed to write once more.
+    pub(crate) carried_bytes: AtomicU64,
     delivered: AtomicU64,
     /// Sum and maximum of how late the entries with them were committed here, in ms.
     late_ms: AtomicU64,
@@ -49,7 +51,7 @@ impl Timer {
     /// A timer that has done nothing.
     pub(crate) fn new(bell: Arc<TimerBell>) -> Self {
         let zero = AtomicU64::default;
-        Self { bell, delivered: zero(), late_ms: zero(), latest_ms: zero() }
+        Self { bell, carried_bytes: zero(), delivered: zero(), late_ms: zero(), latest_ms: zero() }
     }
 
     /// Messages that were delivered while this replica led.

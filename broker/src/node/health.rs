@@ -153,7 +153,7 @@ fn metrics(replicas: &[Arc<Replica>]) -> String {
             replica.consumers.group_count() as u64
         }),
     ];
-    let counters: [Figure; 16] = [
+    let counters: [Figure; 17] = [
         (
             "ledgermq_dedup_forgotten_early_total",
             "messages that topics forgot before their time for want of bytes: raise dedup.window.bytes",
@@ -193,6 +193,11 @@ fn metrics(replicas: &[Arc<Replica>]) -> String {
         ("ledgermq_delayed_delivered_total", "delayed messages delivered while this replica led", |replica| {
             replica.timer.delivered()
         }),
+        (
+            "ledgermq_retention_carried_bytes_total",
+            "bytes of waiting messages that retention wrote once more while this replica led",
+            |replica| replica.timer.carried_bytes.load(Ordering::Relaxed),
+        ),
         ("ledgermq_delayed_late_milliseconds_total", "sum of the times by which they came late", |replica| {
             replica.timer.late_ms()
         }),

@@ -1,7 +1,7 @@
 //! Whole nodes in this process, over real sockets and a real disk: what clients see of the handlers.
 
-mod budgets;
 mod budget;
+mod budgets;
 mod calls;
 mod clocks;
 mod delays;

@@ -168,6 +168,11 @@ impl<H: Host> World<H> {
         self.node(id).live.as_ref().map(|live| live.core.membership().voters.clone()).unwrap_or_default()
     }
 
+    /// The time that the clocks of a majority have reached, as a running node knows it, ms since 1970.
+    pub fn reached_ms(&self, id: RaftId) -> Option<u64> {
+        self.node(id).live.as_ref()?.core.reached_ms()
+    }
+
     /// Commit and applied index of a running node.
     pub fn indexes(&self, id: RaftId) -> Option<(u64, u64)> {
         self.node(id).live.as_ref().map(|live| (live.core.commit_index(), live.core.applied_index()))

@@ -4,14 +4,17 @@ mod delays;
 mod halves;
 mod once;
 mod pops;
+mod retention;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 use ledgermq_broker::apply::{BrokerMachine, MachineConfig};
 use ledgermq_broker::command::{Command, CommitOffsets, QueueOfTopic};
 use ledgermq_broker::delay::TIMER_QUEUE;
 use ledgermq_broker::delay::moves::{Before, Waiting};
+use ledgermq_broker::retention::Planner;
 use ledgermq_broker::stamp::{Answer, AutoCreate, BrokerStamper, Item};
 use ledgermq_broker::store::{Kv, SimKv};
 use ledgermq_broker::tables::{GroupQueue, Tables, TopicKey};
@@ -23,6 +26,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+pub use self::retention::{LogExtent, LogLimits};
 use super::operations::{self, CLIENTS, GROUPS, POPPING, REWOUND, TOPICS, Wish};
 use super::oracle::{Oracle, OracleTopic};
 use super::{keys, timers};
@@ -54,6 +58,8 @@ enum Sent {
         consumer: Consumer,
         offset: u64,
     },
+    /// A step of the planner.
+    Retention,
     Other,
 }
 
@@ -95,6 +101,12 @@ pub struct BrokerHost {
     views: BTreeMap<RaftId, LogView>,
     waiting: BTreeMap<RaftId, Waiting>,
     retention: bool,
+    /// Whether the planners choose the log's begin. Chance chooses otherwise, and tries begins that they never would.
+    is_planned: bool,
+    planners: BTreeMap<RaftId, Planner>,
+    limits: LogLimits,
+    /// Stands for virtual time 0.
+    began: Instant,
     counters: BTreeMap<&'static str, u64>,
 }
 
@@ -128,6 +140,10 @@ impl BrokerHost {
             views: BTreeMap::new(),
             waiting: BTreeMap::new(),
             retention: plan.retention,
+            is_planned: seed % 4 == 3,
+            planners: BTreeMap::new(),
+            limits: LogLimits::draw(plan.segment_size, rng),
+            began: Instant::now(),
             counters: BTreeMap::new(),
         }
     }
@@ -235,7 +251,7 @@ impl BrokerHost {
         Some(self.command(item, Sent::Other))
     }
 
-    fn granted(&mut self, wish: &Wish, node: RaftId) -> Option<Operation<BrokerStamper<u64>>> {
+    fn granted(&mut self, wish: &Wish, node: RaftId, now_ms: u64) -> Option<Operation<BrokerStamper<u64>>> {
         match *wish {
             Wish::Send { topic, queue, count } => {
                 let create = AutoCreate::From { template: "TBW102".into(), queues: 2 };
@@ -251,6 +267,12 @@ impl BrokerHost {
                 None => (Command::CommitOffsets, end),
             }),
             Wish::Read => Some(self.read_operation()),
+            Wish::Wait { is_half, filler } => Some(Operation::Propose(self.long_waiting(is_half, filler))),
+            Wish::Look { reached_ms } => {
+                self.look(node, now_ms, reached_ms)?;
+                self.granted(&Wish::Retain, node, now_ms)
+            }
+            Wish::Retain => self.retain(node).or_else(|| Some(self.read_operation())),
         }
     }
 
@@ -281,8 +303,12 @@ impl BrokerHost {
         Ok(())
     }
 
-    /// Gives old messages up, and carries what waits there first: as the broker's leader does it, but for why.
-    fn truncate(&mut self, node: RaftId, rng: &mut SmallRng) -> Option<Operation<BrokerStamper<u64>>> {
+    /// Gives old messages up, and carries what waits there first.
+    fn truncate(&mut self, node: RaftId, now_ms: u64, rng: &mut SmallRng) -> Option<Operation<BrokerStamper<u64>>> {
+        if self.is_planned {
+            self.look(node, now_ms, Some(self.tables.get(&node)?.last_store_ms()))?;
+            return self.retain(node);
+        }
         let starts = self.views.get(&node)?.segment_starts();
         let first = starts.iter().rev().nth(rng.random_range(0..3))?;
         let (index, pos) = (first.index, first.pos.0);
@@ -455,6 +481,7 @@ impl Host for BrokerHost {
             tables: Arc::clone(&tables),
             store_host: operations::STORE_HOST,
         };
+        self.planners.insert(place.node, Planner::new(waiting.clone()));
         self.waiting.insert(place.node, waiting);
         let stamper = BrokerStamper::new(tables, operations::genesis(), self.payload_max);
         Ok((stamper.with_log(place.view.clone()), machine))
@@ -464,6 +491,7 @@ impl Host for BrokerHost {
         self.tables.remove(&node);
         self.views.remove(&node);
         self.waiting.remove(&node);
+        self.planners.remove(&node);
         store.1.crash();
     }
 
@@ -473,7 +501,7 @@ impl Host for BrokerHost {
 
     fn operation(&mut self, node: RaftId, now_ms: u64, rng: &mut SmallRng) -> Operation<BrokerStamper<u64>> {
         if let Some(wish) = self.wishes.pop_front()
-            && let Some(operation) = self.granted(&wish, node)
+            && let Some(operation) = self.granted(&wish, node, now_ms)
         {
             return operation;
         }
@@ -522,7 +550,7 @@ impl Host for BrokerHost {
                 Some(operation) => operation,
                 None => Operation::Propose(self.random_send(rng)),
             },
-            97..100 if self.retention => match self.truncate(node, rng) {
+            97..100 if self.retention => match self.truncate(node, now_ms, rng) {
                 Some(operation) => operation,
                 None => Operation::Propose(self.random_send(rng)),
             },
@@ -534,10 +562,13 @@ impl Host for BrokerHost {
         self.send("%RETRY%billing", 0, &[0], AutoCreate::Plain { queues: 1 })
     }
 
-    fn ended(&mut self, _node: RaftId, ticket: u64, outcome: Outcome<Answer>) -> Result<Option<u64>, Violation> {
+    fn ended(&mut self, node: RaftId, ticket: u64, outcome: Outcome<Answer>) -> Result<Option<u64>, Violation> {
         let Some(sent) = self.sent.remove(&ticket) else {
             return Err(Violation::new("one-outcome", format!("proposal {ticket} ended twice")));
         };
+        if let (Sent::Retention, Some(planner)) = (&sent, self.planners.get_mut(&node)) {
+            planner.ended(if let Outcome::Answered(Answer::Done { index }) = outcome { Some(index) } else { None });
+        }
         let answer = match outcome {
             Outcome::Answered(answer) => answer,
             Outcome::Unknown => {
@@ -574,7 +605,7 @@ impl Host for BrokerHost {
                 *known = (*known).max(offset);
                 index
             }
-            (Answer::Done { index }, Sent::Other) => index,
+            (Answer::Done { index }, Sent::Retention | Sent::Other) => index,
             (answer, sent) => {
                 return Err(Violation::new("answers-fit", format!("{sent:?} was answered with {answer:?}")));
             }
@@ -678,7 +709,7 @@ impl BrokerHost {
             Sent::Messages { ids, .. } => ids.as_slice(),
             Sent::Waiting { id, .. } => std::slice::from_ref(id),
             // Another attempt may have been.
-            Sent::Once { .. } | Sent::Offset { .. } | Sent::Other => &[],
+            Sent::Once { .. } | Sent::Offset { .. } | Sent::Retention | Sent::Other => &[],
         };
         ids.iter().for_each(|id| {
             self.ids.remove(id);

@@ -65,6 +65,20 @@ pub enum Wish {
     TakeUp(&'static str),
     /// Asks for a read barrier.
     Read,
+    /// Sends a message that still waits when the world ends.
+    Wait {
+        /// A half message, or else a delayed one.
+        is_half: bool,
+        /// Bytes of its body.
+        filler: usize,
+    },
+    /// Lets retention look at the log, then does as [`Wish::Retain`].
+    Look {
+        /// The group's time, ms since 1970.
+        reached_ms: Option<u64>,
+    },
+    /// Proposes the next step of retention, or asks for a read barrier when there is none.
+    Retain,
 }
 
 /// What every group is born with here.

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use ledgermq_broker::command::TimerRef;
-use ledgermq_broker::stamp::{BrokerStamper, Item, Purpose, TimerItem, TimerMove};
+use ledgermq_broker::stamp::{AutoCreate, BrokerStamper, Item, Purpose, TimerItem, TimerMove};
 use ledgermq_broker::tables::TimerPlace;
 use ledgermq_dledger::sim::Operation;
 use ledgermq_dledger::{Proposal, RaftId};
@@ -28,6 +28,18 @@ impl BrokerHost {
         let item = Item::Send(operations::delayed(topic, queue, (id, filler), create, ms));
         let (size_hint, floor) = (item.size_hint(), self.acked_index);
         Proposal { item, ticket: self.ticket(Sent::Waiting { topic: names::TIMER_TOPIC, id, floor }), size_hint }
+    }
+
+    /// A half or delayed message that still waits when the world ends.
+    pub(super) fn long_waiting(&mut self, is_half: bool, filler: usize) -> Proposal<BrokerStamper<u64>> {
+        self.next += 1;
+        let id = self.next;
+        self.ids.insert(id);
+        let send = if is_half { operations::half } else { operations::delayed };
+        let topic = if is_half { names::HALF_TOPIC } else { names::TIMER_TOPIC };
+        let item = Item::Send(send("%RETRY%billing", 0, (id, filler), AutoCreate::Plain { queues: 1 }, LONG_DELAY_MS));
+        let (size_hint, floor) = (item.size_hint(), self.acked_index);
+        Proposal { item, ticket: self.ticket(Sent::Waiting { topic, id, floor }), size_hint }
     }
 
     pub(super) fn moved(&mut self, item: TimerItem) -> Operation<BrokerStamper<u64>> {

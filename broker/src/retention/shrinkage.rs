@@ -1,4 +1,4 @@
-//! By how much a log has shrunk lately. The measured room on the disks does not show that yet.
+//! The bytes that a log has given back lately. The measured room on the disks does not show them yet.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ pub(super) struct Shrinkage {
 }
 
 impl Shrinkage {
-    /// Notes the log's length. Returns the bytes by which it is below its recent greatest one.
+    /// Notes the log's length. Returns the bytes by which the log is shorter than at its recent peak.
     pub(super) fn note(&mut self, now: Instant, log_bytes: u64) -> u64 {
         // A length has held until the next look, however late that came.
         while self.lengths.get(1).is_some_and(|(at, _)| now - *at >= SHOWS_WITHIN) {

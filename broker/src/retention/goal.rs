@@ -4,14 +4,17 @@ use ledgermq_dledger::log::FirstFrame;
 
 /// Why old messages are given up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Why {
+pub enum Why {
+    /// `retention_bytes`.
     Bytes,
+    /// `retention_ms`.
     Age,
+    /// `retention_forced`.
     Disk,
 }
 
 impl Why {
-    pub(super) fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Why::Bytes => "the log is longer than retention_bytes",
             Why::Age => "they are older than retention_ms",

@@ -1,0 +1,207 @@
+//! What a leader proposes to give old messages up: by age, by the size of the log, and before the disk is full.
+//!
+//! The [`Planner`] chooses a new begin of the log on a segment's border. Waiting messages in front of that begin are carried forward
+//! first. [`crate::stamp`] checks each proposal once more, apply decides for every replica, and each replica removes its own files.
+//!
+//! The planner blocks on the disk, but reads no clock and proposes nothing itself. So the node and the simulator run the same code.
+
+mod age;
+mod goal;
+mod shrinkage;
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use ledgermq_dledger::log::FirstFrame;
+
+use self::age::{Ages, SteadyClock};
+pub use self::goal::Why;
+use self::goal::{Goal, Look};
+use self::shrinkage::Shrinkage;
+use crate::command::{Command, TruncatePrefix};
+use crate::config::Retention;
+use crate::delay::moves::{Before, Waiting};
+use crate::plant::{self, Bug};
+use crate::stamp::{Item, TimerItem};
+use crate::store::KvError;
+
+/// How often a leader looks.
+pub const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Entries with carried messages per look, each of some 1,000 messages or a MiB: other work goes on between two looks.
+const CARRIED_PER_LOOK: usize = 16;
+
+/// A count of the waiting bytes reads a row for each message. The next count waits so long for each row.
+const COUNT_REST_PER_ROW_US: u64 = 20;
+
+/// Longest pause between two counts: the log grows meanwhile.
+const COUNT_REST_MAX: Duration = Duration::from_secs(10);
+
+/// What a look depends on, beside the log.
+#[derive(Debug, Clone, Copy)]
+pub struct Conditions {
+    /// The settings.
+    pub retention: Retention,
+    /// The monotonic clock.
+    pub now: Instant,
+    /// The time that the clocks of a majority have reached, ms since 1970. The leader's own clock may be wrong.
+    pub reached_ms: Option<u64>,
+    /// Bytes that this log must give back, so that the disks need not refuse sends.
+    pub missing_bytes: u64,
+}
+
+/// An entry for the leader to propose.
+#[derive(Debug)]
+pub enum Step {
+    /// Writes waiting messages once more, at the end of the log.
+    Carry(TimerItem),
+    /// Lets the log begin with this frame.
+    GiveUp(FirstFrame, Why),
+}
+
+impl From<Step> for Item {
+    fn from(step: Step) -> Item {
+        match step {
+            Step::Carry(item) => Item::Timers(item),
+            Step::GiveUp(first, _) => {
+                Item::Command(Command::TruncatePrefix(TruncatePrefix { index: first.index, pos: first.pos.0 }))
+            }
+        }
+    }
+}
+
+/// Plans the retention of one replica. A leader calls [`Self::look`], then [`Self::step`] and [`Self::ended`] in turns.
+pub struct Planner {
+    waiting: Waiting,
+    ages: Ages,
+    clock: SteadyClock,
+    shrinkage: Shrinkage,
+    /// The goal, and the settings that it was chosen by. The goal stays until it is reached: carrying makes the log longer.
+    pursued: Option<(Goal, Retention)>,
+    /// The begins that the steps of this look may choose from. Empty when the look has no step left.
+    starts: Vec<FirstFrame>,
+    carries_left: usize,
+    /// The latest entries in a row that this planner has proposed.
+    own_entries: Range<u64>,
+    next_count: Option<Instant>,
+    /// A disk that fills up waits only after a count that could not help it.
+    next_count_for_disk: Option<Instant>,
+    is_stuck: bool,
+}
+
+impl Planner {
+    /// A planner without a goal.
+    pub fn new(waiting: Waiting) -> Planner {
+        Planner {
+            waiting,
+            ages: Ages::default(),
+            clock: SteadyClock::default(),
+            shrinkage: Shrinkage::default(),
+            pursued: None,
+            starts: Vec::new(),
+            carries_left: 0,
+            own_entries: 0..0,
+            next_count: None,
+            next_count_for_disk: None,
+            is_stuck: false,
+        }
+    }
+
+    /// Takes the place of a look while the replica does not lead. A jump of the time is noticed all the same.
+    pub fn follow(&mut self, conditions: &Conditions) {
+        self.steady_ms(conditions);
+        self.pursued = None;
+    }
+
+    /// Chooses where the log is to begin.
+    ///
+    /// # Errors
+    /// [`KvError`] when the store fails.
+    pub fn look(&mut self, conditions: &Conditions) -> Result<(), KvError> {
+        let now_ms = self.steady_ms(conditions);
+        self.starts.clear();
+        self.is_stuck = false;
+        // The files of the last step must be gone before the disk tells whether more is needed.
+        if self.waiting.tables.kept().pos > self.waiting.log.first().1.0 {
+            return Ok(());
+        }
+        let look = self.measure(conditions, now_ms);
+        self.pursued = self.goal(&look, conditions)?.map(|goal| (goal, conditions.retention));
+        (self.starts, self.carries_left) = (look.starts, CARRIED_PER_LOOK);
+        Ok(())
+    }
+
+    /// The next entry of this look: a bounded number that carry messages, then one that gives segments up.
+    ///
+    /// # Errors
+    /// [`KvError`] when the store fails.
+    pub fn step(&mut self) -> Result<Option<Step>, KvError> {
+        let Some((Goal { first, why }, _)) = self.pursued.filter(|_| !self.starts.is_empty()) else { return Ok(None) };
+        if self.carries_left > 0
+            && let Before::Messages(item) = self.waiting.before(first.index, first.pos.0)?
+        {
+            self.carries_left -= 1;
+            return Ok(Some(Step::Carry(item)));
+        }
+        // Each segment goes as soon as nothing waits in it: the next copies may need its room.
+        let clear = self.waiting.clear_until(first.pos.0)?;
+        Ok(self.starts.drain(..).skip(1).rfind(|start| start.pos.0 <= clear).map(|first| Step::GiveUp(first, why)))
+    }
+
+    /// The last step was committed with this index, or has failed.
+    pub fn ended(&mut self, committed: Option<u64>) {
+        match committed {
+            Some(index) if index == self.own_entries.end => self.own_entries.end += 1,
+            Some(index) => self.own_entries = index..index + 1,
+            None => self.carries_left = 0,
+        }
+    }
+
+    /// Whether the last look needed room, and found only segments in which most bytes wait.
+    pub fn is_stuck(&self) -> bool {
+        self.is_stuck
+    }
+
+    /// The time, ms since 1970; `None` while it is in doubt.
+    fn steady_ms(&mut self, conditions: &Conditions) -> Option<i64> {
+        self.clock.read(conditions.now, conditions.reached_ms? as i64)
+    }
+
+    fn measure(&mut self, conditions: &Conditions, now_ms: Option<i64>) -> Look {
+        let (log, retention) = (&self.waiting.log, conditions.retention);
+        let end = self.waiting.tables.applied().end().0;
+        let freed_bytes = self.shrinkage.note(conditions.now, end.saturating_sub(log.first().1.0));
+        let missing_bytes = if retention.forced { conditions.missing_bytes.saturating_sub(freed_bytes) } else { 0 };
+        let (mut starts, spared) = (log.segment_starts(), log.spared());
+        starts.retain(|start| start.index <= spared && start.pos.0 <= end);
+        // Nobody else has written since these entries, so all their copies still wait. Carrying them again would free nothing.
+        if self.own_entries.end > self.waiting.tables.applied_index() && !plant::on(Bug::CopiesCarriedAgain) {
+            starts.truncate(starts.partition_point(|start| start.index < self.own_entries.start) + 1);
+        }
+        let kept_ms = i64::try_from(retention.ms).unwrap_or(i64::MAX);
+        let young_ms = now_ms.filter(|_| kept_ms > 0).map(|now_ms| now_ms.saturating_sub(kept_ms));
+        let old_segments = young_ms.map_or(0, |young_ms| self.ages.count_old(log, &starts, young_ms));
+        Look { starts, old_segments, end, bytes_max: retention.bytes, missing_bytes }
+    }
+
+    /// The goal that is pursued, or a new one.
+    fn goal(&mut self, look: &Look, conditions: &Conditions) -> Result<Option<Goal>, KvError> {
+        let Some(uncounted) = look.uncounted() else { return Ok(None) };
+        let next_count = if look.missing_bytes > 0 { self.next_count_for_disk } else { self.next_count };
+        match self.pursued {
+            Some((goal, chosen_by)) if chosen_by == conditions.retention && look.still_wants(goal) => Ok(Some(goal)),
+            _ if uncounted.why == Why::Age || next_count > Some(conditions.now) => Ok(look.by_age()),
+            _ => self.count_and_choose(look, conditions.now),
+        }
+    }
+
+    fn count_and_choose(&mut self, look: &Look, now: Instant) -> Result<Option<Goal>, KvError> {
+        let (waiting, rows) = (self.waiting.bytes_before(&look.borders())?, self.waiting.tables.waiting());
+        let rest = Duration::from_micros((rows.timers + rows.halves) * COUNT_REST_PER_ROW_US);
+        self.next_count = Some(now + rest.min(COUNT_REST_MAX));
+        let goal = look.choose(&waiting);
+        self.next_count_for_disk = self.next_count.filter(|_| goal.is_none() && look.missing_bytes > 0);
+        self.is_stuck = goal.is_none() && look.needs_room(&waiting);
+        Ok(goal)
+    }
+}

@@ -1,0 +1,78 @@
+//! The broker's own retention planner on a simulated leader, with settings that the seed draws.
+
+use std::time::Duration;
+
+use ledgermq_broker::config::Retention;
+use ledgermq_broker::retention::Conditions;
+use ledgermq_broker::stamp::{BrokerStamper, Item};
+use ledgermq_dledger::sim::Operation;
+use ledgermq_dledger::{Proposal, RaftId};
+use rand::Rng;
+use rand::rngs::SmallRng;
+
+use super::{BrokerHost, Sent};
+
+/// The settings of retention, and the room on the disks.
+#[derive(Debug, Clone, Copy)]
+pub struct LogLimits {
+    /// The settings.
+    pub retention: Retention,
+    /// The disks are too full when the log is longer.
+    pub room_bytes: u64,
+}
+
+impl LogLimits {
+    /// Each limit is drawn on its own, so that they meet in every combination.
+    pub(super) fn draw(segment_bytes: u64, rng: &mut SmallRng) -> LogLimits {
+        let mut off_or_below = |most: u64| if rng.random() { rng.random_range(1..most) } else { 0 };
+        let (ms, bytes) = (off_or_below(1_500), off_or_below(8 * segment_bytes));
+        let retention = Retention { ms, bytes, forced: rng.random() };
+        LogLimits { retention, room_bytes: rng.random_range(0..16 * segment_bytes) }
+    }
+}
+
+/// A replica's log, as far as it is applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogExtent {
+    /// The position of the first entry that is kept.
+    pub begin: u64,
+    /// The position behind the last entry.
+    pub end: u64,
+    /// Bytes of the delayed and half messages that wait.
+    pub waiting_bytes: u64,
+}
+
+impl BrokerHost {
+    /// What the seed has drawn.
+    pub fn limits(&self) -> LogLimits {
+        self.limits
+    }
+
+    /// The log of a node that runs.
+    pub fn extent(&self, node: RaftId) -> Option<LogExtent> {
+        let waiting = self.waiting.get(&node)?;
+        let (begin, end) = (waiting.tables.kept().pos, waiting.tables.applied().end().0);
+        Some(LogExtent { begin, end, waiting_bytes: waiting.bytes_before(&[end]).ok()?[0] })
+    }
+
+    /// Lets the planner of a node look at its log. [`Wish::Retain`](super::Wish::Retain) proposes the steps.
+    pub(super) fn look(&mut self, node: RaftId, now_ms: u64, reached_ms: Option<u64>) -> Option<()> {
+        let tables = self.tables.get(&node)?;
+        let log_bytes = tables.applied().end().0 - tables.kept().pos;
+        let conditions = Conditions {
+            retention: self.limits.retention,
+            now: self.began + Duration::from_millis(now_ms),
+            reached_ms,
+            missing_bytes: log_bytes.saturating_sub(self.limits.room_bytes),
+        };
+        self.planners.get_mut(&node)?.look(&conditions).ok()
+    }
+
+    /// The planner's next step.
+    pub(super) fn retain(&mut self, node: RaftId) -> Option<Operation<BrokerStamper<u64>>> {
+        let item = Item::from(self.planners.get_mut(&node)?.step().ok()??);
+        self.count("step of retention");
+        let size_hint = item.size_hint();
+        Some(Operation::Propose(Proposal { item, ticket: self.ticket(Sent::Retention), size_hint }))
+    }
+}

@@ -1,0 +1,106 @@
+//! Retention in the simulator, in random combinations of its settings and of messages that wait.
+
+use std::time::Duration;
+
+use ledgermq_broker::retention::LOOK_INTERVAL;
+use ledgermq_dledger::sim::{self, Failure, Plan, SimConfig, Stats, Violation, World, seeds_from_env};
+use ledgermq_tests::sim::{BrokerHost, LogExtent, LogLimits, Wish};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+const SEEDS: u64 = 100;
+const SEGMENT_BYTES: u64 = 16 << 10;
+
+/// Steps that a look has time for. Each is applied before the next one.
+const STEPS_PER_LOOK: u32 = 17;
+
+/// Looks in five seconds.
+const LOOKS_UNTIL_REST: u32 = 20;
+
+/// One look of the leader, with so many sends of clients between its steps.
+fn look(world: &mut World<BrokerHost>, sends: &mut dyn Iterator<Item = Wish>) -> Result<LogExtent, Violation> {
+    let leader = world.await_leader(Duration::from_secs(5))?;
+    let first = Wish::Look { reached_ms: world.reached_ms(leader) };
+    for step in 0..STEPS_PER_LOOK {
+        for wish in sends.next().into_iter().chain([if step == 0 { first.clone() } else { Wish::Retain }]) {
+            world.host_mut().wish(wish);
+            world.operate(leader);
+        }
+        world.run_for(LOOK_INTERVAL / STEPS_PER_LOOK)?;
+    }
+    Ok(world.host_mut().extent(leader).expect("the leader runs"))
+}
+
+fn looks(world: &mut World<BrokerHost>, count: u32) -> Result<LogExtent, Violation> {
+    (1..count).try_for_each(|_| look(world, &mut std::iter::empty()).map(drop))?;
+    look(world, &mut std::iter::empty())
+}
+
+/// Bursts of sends. A burst has no waiting messages, only such, or a mixture.
+fn sends(rng: &mut SmallRng) -> Vec<Wish> {
+    let mut sends = Vec::new();
+    for _ in 0..rng.random_range(1..=4) {
+        let (waiting_of_four, filler_max) = (rng.random_range(0..=4), rng.random_range(500..3_000));
+        for _ in 0..rng.random_range(10..80) {
+            sends.push(match rng.random_ratio(waiting_of_four, 4) {
+                true => Wish::Wait { is_half: rng.random(), filler: rng.random_range(0..filler_max) },
+                false => Wish::Send { topic: "orders", queue: 0, count: rng.random_range(1..12) },
+            });
+        }
+    }
+    sends
+}
+
+/// The longest log that the manual allows once it rests.
+fn log_bytes_max(LogLimits { retention, room_bytes }: LogLimits, waiting_bytes: u64) -> Option<u64> {
+    let limits = [(retention.ms > 0, 0), (retention.bytes > 0, retention.bytes), (retention.forced, room_bytes)];
+    let least = limits.into_iter().filter_map(|(is_on, bytes)| is_on.then_some(bytes)).min()?;
+    Some(least + 2 * waiting_bytes + 2 * SEGMENT_BYTES)
+}
+
+fn run(seed: u64) -> Result<Stats, Failure> {
+    let mut plan = Plan::calm(3, 3);
+    (plan.segment_size, plan.retention) = (SEGMENT_BYTES, true);
+    sim::scenario(seed, plan, BrokerHost::new, &SimConfig::new("scripts/test.sh simulation_retention"), |world| {
+        world.hush_clients();
+        let mut sends = sends(&mut SmallRng::seed_from_u64(seed)).into_iter();
+        let mut left = look(world, &mut sends)?;
+        while sends.len() > 0 {
+            left = look(world, &mut sends)?;
+        }
+        let (rested, later) = (looks(world, LOOKS_UNTIL_REST)?, looks(world, LOOKS_UNTIL_REST)?);
+        let limits = world.host_mut().limits();
+        let is_short = match log_bytes_max(limits, left.waiting_bytes) {
+            Some(bytes_max) => rested.end - rested.begin <= bytes_max,
+            None => rested.begin == 0,
+        };
+        // The unused ends of segments can double the copies, and those in the clients' last segment move twice.
+        let is_cheap = rested.end - left.end <= 2 * (left.waiting_bytes + SEGMENT_BYTES);
+        let checks = [
+            ("log-rests", later == rested),
+            ("waiting-kept", rested.waiting_bytes == left.waiting_bytes),
+            ("log-as-long-as-wanted", is_short),
+            ("retention-budget", is_cheap),
+        ];
+        if let Some((checker, _)) = checks.into_iter().find(|(_, holds)| !holds) {
+            let detail = format!("{limits:?}: the clients left {left:?}; after 5 s {rested:?}; after 10 s {later:?}");
+            return Err(Violation::new(checker, detail));
+        }
+        world.finish()
+    })
+}
+
+/// A log that moves without clients wears the disks out, or fills them.
+#[test]
+fn the_log_stands_still_five_seconds_after_the_last_client() {
+    let (total, failures) = sim::survey(seeds_from_env(SEEDS), run, |failure| println!("{failure}"));
+    println!("{total}");
+    assert!(failures.is_empty(), "{} seeds failed, the first: {}", failures.len(), failures[0]);
+}
+
+#[test]
+#[cfg(feature = "planted-bugs")]
+fn a_leader_that_carries_its_own_copies_again_is_found() {
+    let bugs = [ledgermq_dledger::plant::Bug::CopiesCarriedAgain];
+    assert!(sim::missed_bugs(&bugs, 1..SEEDS, run, |found| println!("{found}")).is_empty());
+}
