@@ -15,6 +15,9 @@ use crate::types::RaftId;
 /// A stalled leader waits so many disk latencies longer. A follower that cuts its log syncs three times as often as a voter.
 const STALL_LATENCIES: u32 = 3;
 
+/// A leader's patience doubles so often. A fast member with a full disk may elect it, while a slow one must store its entries.
+const STALLS_MAX: u32 = 3;
+
 /// How far a leader and its followers had come when one of them came on last.
 #[derive(Debug, Default)]
 pub(super) struct Advance {
@@ -22,6 +25,8 @@ pub(super) struct Advance {
     matched: u64,
     /// Ticks since then.
     ticks: u32,
+    /// Leaderships that this replica has given up at this commit index, at most [`STALLS_MAX`].
+    stalls: u32,
 }
 
 impl<S: Stamper> GroupCore<S> {
@@ -41,7 +46,8 @@ impl<S: Stamper> GroupCore<S> {
         let is_only_voter = voters.all(|id| *id == self.raft_id);
         let came_on = (commit, matched) != (self.advance.commit, self.advance.matched);
         if has_nothing_to_do || is_only_voter || takes_snapshot || came_on {
-            self.advance = Advance { commit, matched, ticks: 0 };
+            let stalls = if commit == self.advance.commit { self.advance.stalls } else { 0 };
+            self.advance = Advance { commit, matched, ticks: 0, stalls };
             return;
         }
         // Not by the clock: it goes on while the process stands still, and with it the answers.
@@ -49,9 +55,11 @@ impl<S: Stamper> GroupCore<S> {
         // The followers' disks may be as slow as the own one, or as slow as their votes were.
         let election = (TICK * self.candidacy.ticks_in(raft.term)).min(DISK_LATENCY_MAX);
         let latency = self.health.disk_latency(self.clock.mono).max(election);
-        if TICK * self.advance.ticks < TICK * self.tuning.commit_stall_ticks + STALL_LATENCIES * latency {
+        let patience = TICK * self.tuning.commit_stall_ticks * 2_u32.pow(self.advance.stalls);
+        if TICK * self.advance.ticks < patience + STALL_LATENCIES * latency {
             return;
         }
+        self.advance.stalls = (self.advance.stalls + 1).min(STALLS_MAX);
         let term = raft.term;
         tracing::warn!(group = %self.group, term, commit, "no follower takes an entry, although heartbeats are answered: steps down");
         self.raft.raft.become_follower(term, 0);

@@ -35,6 +35,26 @@ fn slow_disks_elect_in_one_term() {
     assert_eq!(left.map(|n| all[place(n)].term()), [term + 1; 2]);
 }
 
+/// A fast member votes and takes no entries, as on a full disk. Each new term would cost the slow member two more syncs.
+#[test]
+fn a_leader_that_stalled_waits_longer_the_next_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, leader) = led(&dir);
+    let ([full, _], term) = (others(leader), all[place(leader)].term());
+    all[place(leader)].propose(1, b"never taken");
+    // With equal patience, a third leadership would begin in this time.
+    for _ in 0..4 * GroupTuning::default().commit_stall_ticks {
+        for (from, to) in [(leader, full), (full, leader)] {
+            all[place(from)].core.tick();
+            all[place(from)].settle();
+            let mut sent = std::mem::take(&mut all[place(from)].sent);
+            sent.retain(|it| it.raft.to == to && !it.is_bulk());
+            sent.into_iter().for_each(|message| all[place(to)].core.step(message));
+        }
+    }
+    assert_eq!(all[place(leader)].term(), term + 1);
+}
+
 /// A split vote would cost slow disks a second election.
 #[test]
 fn pre_votes_that_cross_split_no_vote() {
