@@ -37,6 +37,10 @@ const FIT_INTERVAL: Duration = Duration::from_millis(200);
 /// Looks in a row that must find it unfit: after a pause of the process everything seems late for a moment.
 const UNFIT_LOOKS: u32 = 5;
 
+/// After so many looks at one hanging job, a disk counts as dead and no longer as slow. The leader then hands over although a
+/// follower lags: that follower may wait for a snapshot, which this disk will never make.
+const DEAD_DISK_LOOKS: u32 = 40;
+
 /// Looks after which a leader without room looks for a member with room again.
 const FULL_LOOKS: u32 = 10;
 
@@ -143,6 +147,7 @@ pub(super) async fn step_aside(replica: Arc<Replica>, forwarder: Arc<Forwarder>)
     let (mut unfit_looks, mut full_looks) = (0, 0_u32);
     // The end of the log when the disk was first seen to hang.
     let mut hung_at = None;
+    let mut hung_looks = 0_u32;
     let mut looks = tokio::time::interval(FIT_INTERVAL);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -150,7 +155,8 @@ pub(super) async fn step_aside(replica: Arc<Replica>, forwarder: Arc<Forwarder>)
         let leads = matches!(replica.role().role, Role::Leader { .. });
         let unfit = replica.handle.unfit().filter(|_| leads);
         unfit_looks = if unfit.is_some() { unfit_looks + 1 } else { 0 };
-        if unfit != Some(Unfit::DiskHangs) {
+        hung_looks = if unfit == Some(Unfit::DiskHangs) { hung_looks.saturating_add(1) } else { 0 };
+        if hung_looks == 0 {
             hung_at = None;
         } else if hung_at.is_none() {
             hung_at = replica.handle.status().await.map(|status| status.last.index);
@@ -162,7 +168,7 @@ pub(super) async fn step_aside(replica: Arc<Replica>, forwarder: Arc<Forwarder>)
             tracing::warn!(broker_name = %replica.identity().broker_name, %unfit, "this replica should not lead");
             // An election that needs this disk, or others as slow, would only add syncs.
             let helps = match hung_at {
-                Some(index) => majority_of_others_has(&replica, index).await,
+                Some(index) => hung_looks >= DEAD_DISK_LOOKS || majority_of_others_has(&replica, index).await,
                 None => true,
             };
             if helps {
