@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ledgermq_protocol::message::record::QUEUE_OFFSET_AT;
 use ledgermq_protocol::message::tags::TagFilter;
+use ledgermq_protocol::names;
 
 use super::from_disk;
 use super::offset::is_young;
@@ -61,7 +62,7 @@ pub(super) struct Found {
     pub(super) to: u64,
     /// Whether the state changes although no message is handed out: a group begins, or goes on behind what it does not want.
     pub(super) moves: bool,
-    /// Whether old messages were left unread, because the budget of answers has no room for them.
+    /// Whether messages were left out, because the budget of answers has no room for them.
     pub(super) lacks_room: bool,
 }
 
@@ -189,7 +190,15 @@ impl Found {
         self.again.len() + self.fresh.len()
     }
 
-    /// Bytes of these messages.
+    /// Bytes that a pop copies, to write the number of tries into the records.
+    fn rewritten_bytes(&self, asked: &Asked) -> usize {
+        if names::is_dlq_topic(asked.topic.name()) {
+            return self.bytes();
+        }
+        self.again.iter().map(|(_, record)| record.len()).sum()
+    }
+
+    /// Bytes of the messages that could be handed out.
     pub(super) fn bytes(&self) -> usize {
         self.again.iter().chain(&self.fresh).map(|(_, record)| record.len()).sum()
     }
@@ -217,7 +226,9 @@ pub(super) async fn look(
     messages_max: usize,
 ) -> Result<Found, Refusal> {
     if let Some(found) = look_at(replica, asked, queue, messages_max, Reads::WarmOnly)? {
-        return Ok(found);
+        // An answer that is refused after the hand-out costs its messages a try.
+        let has_room = asked.account.as_ref().is_none_or(|account| account.admits(found.rewritten_bytes(asked)));
+        return Ok(if has_room { found } else { Found { lacks_room: true, ..Found::nothing(0) } });
     }
     // A pop does not wait for room here, because it holds its group's turn at the queue. It waits between two looks.
     let has_room = || asked.account.as_ref().is_none_or(|account| account.has_backlog_room());

@@ -117,7 +117,7 @@ impl AnswerAccount {
     }
 
     /// Whether an answer may be queued whose body takes so much memory.
-    pub(super) fn admits(&self, body_bytes: usize) -> bool {
+    pub(crate) fn admits(&self, body_bytes: usize) -> bool {
         body_bytes == 0 || !self.node.is_spent() || self.held_bytes.load(SeqCst) + body_bytes <= ALLOWANCE_BYTES
     }
 
