@@ -47,6 +47,7 @@ pub const BYTES_MAX: usize = 1 << 20;
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
 /// A pull of old messages waits for room as long as it would wait for new messages, within these bounds.
+/// A pull that names no time gets the upper bound.
 const ROOM_WAIT_MS: RangeInclusive<i64> = 1_000..=20_000;
 
 /// A pull that is on its way, or waits.
@@ -221,13 +222,21 @@ async fn read_cold(replica: &Arc<Replica>, pull: PullMessage, checked: Checked, 
         return responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
     }
     let connection = Arc::clone(responder.connection());
-    let patience_ms = pull.suspend_timeout_ms.clamp(*ROOM_WAIT_MS.start(), *ROOM_WAIT_MS.end());
+    let patience_ms = match pull.suspend_timeout_ms {
+        ..=0 => *ROOM_WAIT_MS.end(),
+        ms => ms.clamp(*ROOM_WAIT_MS.start(), *ROOM_WAIT_MS.end()),
+    };
     let room = tokio::select! {
         biased;
         () = connection.closed() => return,
         room = tokio::time::timeout(Duration::from_millis(patience_ms as u64), connection.answers.backlog_room()) => room,
     };
     let Ok(BacklogRoom { connection_turn: _connection_turn, head_of_line }) = room else {
+        // A reader that does not poll takes an empty answer for the end of the queue.
+        if pull.sys_flag & FLAG_SUSPEND == 0 {
+            let remark = "[TIMEOUT_CLEAN_QUEUE] too many reads of old messages wait on this broker, try again later";
+            return responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
+        }
         // The client asks again for the same offset, and sees no error.
         let none = Messages { slices: Vec::new(), next_offset: pull.queue_offset as u64 };
         let answer = answer(&none, &responder, &checked);

@@ -10,6 +10,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use super::super::*;
 use super::fixture::*;
 use super::measures::{figure, page};
+use crate::handler::read_lane::Lane;
 
 const MIB: usize = 1 << 20;
 
@@ -76,6 +77,26 @@ async fn stalled_pulls_stay_within_the_budget() {
 async fn stalled_pops_stay_within_the_budget() {
     let pop = pop_header(1, HELD_MS, HELD_MS);
     stall_readers(RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop)).await;
+}
+
+/// Would break: tools that read a queue to its end. They stop at the first empty answer, and report success.
+#[tokio::test]
+async fn a_pull_that_waited_in_vain_does_not_look_like_the_end() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    let body = "x".repeat(MIB);
+    for _ in 0..WARM_WINDOW as usize / MIB + 8 {
+        client.produce("T", 0, &body, "").await;
+    }
+    let stored = || cluster.nodes[0].replicas[0].tables().topic("T").map(|topic| topic.next_offset(0));
+    await_that("the first message is old", || stored() == Some(WARM_WINDOW / MIB as u64 + 8)).await;
+    let blocked = Lane::Backlog.block();
+    let first = client.send(pull(0)).await;
+    let second = client.ask(pull(0).with_ext("suspendTimeoutMillis", "1")).await;
+    assert_eq!(second.code, ResponseCode::SYSTEM_BUSY, "{second:?}");
+    drop(blocked);
+    assert_eq!(records(&client.answer(first).await).len(), 1);
+    cluster.stop().await;
 }
 
 /// Would break: new messages that count as copies, and stored sends that keep their room while their client does not read.
