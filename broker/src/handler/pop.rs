@@ -38,6 +38,7 @@ use crate::consumer::long_poll::QueueKey;
 use crate::consumer::turns::Turn;
 use crate::filter::Filter;
 use crate::replica::Replica;
+use crate::server::answer_budget::AnswerAccount;
 use crate::server::outbox::Responder;
 use crate::server::ticket::failed;
 use crate::stamp::{Answer, Refusal};
@@ -60,6 +61,9 @@ const LOOKS_MAX: usize = 16;
 
 /// Tries after which the Java client acknowledges by itself what has failed, when it is older than four hours: by default.
 const JAVA_TRIES: u32 = 16;
+
+/// The number of tries lies within so many bytes from the start of a record, also with IPv6 hosts.
+const HEAD_BYTES: usize = 128;
 
 /// A pop that is on its way, or waits.
 #[derive(Debug)]
@@ -259,7 +263,7 @@ async fn take(replica: &Arc<Replica>, asked: &Arc<Asked>, parked: &ParkedPop) ->
             continue;
         }
         let handed = hand_out(replica, asked, parked, look.found).await?;
-        if !handed.messages.is_empty() {
+        if !handed.popped.is_empty() {
             return Ok(Taken::Messages(handed));
         }
     }
@@ -341,7 +345,8 @@ fn has_something(replica: &Replica, asked: &Asked) -> bool {
 
 /// Messages that are this pop's own.
 struct Handed {
-    messages: Vec<Bytes>,
+    /// The records, each in one or two pieces.
+    slices: Vec<Bytes>,
     popped: Vec<Popped>,
     popped_ms: u64,
     /// How many more there are in these queues.
@@ -375,17 +380,24 @@ async fn hand_out(
         let remark = "messages are handed out in the log, but not visible yet: they come again later";
         return Err(refused(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)));
     }
-    let mut handed = Handed { messages: Vec::new(), popped: Vec::new(), popped_ms: 0, rest: 0 };
+    let mut handed = Handed { slices: Vec::new(), popped: Vec::new(), popped_ms: 0, rest: 0 };
     for (key, _turn, found) in found {
         handed.rest += asked.topic.next_offset(key.queue).saturating_sub(found.to);
-        handed.add(replica, index, &key, found).map_err(refused)?;
+        handed.add(replica, &parked.responder.connection().answers, index, &key, found).map_err(refused)?;
     }
     Ok(handed)
 }
 
 impl Handed {
     /// Adds what the entry `index` has handed out of a queue.
-    fn add(&mut self, replica: &Replica, index: u64, key: &GroupQueue, found: Found) -> Result<(), Refusal> {
+    fn add(
+        &mut self,
+        replica: &Replica,
+        account: &Arc<AnswerAccount>,
+        index: u64,
+        key: &GroupQueue,
+        found: Found,
+    ) -> Result<(), Refusal> {
         let all: Vec<(u64, Bytes)> = found.again.into_iter().chain(found.fresh).collect();
         let mut mine: Vec<(u64, Bytes, HandedOut)> = replica.tables().with_pops(|pops| {
             let of = |(offset, record)| Some((offset, record, *pops.get(key, offset)?));
@@ -398,9 +410,9 @@ impl Handed {
             // What a group had tried before it became a dead letter is not for whoever reads these: Java's client acknowledges a message
             // that it was given too often, and shows it to nobody.
             let afresh = names::is_dlq_topic(&key.topic.name);
-            let (record, times) = shown(record, afresh, held.times - 1)?;
+            let (pieces, times) = shown(account, record, afresh, held.times - 1)?;
             messages.push((offset, times));
-            self.messages.push(record);
+            self.slices.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
         }
         if !messages.is_empty() {
             self.popped.push(Popped { queue_id: key.queue, messages });
@@ -409,7 +421,7 @@ impl Handed {
     }
 
     fn answer(self, replica: &Replica, asked: &Asked, parked: ParkedPop) {
-        let count = self.messages.len() as u64;
+        let count: u64 = self.popped.iter().map(|of| of.messages.len() as u64).sum();
         replica.stats.handed_out(&asked.group, asked.topic.key(), count, replica.now_ms());
         let header = PopMessageResponse {
             popped_ms: self.popped_ms as i64,
@@ -421,21 +433,30 @@ impl Handed {
             order_count_info: asked.ordered.then(|| order_count_info(&self.popped)),
         };
         let answer = parked.responder.command(ResponseCode::SUCCESS).with_remark("FOUND").with_header(&header);
-        parked.responder.send_slices(answer, self.messages);
+        parked.responder.send_slices(answer, self.slices);
     }
 }
 
 /// A record as its consumer sees it, with all tries counted, or with these alone; and their number.
-fn shown(record: Bytes, afresh: bool, more_tries: u32) -> Result<(Bytes, u32), Refusal> {
+///
+/// Only the head is copied, and the copy is charged at once. A full node refuses an answer with uncharged copies, and the log has
+/// counted this try already.
+fn shown(
+    account: &Arc<AnswerAccount>,
+    record: Bytes,
+    afresh: bool,
+    more_tries: u32,
+) -> Result<([Bytes; 2], u32), Refusal> {
     if more_tries == 0 && !afresh {
-        return Ok((record, 0));
+        return Ok(([record, Bytes::new()], 0));
     }
     let record_times = || RecordRef::decode(&record).map(|record| record.reconsume_times());
     let sent_with = if afresh { 0 } else { record_times().map_err(|error| unreadable(&error))? };
     let times = sent_with.max(0).saturating_add_unsigned(more_tries);
-    let mut copy = BytesMut::from(&record[..]);
-    record::set_reconsume_times(&mut copy, times);
-    Ok((copy.freeze(), times as u32))
+    let head_len = record.len().min(HEAD_BYTES);
+    let mut head = BytesMut::from(&record[..head_len]);
+    record::set_reconsume_times(&mut head, times);
+    Ok(([account.charged(head.freeze()), record.slice(head_len..)], times as u32))
 }
 
 /// Answers without a message.
@@ -491,6 +512,32 @@ fn park(replica: &Arc<Replica>, asked: &Asked, mut parked: ParkedPop) -> Option<
         Err(full) => {
             nothing(full, ResponseCode::POLLING_FULL, false);
             None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::harness::message;
+    use crate::server::answer_budget::copied_bytes;
+    use crate::server::outbox::Connection;
+
+    /// Would break: a full node that refuses the answer of each try, until the message is a dead letter.
+    #[test]
+    fn a_message_that_comes_again_has_no_uncharged_copy() {
+        let host: std::net::SocketAddr = "[::1]:1".parse().unwrap();
+        let connection = Connection::new(1, host, 1 << 20);
+        for body in [vec![7_u8; 1], vec![7_u8; 100_000]] {
+            let mut sent = message("T", 0, &body, "");
+            (sent.born_host, sent.store_host) = (host, host);
+            let mut stored = BytesMut::new();
+            record::encode(&sent, &mut stored).unwrap();
+            let (pieces, times) = shown(&connection.answers, Bytes::from_owner(stored), false, 3).unwrap();
+            assert_eq!(pieces.iter().map(copied_bytes).sum::<usize>(), 0);
+            let whole = [&pieces[0][..], &pieces[1][..]].concat();
+            let seen = RecordRef::decode(&whole).unwrap();
+            assert_eq!((times, seen.reconsume_times(), seen.body()), (3, 3, &body[..]));
         }
     }
 }
