@@ -132,7 +132,7 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
             // Old messages wait for room. The look checks the room again, so the pop need not keep the head of the line.
             let room = tokio::time::timeout_at(parked.until.into(), account.backlog_room()).await;
             _backlog_turn = room.ok().map(|room| room.connection_turn);
-            if parked.responder.connection().is_closed() {
+            if parked.responder.connection().has_ended() {
                 return;
             }
         } else if looks > 1 {
