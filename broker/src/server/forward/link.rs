@@ -140,7 +140,7 @@ async fn pump(socket: TcpStream, mut frames: mpsc::Receiver<Bytes>, waiting: &Wa
         let mut buffer = BytesMut::with_capacity(CHUNK);
         loop {
             let invalid = |error: frame::FrameError| io::Error::new(io::ErrorKind::InvalidData, error);
-            while let Some(answer) = frame::decode(&mut buffer, &FrameLimits::default()).map_err(invalid)? {
+            while let Some(answer) = frame::decode(&mut buffer, &FrameLimits::for_answers()).map_err(invalid)? {
                 let waits = waiting.lock().remove(&answer.opaque).filter(|_| answer.is_response());
                 if let Some(waits) = waits {
                     // Its request was given up in this very moment.
