@@ -246,10 +246,9 @@ impl Reader<'_> {
         match frame::decode(&mut self.buffer, &self.settings.frame) {
             Ok(Some(command)) if command.is_response() => self.connection.answered(command),
             Ok(Some(command)) => {
-                // A large body does not wait: it would hold the node's room for as long as its client does not read.
-                if head.body_len() <= ALLOWANCE_BYTES && !self.connection.has_room() {
+                if !self.connection.has_room() {
                     service.taken_in();
-                    self.connection.room().await;
+                    self.wait_for_client(head.body_len()).await;
                 }
                 let responder = Responder::new(Arc::clone(&self.connection), &command, claim);
                 match self.place.admit(command.code, responder.forwarded().is_some()) {
@@ -262,6 +261,17 @@ impl Reader<'_> {
             Err(error) => return Err(self.lost(&error)),
         }
         Ok(true)
+    }
+
+    /// Waits until the client has read enough of its answers. A large body holds the node's room meanwhile, so its wait ends when
+    /// the node is busy.
+    async fn wait_for_client(&self, body_bytes: usize) {
+        let mut room = std::pin::pin!(self.connection.room());
+        while tokio::time::timeout(PACE_TIME, &mut room).await.is_err() {
+            if body_bytes > ALLOWANCE_BYTES && self.settings.requests.is_busy() {
+                return;
+            }
+        }
     }
 
     fn end_frame(&mut self) {
@@ -316,7 +326,7 @@ impl Reader<'_> {
         }
         let mut alone = self.buffer.split_to(body_at);
         alone[..4].copy_from_slice(&((body_at - 4) as u32).to_be_bytes());
-        self.refuse(alone, remark)?;
+        let is_oneway = self.refuse(alone, remark)?;
         self.intake.abandon();
         let mut body_left = head.body_len();
         while body_left > self.buffer.len() {
@@ -327,19 +337,25 @@ impl Reader<'_> {
         }
         self.buffer.advance(body_left);
         self.end_frame();
+        // A one-way sender sees no refusal. Only a pause, which fills its socket, makes it send less.
+        if is_oneway {
+            tokio::time::sleep(super::admission::ADMISSION_WAIT).await;
+        }
         Ok(())
     }
 
-    /// Answers a frame with SYSTEM_BUSY.
-    fn refuse(&self, mut frame: BytesMut, remark: &str) -> Result<(), CloseReason> {
+    /// Answers a frame with SYSTEM_BUSY. Returns whether the frame was a one-way request.
+    fn refuse(&self, mut frame: BytesMut, remark: &str) -> Result<bool, CloseReason> {
         match frame::decode(&mut frame, &self.settings.frame) {
             Ok(Some(command)) if !command.is_response() => {
                 let responder = Responder::new(Arc::clone(&self.connection), &command, Claim::default());
                 responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
-                Ok(())
+                Ok(command.is_oneway())
             }
-            Ok(_) => Ok(()),
-            Err(FrameError::BadHeader { error, stub }) => self.bad_header(&error, stub, Claim::default()),
+            Ok(_) => Ok(false),
+            Err(FrameError::BadHeader { error, stub }) => {
+                self.bad_header(&error, stub, Claim::default()).map(|()| false)
+            }
             Err(error) => Err(self.lost(&error)),
         }
     }

@@ -460,3 +460,28 @@ async fn what_is_put_off_is_begun_before_the_reader_waits_for_room() {
         assert_eq!((answer.opaque, answer.code), (opaque, 0), "{:?}", answer.remark);
     }
 }
+
+/// A consumer that also sends would lose its connection, and then send its message twice.
+#[tokio::test]
+async fn a_large_request_waits_until_its_client_has_read() {
+    let server = start(|settings, _| settings.unread_bytes_max = 10_000).await;
+    let mut client = Client::connect(&server).await;
+    for opaque in 0..4 {
+        client.send(&RemotingCommand::request(ECHO, opaque).with_body(vec![7; ALLOWANCE_BYTES + 1])).await;
+    }
+    for opaque in 0..4 {
+        assert_eq!(client.answer().await.map(|answer| answer.opaque), Some(opaque));
+    }
+}
+
+/// A full node would drop one-way messages as fast as their sender can write them.
+#[tokio::test]
+async fn each_refused_one_way_request_slows_its_sender() {
+    let server = start(|settings, _| settings.requests = RequestBudget::new(ALLOWANCE_BYTES)).await;
+    let (mut client, began) = (Client::connect(&server).await, Instant::now());
+    for opaque in 0..3 {
+        client.send(&RemotingCommand::oneway(ECHO, opaque).with_body(vec![7; ALLOWANCE_BYTES])).await;
+    }
+    assert_eq!(client.ask(ECHO, 3, b"").await.unwrap().code, 0);
+    assert!(began.elapsed() >= 3 * crate::server::admission::ADMISSION_WAIT);
+}
