@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::checker::BROKEN_PROMISE;
-use ledgermq_tests::cluster::{Cluster, POLL, USUAL_SEGMENTS, report};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, POLL, USUAL_SEGMENTS, await_that, report};
 use ledgermq_tests::fault::{Disks, FileSystem};
 use ledgermq_tests::load::{self, QUEUES};
 use ledgermq_tests::memory::{self, MemoryLimits};
@@ -206,6 +206,7 @@ fn small_nodes_live_through_clients_that_come_and_go() {
 #[test]
 #[ignore = "drill: ten times the usual size"]
 fn small_nodes_live_through_more_group_names_than_the_budget() {
+    const NAMES_MAX: u64 = 65_536;
     const NAMES_PER_CLIENT: usize = 200;
     let crowd = |scene: &Scene<'_>| {
         let mut clients = 0;
@@ -216,14 +217,17 @@ fn small_nodes_live_through_more_group_names_than_the_budget() {
             std::thread::sleep(2 * POLL);
             Ok(())
         };
-        (0..70_000 / NAMES_PER_CLIENT).try_for_each(|_| visit())?;
+        await_that("the budget is spent", 5 * PATIENCE, || {
+            (0..10).try_for_each(|_| visit())?;
+            Ok(scene.cluster.figure(1, "ledgermq_subscription_groups{")? >= NAMES_MAX)
+        })?;
         scene.repeat(visit)?;
         scene.admin(&["topic", "create", "brand-new"])?;
         let list = || scene.admin(&["subscription", "list"]);
         let listed = list()?;
         ensure!(listed.contains("once-1-0"), "the first name is not listed");
         ensure!(!listed.contains(&format!("once-{clients}-0")), "the last name was not refused");
-        scene.admin(&["subscription", "delete", "once-1-0"])?;
+        scene.admin(&["subscription", "delete", "once-1-0", "--yes"])?;
         ensure!(!list()?.contains("once-1-0"), "a deleted name is listed");
         Ok(())
     };
