@@ -280,6 +280,10 @@ fn survey(view: &LogView, applied: &FramePos, commit_hint: u64, tuning: &GroupTu
     let lag_bytes = if plant::on(Bug::StartReadsAll) { u64::MAX } else { tuning.apply_lag_bytes_max };
     let from = LogPos(view.near(commit).map_or(0, |at| at.pos.0.saturating_sub(lag_bytes)));
     let mut survey = view.survey(from.max(applied.pos), applied.index);
+    // Further damage moves the commit index back once more, and with it the entries that Raft may read.
+    if from > applied.pos && survey.damage.iter().any(|run| run.prev.index < commit) {
+        survey = view.survey(applied.pos, applied.index);
+    }
     gaps.retain(|gap| survey.damage.iter().all(|run| run.end != gap.end));
     survey.damage.append(&mut gaps);
     survey

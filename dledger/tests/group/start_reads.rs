@@ -33,6 +33,17 @@ fn a_start_that_rebuilds_its_state_leaves_old_entries_and_their_damage_to_apply(
     trio.assert_sound(follower);
 }
 
+/// Raft would panic at unknown damage just in front of its commit index.
+#[test]
+fn a_start_that_finds_damage_near_the_commit_index_verifies_older_entries_too() {
+    let (mut trio, follower) = long_log();
+    trio.damage(follower, [730, 758]);
+    let read = trio.restart(follower);
+    assert!(read >= 800 * 20_000, "{read} bytes");
+    trio.pass_seconds(5, &ALL);
+    trio.assert_sound(follower);
+}
+
 #[test]
 fn a_start_that_needs_a_snapshot_reads_only_the_end_of_its_log() {
     let (mut trio, follower) = long_log();
