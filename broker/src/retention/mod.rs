@@ -83,6 +83,8 @@ pub struct Planner {
     carries_left: usize,
     /// The latest entries in a row that this planner has proposed.
     own_entries: Range<u64>,
+    /// The time of the last look, if that look counted.
+    counted_at: Option<Instant>,
     next_count: Option<Instant>,
     /// A disk that fills up waits only after a count that could not help it.
     next_count_for_disk: Option<Instant>,
@@ -101,6 +103,7 @@ impl Planner {
             starts: Vec::new(),
             carries_left: 0,
             own_entries: 0..0,
+            counted_at: None,
             next_count: None,
             next_count_for_disk: None,
             is_stuck: false,
@@ -121,6 +124,10 @@ impl Planner {
         let now_ms = self.steady_ms(conditions);
         self.starts.clear();
         self.is_stuck = false;
+        // A slow count has delayed this look. Its own time is no part of the rest behind it.
+        let late =
+            self.counted_at.take().map_or(Duration::ZERO, |at| (conditions.now - at).saturating_sub(LOOK_INTERVAL));
+        self.next_count.iter_mut().chain(&mut self.next_count_for_disk).for_each(|next| *next += late);
         // The files of the last step must be gone before the disk tells whether more is needed.
         if self.waiting.tables.kept().pos > self.waiting.log.first().1.0 {
             return Ok(());
@@ -198,6 +205,7 @@ impl Planner {
     fn count_and_choose(&mut self, look: &Look, now: Instant) -> Result<Option<Goal>, KvError> {
         let (waiting, rows) = (self.waiting.bytes_before(&look.borders())?, self.waiting.tables.waiting());
         let rest = Duration::from_micros((rows.timers + rows.halves) * COUNT_REST_PER_ROW_US);
+        self.counted_at = Some(now);
         self.next_count = Some(now + rest.min(COUNT_REST_MAX));
         let goal = look.choose(&waiting);
         self.next_count_for_disk = self.next_count.filter(|_| goal.is_none() && look.missing_bytes > 0);
