@@ -5,6 +5,7 @@
 //! the member list. It lives in memory only: what must survive a failover is in the log.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
@@ -470,8 +471,7 @@ impl Group {
     /// not replace a newer one: members of a group that is being changed speak in any order.
     fn subscribe(&mut self, subscriptions: Vec<(String, Subscription)>) -> bool {
         let before = self.subscriptions.len();
-        let wanted: HashSet<&String> = subscriptions.iter().map(|(topic, _)| topic).collect();
-        self.subscriptions.retain(|topic, _| wanted.contains(topic));
+        keep_only(&mut self.subscriptions, &subscriptions);
         let mut changed = self.subscriptions.len() != before;
         for (topic, subscription) in subscriptions {
             match self.subscriptions.get_mut(&topic) {
@@ -487,8 +487,16 @@ impl Group {
     }
 }
 
+/// Removes the keys that `wanted` lacks, in linear time: a heartbeat holds the lock that every pull takes.
+fn keep_only<K: Eq + Hash, V>(known: &mut HashMap<K, V>, wanted: &[(K, V)]) {
+    let wanted: HashSet<&K> = wanted.iter().map(|(key, _)| key).collect();
+    known.retain(|key, _| wanted.contains(key));
+}
+
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::hash::Hasher;
     use std::net::SocketAddr;
 
     use ledgermq_protocol::message::tags::TagFilter;
@@ -656,6 +664,37 @@ mod tests {
             assert_eq!(subscribe(of_topics(16)), Err(JoinError::Expressions));
             assert_eq!(groups.subscription("g", "T4"), Lookup::NotSubscribed, "nothing has changed");
         }
+    }
+
+    /// A topic that counts how often it is compared.
+    struct Counted<'a>(usize, &'a Cell<usize>);
+
+    impl PartialEq for Counted<'_> {
+        fn eq(&self, other: &Self) -> bool {
+            self.1.set(self.1.get() + 1);
+            self.0 == other.0
+        }
+    }
+
+    impl Eq for Counted<'_> {}
+
+    impl Hash for Counted<'_> {
+        fn hash<H: Hasher>(&self, state: &mut H) {
+            self.0.hash(state);
+        }
+    }
+
+    /// Would break: all pulls wait while a heartbeat compares each of its topics with each known one.
+    #[test]
+    #[allow(clippy::mutable_key_type, reason = "the counter is no part of the hash")]
+    fn a_heartbeat_compares_each_topic_a_few_times() {
+        const TOPICS: usize = SUBSCRIPTIONS_PER_GROUP_MAX;
+        let comparisons = Cell::new(0);
+        let mut known: HashMap<_, _> = (0..TOPICS).map(|n| (Counted(n, &comparisons), n)).collect();
+        let wanted: Vec<_> = (1..TOPICS).map(|n| (Counted(n, &comparisons), n)).collect();
+        keep_only(&mut known, &wanted);
+        assert_eq!(known.len(), TOPICS - 1);
+        assert!(comparisons.get() <= 4 * TOPICS, "{} comparisons", comparisons.get());
     }
 
     /// The refusal names a number of topics that a group may have.

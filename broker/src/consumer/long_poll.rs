@@ -256,6 +256,18 @@ mod tests {
         assert_eq!((pulls.take_all().len(), pulls.is_empty()), (2, true));
     }
 
+    /// Would break: clients that end together, and cost a walk over all parked pulls each.
+    #[test]
+    fn the_end_of_a_connection_looks_at_its_own_pulls_only() {
+        let pulls = ParkedPulls::new(10);
+        pulls.park(QUEUE, Instant::now(), 1, "own").unwrap();
+        let bait = pulls.park(QUEUE, Instant::now(), 2, "bait").unwrap();
+        // Only a walk over all entries sees this number.
+        pulls.inner.lock().entries.get_mut(&bait).unwrap().connection = 1;
+        pulls.drop_connection(1);
+        assert_eq!(pulls.take_all(), ["bait"]);
+    }
+
     /// A pull must be answered when its time is over, in the order of deadlines, and the table must end up empty.
     #[test]
     fn expires_in_order_and_leaves_nothing_behind() {
