@@ -142,6 +142,11 @@ async fn majority_of_others_has(replica: &Replica, index: u64) -> bool {
     have.count() > voters.len() / 2
 }
 
+/// Whether a leader whose disk hangs hands over. An election that needs this disk, or others as slow, would only add syncs.
+async fn should_leave_hanging_disk(hung_looks: u32, others_are_faster: impl Future<Output = bool>) -> bool {
+    hung_looks >= DEAD_DISK_LOOKS || others_are_faster.await
+}
+
 /// Hands the leadership over while this replica is unfit to lead, or has no room on its disk. Runs until the task is aborted.
 pub(super) async fn step_aside(replica: Arc<Replica>, forwarder: Arc<Forwarder>) {
     let (mut unfit_looks, mut full_looks) = (0, 0_u32);
@@ -166,9 +171,8 @@ pub(super) async fn step_aside(replica: Arc<Replica>, forwarder: Arc<Forwarder>)
         {
             unfit_looks = 0;
             tracing::warn!(broker_name = %replica.identity().broker_name, %unfit, "this replica should not lead");
-            // An election that needs this disk, or others as slow, would only add syncs.
             let helps = match hung_at {
-                Some(index) => hung_looks >= DEAD_DISK_LOOKS || majority_of_others_has(&replica, index).await,
+                Some(index) => should_leave_hanging_disk(hung_looks, majority_of_others_has(&replica, index)).await,
                 None => true,
             };
             if helps {
@@ -205,5 +209,26 @@ pub(super) async fn drain(groups: &[(Arc<Replica>, Arc<Forwarder>)], linger: Dur
             return;
         }
         tokio::time::sleep(DRAIN_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    /// Would break: a leadership that goes round and round among disks that are all slow.
+    #[tokio::test]
+    async fn a_slow_disk_hands_over_only_to_faster_ones() {
+        assert!(should_leave_hanging_disk(UNFIT_LOOKS, ready(true)).await);
+        assert!(!should_leave_hanging_disk(UNFIT_LOOKS, ready(false)).await);
+    }
+
+    /// Would break: a leader that waits for a follower, which waits for a snapshot from the dead disk.
+    #[tokio::test]
+    async fn a_dead_disk_hands_over_although_a_follower_lags() {
+        assert!(!should_leave_hanging_disk(DEAD_DISK_LOOKS - 1, ready(false)).await);
+        assert!(should_leave_hanging_disk(DEAD_DISK_LOOKS, ready(false)).await);
     }
 }
