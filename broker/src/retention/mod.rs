@@ -213,3 +213,26 @@ impl Planner {
         Ok(goal)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::harness::{Log, new_machine};
+
+    /// Would break: each look gives up the same room again, until the disks are measured anew.
+    #[test]
+    fn room_that_was_just_freed_is_not_asked_for_again() {
+        let mut machine = new_machine();
+        let log = Log::born(&mut machine).view();
+        let (rows, tables) = (machine.timers(), machine.tables());
+        let log_bytes = tables.applied().end().0 - log.first().1.0;
+        let mut planner = Planner::new(Waiting { rows, log, tables, store_host: "127.0.0.1:2".parse().unwrap() });
+        let (retention, began) = (Retention { ms: 0, bytes: 0, forced: true }, Instant::now());
+        // The look before saw a longer log.
+        planner.shrinkage.note(began, log_bytes + 1_000);
+        for (after, missing_bytes) in [(LOOK_INTERVAL, 500), (Duration::from_secs(60), 1_500)] {
+            let conditions = Conditions { retention, now: began + after, reached_ms: None, missing_bytes: 1_500 };
+            assert_eq!(planner.measure(&conditions, None).missing_bytes, missing_bytes);
+        }
+    }
+}
