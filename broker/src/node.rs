@@ -8,6 +8,7 @@ pub(crate) mod delay;
 mod health;
 mod layer;
 pub(crate) mod leading;
+mod levels;
 pub(crate) mod majority_room;
 mod measures;
 mod port;
@@ -49,6 +50,7 @@ use crate::apply::BrokerMachine;
 use crate::config::{BrokerConfig, ConfigError, GroupConfig, Limits, PeerTlsConfig};
 use crate::consumer::acks::Acks;
 use crate::consumer::group::ConsumerGroups;
+use crate::consumer::last_use::record_uses;
 use crate::consumer::long_poll::ParkedPulls;
 use crate::consumer::producers::ProducerGroups;
 use crate::consumer::requesters::Requesters;
@@ -141,6 +143,16 @@ pub enum StartError {
         /// As configured.
         wanted: RaftId,
     },
+    /// The state and the meta file come from different sides of a step.
+    #[error("{path} is at level {state_level}, but the meta file beside it is at level {meta_level}: the files come from different copies; put the group's whole folder back from one copy, or replace this replica with `ledgermq admin raft replace`", path = .path.display())]
+    MixedLevels {
+        /// Folder of the state.
+        path: PathBuf,
+        /// Level of the state.
+        state_level: u32,
+        /// Level of the meta file.
+        meta_level: u32,
+    },
     /// The log.
     #[error(transparent)]
     Node(#[from] NodeError),
@@ -198,6 +210,9 @@ impl BrokerNode {
         for (n, group) in config.groups.iter().enumerate() {
             identities.push(Arc::new(identity(&config, group, n).await?));
         }
+
+        let checked = config.clone();
+        tokio::task::spawn_blocking(move || levels::check(&checked)).await.expect("the check does not panic")?;
 
         let budget = RocksBudget::new(config.groups.len());
         let (setups, parts): (Vec<_>, Vec<_>) =
@@ -282,6 +297,7 @@ impl BrokerNode {
             }
             timers.spawn(run_woken(Arc::clone(replica), woken.mailbox));
             timers.spawn(run_timers(Arc::clone(replica)));
+            timers.spawn(record_uses(Arc::clone(replica)));
             timers.spawn(deliver(Arc::clone(replica)));
             timers.spawn(check::check(Arc::clone(replica), config.transaction_checks()));
             for namesrv in &config.namesrv {
@@ -401,6 +417,7 @@ fn make_replica(
         },
         handle,
         consumers: ConsumerGroups::default(),
+        last_uses: Default::default(),
         producers: ProducerGroups::default(),
         requesters: Requesters::default(),
         told: ToldOfResets::default(),

@@ -17,6 +17,7 @@ use crate::command::{Command, GroupSettings, PutSubscriptionGroup, PutTopic, Top
 use crate::consumer::acks::Acks;
 use crate::consumer::commits::{self, CommitsInFlight};
 use crate::consumer::group::ConsumerGroups;
+use crate::consumer::last_use::LastUses;
 use crate::consumer::long_poll::ParkedPulls;
 use crate::consumer::producers::ProducerGroups;
 use crate::consumer::requesters::Requesters;
@@ -63,6 +64,8 @@ pub struct Replica {
     pub handle: GroupHandle<BrokerStamper<Ticket>>,
     /// Live consumers.
     pub consumers: ConsumerGroups,
+    /// When consumer groups were last used here.
+    pub(crate) last_uses: LastUses,
     /// Live producers.
     pub producers: ProducerGroups,
     /// Clients to whom replies can be handed.

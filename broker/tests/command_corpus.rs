@@ -5,9 +5,9 @@ use std::path::Path;
 
 use ledgermq_broker::command::{
     AckMessages, ChangeInvisibleTime, CheckHalves, Command, CommitOffsets, DeleteSubscriptionGroup, DeleteTopic,
-    Genesis, GroupSettings, HalfCheck, HandOut, LockQueues, Member, MoveTimers, OffsetCommit, PopMessages, PoppedQueue,
-    PutSubscriptionGroup, PutTopic, QueueOfTopic, SetRequestMode, TimerRef, TopicSettings, TruncatePrefix,
-    UnlockQueues,
+    Genesis, GroupSettings, HalfCheck, HandOut, LockQueues, MarkGroups, Member, MoveTimers, OffsetCommit, PopMessages,
+    PoppedQueue, PruneGroups, PutSubscriptionGroup, PutTopic, QueueOfTopic, RaiseLevel, SetRequestMode, TimerRef,
+    TopicSettings, TruncatePrefix, UnlockQueues,
 };
 
 use crate::command_law;
@@ -122,6 +122,9 @@ fn commands() -> Vec<(&'static str, Command)> {
                 shared_by: 2,
             }),
         ),
+        ("raise_level.bin", Command::RaiseLevel(RaiseLevel { level: 2 })),
+        ("mark_groups.bin", Command::MarkGroups(MarkGroups { groups: vec!["g".into()], unused_since_ms: Some(300) })),
+        ("prune_groups.bin", Command::PruneGroups(PruneGroups { groups: vec!["g".into()], cutoff_ms: 300 })),
         ("truncate_prefix.bin", Command::TruncatePrefix(TruncatePrefix { index: 300, pos: 1 << 26 })),
         (
             "move_timers.bin",

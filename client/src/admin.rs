@@ -239,6 +239,15 @@ impl Admin {
         self.order(addr, code::LEDGER_TRANSFER, to).await
     }
 
+    /// Asks the leader at `addr` (a Remoting address) to propose the step to `level`. The step cannot be undone.
+    /// [`Self::raft_status`] shows the `level` once it is applied. LedgerMQ only.
+    ///
+    /// # Errors
+    /// As [`Self::change_members`].
+    pub async fn raise_level(&self, addr: &str, level: u32) -> Result<(), CallError> {
+        self.order(addr, code::LEDGER_RAISE_LEVEL, &serde_json::json!({ "level": level })).await.map(drop)
+    }
+
     /// A page of the half messages that wait at the leader at `addr` (a Remoting address); `wanted` and the answer are what the
     /// extension's LEDGER_HALF_MESSAGES says. LedgerMQ only.
     ///

@@ -10,12 +10,13 @@ use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
 use crate::doorbell::Inbox;
-use crate::group::{ChangeError, Measures, MemberChange};
+use crate::group::{ChangeError, Measures, MemberChange, StepError};
 use crate::histogram::Distribution;
 use crate::log::Doubts;
 use crate::log::Reader;
 use crate::log::costs::{LogCosts, LogCounters};
 use crate::log::view::LogView;
+use crate::program::Program;
 use crate::queue::QueueSender;
 use crate::raft_loop::{ApplyRequest, LoopInput};
 use crate::seam::{Membership, Proposal, Stamper};
@@ -167,6 +168,8 @@ pub struct GroupStatus {
     pub clock_off_ms: Option<u64>,
     /// On a leader: for each other member, the index known to be durable there and whether it was heard of lately.
     pub peers: Vec<PeerStatus>,
+    /// On a leader: what holds back a step to this program's level.
+    pub step_holds: Vec<StepError>,
 }
 
 /// What a leader knows of another member.
@@ -187,6 +190,8 @@ pub struct PeerStatus {
     /// Whether its wall clock is off the median of the group's by more than
     /// [`GroupTuning::clock_off_max`](crate::group::GroupTuning::clock_off_max).
     pub clock_off: bool,
+    /// Its program, while it is connected.
+    pub program: Option<Program>,
 }
 
 /// Positions that the raft loop publishes for readers, without a lock.
@@ -405,6 +410,18 @@ impl<S: Stamper> GroupHandle<S> {
         let (answer, wait) = oneshot::channel();
         let input = LoopInput::MayChangeMembers { slot: self.slot, steps, two_voters, answer };
         self.input.try_send(input).map_err(|_| ChangeError::Stopping)?;
+        wait.await.map_err(|_| ChangeError::Stopping)?
+    }
+
+    /// Proposes the step to `level` and returns the index of its entry. The applied state tells whether the step was committed.
+    ///
+    /// # Errors
+    /// [`StepError`]: nothing was proposed.
+    pub async fn raise_level(&self, level: u32) -> Result<u64, StepError> {
+        let (answer, wait) = oneshot::channel();
+        self.input
+            .try_send(LoopInput::RaiseLevel { slot: self.slot, level, answer })
+            .map_err(|_| ChangeError::Stopping)?;
         wait.await.map_err(|_| ChangeError::Stopping)?
     }
 

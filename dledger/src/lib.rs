@@ -17,6 +17,7 @@ pub mod log;
 pub mod log_io;
 mod node;
 pub mod plant;
+mod program;
 mod queue;
 mod raft_loop;
 pub mod replica;
@@ -36,6 +37,7 @@ pub use handle::{
 };
 pub use histogram::{Distribution, Histogram};
 pub use node::{GroupSetup, Layer, MemberAddress, Node, NodeConfig, NodeError};
+pub use program::Program;
 pub use scrub::Scrub;
 pub use seam::*;
 pub use transport::{CertificateExpiry, PeerTlsError, PeerTlsFiles};

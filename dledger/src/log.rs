@@ -25,7 +25,7 @@ pub use costs::{LogCosts, LogCounters, Reader};
 pub use doubts::Doubts;
 pub use frame::{Blank, FrameError, HEADER_LEN, Header, Layout, Placement, frame_len, make_header, payload_crc};
 pub use index::SparseIndex;
-pub use meta::{FirstFrame, GroupConstants, Identity, Member, Meta, MetaError, MetaFile};
+pub use meta::{FirstFrame, GroupFormat, Identity, Member, Meta, MetaError, MetaFile};
 pub use recovery::{Recovered, RecoveryError, TailState, recover};
 pub use segment::SegmentSupply;
 pub use view::{LogView, ViewError};

@@ -120,11 +120,19 @@ pub enum Bug {
     InvisibleIgnored,
     /// An acknowledgement from before a message was handed out again ends it.
     StaleAckTaken,
+    /// A command of a new level is written before the step.
+    LevelIgnored,
+    /// A member that is down does not hold the step back.
+    StepSkipsAbsent,
+    /// The step is applied before the meta file has the new level.
+    StepBeforeMeta,
+    /// The reader of a meta slot of level 1 forgets where the log begins.
+    OldSlotMisread,
 }
 
 impl Bug {
     /// All of them, in a fixed order.
-    pub const ALL: [Bug; 56] = [
+    pub const ALL: [Bug; 60] = [
         Bug::VoteNotSynced,
         Bug::AckBeforeQuorum,
         Bug::UnchainedCrc,
@@ -181,6 +189,10 @@ impl Bug {
         Bug::ParkedDropped,
         Bug::InvisibleIgnored,
         Bug::StaleAckTaken,
+        Bug::LevelIgnored,
+        Bug::StepSkipsAbsent,
+        Bug::StepBeforeMeta,
+        Bug::OldSlotMisread,
     ];
 
     /// Name for the command line.
@@ -242,6 +254,10 @@ impl Bug {
             Bug::ParkedDropped => "parked-dropped",
             Bug::InvisibleIgnored => "invisible-ignored",
             Bug::StaleAckTaken => "stale-ack-taken",
+            Bug::LevelIgnored => "level-ignored",
+            Bug::StepSkipsAbsent => "step-skips-absent",
+            Bug::StepBeforeMeta => "step-before-meta",
+            Bug::OldSlotMisread => "old-slot-misread",
         }
     }
 

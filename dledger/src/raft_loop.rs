@@ -17,7 +17,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::faults::Faults;
 use crate::group::{
-    ApplyTask, ChangeError, Clock, GroupCore, GroupError, MEMBERS_MAX, MemberChange, Outputs, ReadTicket,
+    ApplyTask, ChangeError, Clock, GroupCore, GroupError, MEMBERS_MAX, MemberChange, Outputs, ReadTicket, StepError,
 };
 use crate::handle::{GroupStatus, Published, ReadError, Role, RoleView};
 use crate::log::meta::{FirstFrame, Meta};
@@ -78,6 +78,11 @@ pub(crate) enum LoopInput<S: Stamper> {
         steps: Vec<MemberChange>,
         two_voters: bool,
         answer: oneshot::Sender<Result<u64, ChangeError>>,
+    },
+    RaiseLevel {
+        slot: usize,
+        level: u32,
+        answer: oneshot::Sender<Result<u64, StepError>>,
     },
     MayChangeMembers {
         slot: usize,
@@ -451,16 +456,26 @@ impl<S: Stamper> RaftLoop<S> {
             }
             LoopInput::Status { slot, answer } => {
                 // The asker may have gone away.
-                let _ = answer.send(self.slots[slot].core.status());
+                let _ = answer.send(self.with_programs(slot).status());
             }
             LoopInput::Transfer { slot, to } => self.slots[slot].core.transfer_leader(to),
             LoopInput::ChangeMembers { slot, steps, two_voters, answer } => {
-                let _ = answer.send(self.slots[slot].core.change_membership(&steps, two_voters));
+                let _ = answer.send(self.with_programs(slot).change_membership(&steps, two_voters));
+            }
+            LoopInput::RaiseLevel { slot, level, answer } => {
+                let _ = answer.send(self.with_programs(slot).raise_level(level));
             }
             LoopInput::MayChangeMembers { slot, steps, two_voters, answer } => {
-                let _ = answer.send(self.slots[slot].core.may_change_membership(&steps, two_voters));
+                let _ = answer.send(self.with_programs(slot).may_change_membership(&steps, two_voters));
             }
         }
+    }
+
+    /// The group in `slot`, after it has learnt which programs are connected now.
+    fn with_programs(&mut self, slot: usize) -> &mut GroupCore<S> {
+        let core = &mut self.slots[slot].core;
+        core.set_programs(self.links.programs(core.group()));
+        core
     }
 
     fn poll(&mut self) -> Result<(), GroupError> {

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::apply::Applier;
 use crate::fs::Fs;
 use crate::group::{Clock, Flush, GroupCore, GroupError, GroupStart, GroupTuning, at_birth};
-use crate::log::meta::{GroupConstants, Identity, Member, Meta, MetaError, MetaFile};
+use crate::log::meta::{GroupFormat, Identity, Member, Meta, MetaError, MetaFile};
 use crate::log::recovery::{Recovered, RecoveryError, TailState, recover};
 use crate::log::scrub::{Run, Survey};
 use crate::log::segment::SegmentSupply;
@@ -140,7 +140,7 @@ pub enum OpenError {
     Group(#[from] GroupError),
 }
 
-/// Opens a replica. `layer` makes the layer above, given who this is, the constants, the generation of its state
+/// Opens a replica. `layer` makes the layer above, given who this is, the format, the generation of its state
 /// folder and the read side of the log. It is asked a second time, for a new generation, when what it held first had taken
 /// in more than the log still has: everything that was made of the lost entries is dropped with the rest (R6). A state that
 /// cannot be made of the log, since the log does not begin with the first entry any more, comes from another member by a snapshot.
@@ -168,7 +168,7 @@ pub fn open<S: Stamper, M: StateMachine>(
         tracing::info!(%group, "finished the installation of a snapshot");
         meta.installing = false;
     }
-    let layout = meta.constants.layout();
+    let layout = meta.format.layout();
     if !meta_file.can_bypass_cache().map_err(io)? {
         tracing::warn!(%group, dir = %dir.display(),
             "no O_DIRECT here: the scrubber may miss damage, and after each crash this replica abstains until it has caught up; use ext4 or XFS, and mount /proc");
@@ -252,7 +252,7 @@ pub fn open<S: Stamper, M: StateMachine>(
         survey(&counted_view, &applier.applied().at, meta.commit_hint, &tuning, gaps)
     };
     let identity = meta.identity;
-    let giver = Giver::new(fs, dir, group, meta.constants, at_birth(&meta.birth_members), view.clone());
+    let giver = Giver::new(fs, dir, group, at_birth(&meta.birth_members), view.clone());
     let start = GroupStart {
         meta: meta.clone(),
         tail,
@@ -366,10 +366,10 @@ pub fn join(
     fs: &Arc<dyn Fs>,
     dir: &Path,
     identity: Identity,
-    constants: GroupConstants,
+    format: GroupFormat,
     birth_members: Vec<Member>,
 ) -> Result<(), MetaError> {
-    let meta = Meta { joining: true, ..Meta::new(identity, constants, birth_members) };
+    let meta = Meta { joining: true, ..Meta::new(identity, format, birth_members) };
     MetaFile::create(fs, dir, &meta).map(drop)
 }
 
@@ -381,9 +381,9 @@ pub fn create(
     fs: &Arc<dyn Fs>,
     dir: &Path,
     identity: Identity,
-    constants: GroupConstants,
+    format: GroupFormat,
     members: Vec<Member>,
 ) -> Result<(), MetaError> {
-    let meta = Meta::new(identity, constants, members);
+    let meta = Meta::new(identity, format, members);
     MetaFile::create(fs, dir, &meta).map(drop)
 }

@@ -89,6 +89,18 @@ pub trait Stamper: Send + 'static {
 
     /// Leadership has ended: drop the projection.
     fn end(&mut self);
+
+    /// The command that raises the group to `level`; `None` if this layer has no levels. The log proposes it by itself.
+    fn step_command(&self, level: u32) -> Option<Bytes> {
+        let _ = level;
+        None
+    }
+
+    /// The level to which a committed command raises the group, if the command is a step. Followers are asked too.
+    fn level_of_step(&self, command: &[u8]) -> Option<u32> {
+        let _ = command;
+        None
+    }
 }
 
 /// One thing to append, and who waits for it.

@@ -33,6 +33,7 @@ mod rot;
 mod scenarios;
 mod snapshots;
 mod threads;
+mod upgrade;
 mod world;
 
 use std::num::NonZero;

@@ -99,7 +99,7 @@ proptest! {
     ) {
         let bed = bed();
         let (_, mut meta) = MetaFile::open(&bed.fs, &bed.dir).unwrap();
-        meta.constants.segment_size = segment_size;
+        meta.format.segment_size = segment_size;
         // Either near what the log holds, or anywhere up to the largest number.
         let small = |value: u64, below: u64| if near { value % below } else { u64::MAX - value % 3 * (value >> 2) };
         meta.durable.index = small(durable[0], 30);

@@ -5,7 +5,7 @@
 use ledgermq_dledger::log::frame::{Layout, blank_header, make_header};
 use ledgermq_dledger::log::index::SegmentIndex;
 use ledgermq_dledger::log::{
-    Doubts, FirstFrame, GroupConstants, Header, Identity, Member, Meta, SparseIndex, payload_crc,
+    Doubts, FirstFrame, GroupFormat, Header, Identity, Member, Meta, SparseIndex, payload_crc,
 };
 use ledgermq_dledger::snapshot::{Manifest, ManifestFile};
 use ledgermq_dledger::{FrameKind, FramePos, GroupId, LogPos, MemberInfo, Membership};
@@ -62,7 +62,7 @@ fn a_meta_slot_is_as_documented() {
     let uuid = |byte: u8| Uuid::from_bytes([byte; 16]);
     let identity = Identity { cluster_id: uuid(0x11), group: GroupId(uuid(0x22)), replica: uuid(0x33), raft_id: 1 };
     let members = vec![Member { raft_id: 1, replica: uuid(0x33) }, Member { raft_id: 2, replica: uuid(0x44) }];
-    let constants = GroupConstants { segment_size: 64 * 1024 * 1024, format: 1 };
+    let format = GroupFormat { segment_size: 64 * 1024 * 1024, level: 1 };
     let meta = Meta {
         boot_id: uuid(0x55),
         clean_shutdown: true,
@@ -76,7 +76,7 @@ fn a_meta_slot_is_as_documented() {
         run: 12,
         generation: 3,
         installing: false,
-        ..Meta::new(identity, constants, members)
+        ..Meta::new(identity, format, members)
     };
     let slot = meta.encode(9);
     let documented = documented("meta");
@@ -108,7 +108,7 @@ fn a_manifest_is_as_documented() {
     };
     let manifest = Manifest {
         group: GroupId(Uuid::from_bytes([0x22; 16])),
-        constants: GroupConstants { segment_size: LAYOUT.segment_size, format: 1 },
+        format: GroupFormat { segment_size: LAYOUT.segment_size, level: 1 },
         first: FirstFrame::ORIGIN,
         tail,
         membership: Membership {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use ledgermq_dledger::fs::OsFs;
 use ledgermq_dledger::group::{GroupTuning, MemberChange};
-use ledgermq_dledger::log::meta::{GroupConstants, Identity, Member};
+use ledgermq_dledger::log::meta::{GroupFormat, Identity, Member};
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::{
     AppliedState, ApplyError, Completions, Frame, FrameKind, FramePos, GroupHandle, GroupId, GroupSetup, LogPos,
@@ -153,9 +153,9 @@ impl Cluster {
         let nodes = members.iter().zip(addresses).map(|(member, listen)| {
             let dir = dir.path().join(member.raft_id.to_string());
             let identity = Identity { cluster_id, group, replica: member.replica, raft_id: member.raft_id };
-            let constants = GroupConstants { segment_size: 1 << 20, format: 1 };
+            let format = GroupFormat { segment_size: 1 << 20, level: 1 };
             std::fs::create_dir_all(&dir).unwrap();
-            replica::create(&fs, &dir, identity, constants, members.clone()).unwrap();
+            replica::create(&fs, &dir, identity, format, members.clone()).unwrap();
             Member3 { dir, listen, kept: Arc::default(), running: None }
         });
         let nodes = nodes.collect();
@@ -209,10 +209,10 @@ impl Cluster {
         let fs: Arc<dyn ledgermq_dledger::fs::Fs> = Arc::new(OsFs);
         let replica = Uuid::new_v4();
         let identity = Identity { cluster_id: self.cluster_id, group: self.group, replica, raft_id: n as u64 + 1 };
-        let constants = GroupConstants { segment_size: 1 << 20, format: 1 };
+        let format = GroupFormat { segment_size: 1 << 20, level: 1 };
         let dir = self._dir.path().join((n + 1).to_string());
         std::fs::create_dir_all(&dir).unwrap();
-        replica::join(&fs, &dir, identity, constants, self.born.clone()).unwrap();
+        replica::join(&fs, &dir, identity, format, self.born.clone()).unwrap();
         let listen = free_addresses(1)[0];
         self.nodes.push(Member3 { dir, listen, kept: Arc::default(), running: None });
         self.start(n);

@@ -1,7 +1,7 @@
 //! Replays messages and a meta slot, with every byte changed in turn, through the fuzzer's law.
 
 use bytes::Bytes;
-use ledgermq_dledger::log::{GroupConstants, Identity, Member, Meta};
+use ledgermq_dledger::log::{GroupFormat, Identity, Member, Meta};
 use ledgermq_dledger::transport::codec::{self, PeerMessage};
 use ledgermq_dledger::{FrameKind, FramePos, GroupId};
 use raft::eraftpb::{Message, MessageType};
@@ -15,7 +15,7 @@ fn group() -> GroupId {
 
 /// An append with two frames and a heartbeat with a context, as they go over the wire.
 fn messages() -> Vec<Vec<u8>> {
-    let layout = GroupConstants { segment_size: 1 << 20, format: 1 }.layout();
+    let layout = GroupFormat { segment_size: 1 << 20, level: 1 }.layout();
     let mut frames = Vec::new();
     let mut prev = FramePos::ORIGIN;
     for payload in [&b"first"[..], b""] {
@@ -48,7 +48,7 @@ fn messages() -> Vec<Vec<u8>> {
 fn messages_and_meta_slots_and_their_mutations_obey_the_law() {
     let identity = Identity { cluster_id: Uuid::nil(), group: group(), replica: Uuid::from_u128(1), raft_id: 1 };
     let members = vec![Member { raft_id: 1, replica: Uuid::from_u128(1) }];
-    let meta = Meta::new(identity, GroupConstants { segment_size: 1 << 20, format: 1 }, members);
+    let meta = Meta::new(identity, GroupFormat { segment_size: 1 << 20, level: 1 }, members);
     let mut samples = messages();
     assert!(samples.iter().all(|sample| codec::decode(Bytes::copy_from_slice(sample)).is_ok()));
     assert!(Meta::decode(&meta.encode(9)).is_some());

@@ -17,7 +17,7 @@ fn find(bugs: &[Bug]) {
     println!("drill: {} planted bugs found", bugs.len());
 }
 
-/// The kinds: prefix, membership, doubt, repair, snapshot.
+/// The kinds: prefix, membership, doubt, repair, snapshot, level.
 #[test]
 fn one_planted_bug_of_each_kind_is_found() {
     find(&[
@@ -26,6 +26,8 @@ fn one_planted_bug_of_each_kind_is_found() {
         Bug::AbstainerVotes,
         Bug::RepairUnproved,
         Bug::SnapshotStateAhead,
+        Bug::StepSkipsAbsent,
+        Bug::StepBeforeMeta,
     ]);
 }
 

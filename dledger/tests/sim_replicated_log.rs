@@ -16,7 +16,10 @@ const SEEDS: u64 = 300;
 const TWICE: u64 = 20;
 
 /// What a run of many seeds must have met, or it proves nothing.
-const SOMETIMES: [&str; 22] = [
+const SOMETIMES: [&str; 25] = [
+    "return to the old program",
+    "refused step",
+    "step up",
     "dead for good",
     "slow disks for good",
     "wrong clock for good",

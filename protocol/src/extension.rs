@@ -36,6 +36,11 @@ pub mod code {
     /// To a broker, by the leader of its group: has its disk room for messages? No fields. The answer has
     /// [`super::field::MISSING_BYTES`]; SERVICE_NOT_AVAILABLE means no, with the cause as its remark.
     pub const LEDGER_ROOM: i32 = 91007;
+    /// To the leader of a group: propose the step to a higher level. The body is JSON: `level`. The answer comes before the commit;
+    /// [`LEDGER_RAFT_STATUS`] shows the applied level.
+    pub const LEDGER_RAISE_LEVEL: i32 = 91008;
+    /// To the leader of a group: list or delete unused consumer groups. The bodies are those of [`crate::prune`]. Needs level 2.
+    pub const LEDGER_PRUNE_GROUPS: i32 = 91009;
     /// To a broker: play a fault, for a drill. The body is JSON: `fault` ("mute", "deaf", "slow-disk", "bad-disk", "full-disk", "clock", or
     /// "none" to end all), `forMs`, `delayMs` (of a slow disk) and `aheadMs` (of a clock). NO_PERMISSION where drills are not allowed.
     pub const LEDGER_PLAY_FAULT: i32 = 91030;
@@ -56,6 +61,8 @@ pub mod code {
             LEDGER_HALF_MESSAGES => Some("LEDGER_HALF_MESSAGES"),
             LEDGER_DECIDE_HALF_MESSAGE => Some("LEDGER_DECIDE_HALF_MESSAGE"),
             LEDGER_ROOM => Some("LEDGER_ROOM"),
+            LEDGER_RAISE_LEVEL => Some("LEDGER_RAISE_LEVEL"),
+            LEDGER_PRUNE_GROUPS => Some("LEDGER_PRUNE_GROUPS"),
             LEDGER_PLAY_FAULT => Some("LEDGER_PLAY_FAULT"),
             _ => None,
         }

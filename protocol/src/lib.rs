@@ -19,6 +19,7 @@ pub mod lock;
 pub mod message;
 pub mod names;
 pub mod pop;
+pub mod prune;
 pub mod register;
 pub mod remoting;
 pub mod replicas;

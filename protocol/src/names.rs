@@ -165,6 +165,11 @@ pub fn is_group_topic(topic: &str) -> bool {
     is_retry_topic(topic) || is_dlq_topic(topic)
 }
 
+/// The group that a retry topic or a dead-letter topic belongs to.
+pub fn topic_group(topic: &str) -> Option<&str> {
+    retry_topic_group(topic).or_else(|| dlq_topic_group(topic))
+}
+
 /// The group that a retry topic belongs to.
 pub fn retry_topic_group(topic: &str) -> Option<&str> {
     topic.strip_prefix(RETRY_PREFIX)

@@ -6,8 +6,10 @@
 //!                                             answers --> BrokerHost, the end --> Oracle, which reads the log itself
 //! ```
 
+mod groups;
 mod host;
 mod keys;
+mod levels;
 mod operations;
 mod oracle;
 mod pops;

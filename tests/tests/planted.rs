@@ -19,7 +19,7 @@ const SEARCHED: u64 = 2_000;
 const TRIED: u64 = 200;
 
 /// Bugs that an ordinary run must find among [`TRIED`] seeds.
-const COMMON: [Bug; 25] = [
+const COMMON: [Bug; 26] = [
     Bug::VoteNotSynced,
     Bug::AckBeforeQuorum,
     Bug::CommitHintAhead,
@@ -45,6 +45,7 @@ const COMMON: [Bug; 25] = [
     Bug::ParkedDropped,
     Bug::InvisibleIgnored,
     Bug::StaleAckTaken,
+    Bug::LevelIgnored,
 ];
 
 /// Bugs that take some hundred seeds: only a search must find them. The zeros behind each job nearly always overwrite the
@@ -57,7 +58,7 @@ fn find(bugs: &[Bug], seeds: Range<u64>) {
     println!("drill: {} planted bugs found", bugs.len());
 }
 
-/// The kinds: quorum, sync, reads, apply, delays, copies, offsets, half messages, pops.
+/// The kinds: quorum, sync, reads, apply, delays, copies, offsets, half messages, pops, levels.
 #[test]
 fn one_planted_bug_of_each_kind_is_found() {
     let bugs = [
@@ -70,6 +71,7 @@ fn one_planted_bug_of_each_kind_is_found() {
         Bug::OffsetsForgotten,
         Bug::ParkedDropped,
         Bug::InvisibleIgnored,
+        Bug::LevelIgnored,
     ];
     find(&bugs, 1..TRIED + 1);
 }

@@ -17,7 +17,12 @@ const SEEDS: u64 = 300;
 const TWICE: u64 = 50;
 
 /// What a run of many seeds must have met, or it proves nothing.
-const SOMETIMES: [&str; 30] = [
+const SOMETIMES: [&str; 35] = [
+    "return to the old program",
+    "refused step",
+    "step up",
+    "refused for its level",
+    "group pruned",
     "dead for good",
     "slow disks for good",
     "wrong clock for good",

@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::consume_queue::{QueueError, UNIT_LEN, UNITS_PER_READ_MAX};
 use super::machine::{BrokerMachine, queue_failed};
-use crate::command::TimerRef;
+use crate::command::{FIRST_LEVEL, TimerRef};
 use crate::store::KvError;
 use crate::store::rows::{self, MembershipRow};
 use crate::tables::{Committed, Half, TimerPlace, Topic, WaitingCounts};
@@ -91,6 +91,16 @@ pub(super) fn digest(machine: &BrokerMachine) -> Result<u64, ApplyError> {
         parts.bytes(&rows::mode_value(mode));
     }
     parts.timers(machine).map_err(|error| machine.store_failed(at, &error))?;
+    // The digest of level 1 is compared with that of the first release.
+    if tables.level() > FIRST_LEVEL {
+        parts.number(u64::from(tables.level()));
+        let marks = tables.group_marks();
+        parts.number(marks.len() as u64);
+        for (group, since_ms) in marks {
+            parts.bytes(group.as_bytes());
+            parts.number(since_ms);
+        }
+    }
     Ok(parts.0.finalize())
 }
 

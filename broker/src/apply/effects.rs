@@ -13,6 +13,7 @@ use crate::tables::{DedupWindow, Effect, Kept, Tables, Topic, TopicKey};
 pub(super) fn put(batch: &mut WriteBatch, effect: &Effect, before: &[Effect], tables: &Tables) {
     match effect {
         Effect::Genesis(genesis) => batch.put(Family::Meta, rows::meta::GENESIS, &genesis.encode_to_vec()),
+        Effect::LevelRaised(level) => batch.put(Family::Meta, rows::meta::LEVEL, &level.to_be_bytes()),
         Effect::TopicPut(topic) => {
             let row = TopicRow {
                 incarnation: topic.incarnation(),
@@ -36,6 +37,10 @@ pub(super) fn put(batch: &mut WriteBatch, effect: &Effect, before: &[Effect], ta
                 kept.chain(set).for_each(|key| batch.delete(Family::Offsets, &key));
             }
         }
+        Effect::GroupMarked { group, unused_since_ms: Some(since_ms) } => {
+            batch.put(Family::Meta, &rows::unused_key(group), &since_ms.to_be_bytes());
+        }
+        Effect::GroupMarked { group, unused_since_ms: None } => batch.delete(Family::Meta, &rows::unused_key(group)),
         Effect::OffsetSet { group, topic, queue, committed } => {
             let value = committed.bits().to_be_bytes();
             batch.put(Family::Offsets, &rows::offset_key(group, topic, *queue), &value);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::{
-    FrameBytes, GroupConstants, Identity, LogView, LogWriter, Meta, MetaFile, SegmentSupply, WriteJob, make_header,
+    FrameBytes, GroupFormat, Identity, LogView, LogWriter, Meta, MetaFile, SegmentSupply, WriteJob, make_header,
     recover,
 };
 use ledgermq_dledger::sim::disk::SimFs;
@@ -266,9 +266,9 @@ impl Log {
             replica: Uuid::from_u128(3),
             raft_id: 1,
         };
-        let constants = GroupConstants { segment_size: 1 << 20, format: 1 };
-        let layout = constants.layout();
-        MetaFile::create(&fs, dir, &Meta::new(identity, constants, Vec::new())).unwrap();
+        let format = GroupFormat { segment_size: 1 << 20, level: 1 };
+        let layout = format.layout();
+        MetaFile::create(&fs, dir, &Meta::new(identity, format, Vec::new())).unwrap();
         let (meta_file, meta) = MetaFile::open(&fs, dir).unwrap();
         let recovered = recover(&fs, dir, &meta).unwrap();
         let supply = SegmentSupply::inline(&fs, dir, layout).unwrap();

@@ -3,7 +3,7 @@
 //! The tables show the state of the last *finished* round to everyone else; this is a step ahead of them, and collects the
 //! [`Effect`]s that will bring them here.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::timers::LiveTimers;
@@ -26,6 +26,8 @@ const EXPIRED_LOCKS_DROPPED: usize = 64;
 pub(super) struct Live {
     pub(super) topics: HashMap<Arc<str>, LiveTopic>,
     pub(super) groups: HashMap<Arc<str>, Arc<GroupSettings>>,
+    /// The groups that are marked as unused.
+    pub(super) marked: HashSet<Arc<str>>,
     pub(super) locks: Locks,
     /// Offsets that a reset has put there and that no consumer has taken up.
     pub(super) resets: BTreeMap<GroupQueue, u64>,
@@ -33,6 +35,8 @@ pub(super) struct Live {
     pub(super) pops: Pops,
     pub(super) modes: BTreeMap<GroupTopic, GroupMode>,
     pub(super) genesis: Option<Arc<Genesis>>,
+    /// `None` at the first level.
+    pub(super) raised_level: Option<u32>,
     /// Where the messages begin that are kept.
     pub(super) kept: Kept,
     pub(super) timers: LiveTimers,
@@ -74,23 +78,14 @@ impl Live {
     /// Takes in the command of the entry `index`. What it asks for and cannot get is left out: the stamper has refused what
     /// somebody waits for, and a command must mean the same on every replica, whatever it is. `tables` show the last finished round.
     pub(super) fn command(&mut self, index: u64, command: Command, tables: &Tables) {
+        self.clear_marks(&command);
         match command {
             Command::Genesis(genesis) => self.genesis(index, genesis),
             Command::PutTopic(put) | Command::PutHalfTopic(put) => self.put_topic(index, put),
-            Command::DeleteTopic(delete) => self.delete_topic(index, &delete.topic),
+            Command::DeleteTopic(delete) => self.delete_topics(index, [delete.topic]),
             Command::PutSubscriptionGroup(put) => self.put_group(index, put),
             Command::DeleteSubscriptionGroup(delete) => {
-                let group: Arc<str> = delete.group.into();
-                if self.groups.remove(&group).is_some() {
-                    self.groups_version = index;
-                }
-                self.drop_locks(self.locks.of_group(&group));
-                // These may have outlived the group.
-                if delete.clean_offsets {
-                    self.resets.retain(|key, _| key.group != group);
-                    self.forget_pops(self.pops.of_group(&group), |of| of.group == group);
-                }
-                self.effects.push(Effect::GroupDropped { group, clean_offsets: delete.clean_offsets });
+                self.delete_groups(index, [delete.group], delete.clean_offsets);
             }
             Command::CommitOffsets(commit) => {
                 self.set_offsets(commit, |live, key, offset| live.commit(key, offset, tables));
@@ -103,6 +98,9 @@ impl Live {
             Command::AckMessages(ack) => self.ack(&ack),
             Command::ChangeInvisibleTime(change) => self.change_invisible_time(index, &change),
             Command::SetRequestMode(set) => self.set_request_mode(&set),
+            Command::RaiseLevel(step) => self.raise_level(step.level),
+            Command::MarkGroups(mark) => self.mark_groups(&mark),
+            Command::PruneGroups(prune) => self.prune_groups(index, prune),
             Command::TruncatePrefix(_) | Command::MoveTimers(_) | Command::CheckHalves(_) => {
                 unreachable!("the machine takes it in: it needs files or the store")
             }
@@ -113,6 +111,7 @@ impl Live {
         if self.genesis.is_some() {
             return;
         }
+        self.raise_level(genesis.log_format);
         let genesis = Arc::new(genesis);
         self.effects.push(Effect::Genesis(genesis.clone()));
         genesis.topics.iter().for_each(|put| self.put_topic(index, put.clone()));
@@ -148,13 +147,20 @@ impl Live {
         self.effects.push(Effect::TopicPut(topic));
     }
 
-    fn delete_topic(&mut self, index: u64, name: &str) {
-        if let Some(live) = self.topics.remove(name) {
-            self.topics_version = index;
-            self.drop_locks(self.locks.of_topic(live.topic.key()));
-            self.resets.retain(|key, _| key.topic != *live.topic.key());
+    /// Scans each table once, however many topics go.
+    pub(super) fn delete_topics(&mut self, index: u64, names: impl IntoIterator<Item = String>) {
+        let topics: Vec<_> = names.into_iter().filter_map(|name| self.topics.remove(name.as_str())).collect();
+        if topics.is_empty() {
+            return;
+        }
+        self.topics_version = index;
+        let keys: BTreeSet<&TopicKey> = topics.iter().map(|live| live.topic.key()).collect();
+        let goes = |topic: &TopicKey| keys.contains(topic);
+        self.drop_locks(self.locks.of_topics(goes));
+        self.resets.retain(|key, _| !goes(&key.topic));
+        self.forget_pops(self.pops.of_topics(goes), |of| goes(&of.topic));
+        for live in topics {
             self.effects.extend(live.topic.dedup().map(|window| Effect::DedupEnded(window.since())));
-            self.forget_pops(self.pops.of_topic(live.topic.key()), |of| of.topic == *live.topic.key());
             self.effects.push(Effect::TopicDropped(live.topic));
         }
     }
@@ -168,6 +174,24 @@ impl Live {
         self.groups.insert(group.clone(), settings.clone());
         self.groups_version = index;
         self.effects.push(Effect::GroupPut { group, settings });
+    }
+
+    /// Scans each table once, however many groups go.
+    pub(super) fn delete_groups(&mut self, index: u64, names: impl IntoIterator<Item = String>, clean_offsets: bool) {
+        let groups: BTreeSet<Arc<str>> = names.into_iter().map(Arc::from).collect();
+        for group in &groups {
+            if self.groups.remove(group).is_some() {
+                self.groups_version = index;
+            }
+            self.drop_locks(self.locks.of_group(group));
+        }
+        // These may have outlived their group.
+        if clean_offsets {
+            self.resets.retain(|key, _| !groups.contains(&key.group));
+            let queues = groups.iter().flat_map(|group| self.pops.of_group(group)).collect();
+            self.forget_pops(queues, |of| groups.contains(&of.group));
+        }
+        self.effects.extend(groups.into_iter().map(|group| Effect::GroupDropped { group, clean_offsets }));
     }
 
     /// Goes through the offsets of a command; `set` says what one of them comes to, if anything.

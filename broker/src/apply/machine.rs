@@ -303,6 +303,8 @@ impl BrokerMachine {
                 }
                 Effect::GroupPut { group, .. } | Effect::GroupDropped { group, .. } => round.groups.push(group),
                 Effect::Genesis(_)
+                | Effect::LevelRaised(_)
+                | Effect::GroupMarked { .. }
                 | Effect::OffsetSet { .. }
                 | Effect::LockSet { .. }
                 | Effect::LockDropped(_)
@@ -451,6 +453,7 @@ impl BrokerMachine {
         if self.is_replay(index) {
             return Ok(());
         }
+        self.live.check_level(index, &command)?;
         match command {
             Command::TruncatePrefix(truncate) => {
                 if truncate.pos >= frame.at.pos.0 || truncate.index >= index {

@@ -128,6 +128,11 @@ fn load(kv: &dyn Kv, tables: &Tables, applied: &AppliedRow) -> Result<Live, Open
     };
     let mut effects: Vec<Effect> = live.genesis.iter().cloned().map(Effect::Genesis).collect();
     effects.push(Effect::Truncated(live.kept));
+    if let Some(value) = kv.get(Family::Meta, meta::LEVEL)? {
+        let level = rows::parse_level(&value).ok_or_else(|| bad_row(Family::Meta, meta::LEVEL))?;
+        live.raised_level = Some(level);
+        effects.push(Effect::LevelRaised(level));
+    }
     for topic in load_topics(kv)? {
         effects.push(Effect::TopicPut(topic.clone()));
         live.topics.insert(topic.name().clone(), LiveTopic::new(topic));
@@ -137,6 +142,12 @@ fn load(kv: &dyn Kv, tables: &Tables, applied: &AppliedRow) -> Result<Live, Open
         let settings = Arc::new(rows::decode::<GroupSettings>(value.to_vec())?);
         live.groups.insert(group.clone(), settings.clone());
         effects.push(Effect::GroupPut { group, settings });
+        Some(())
+    })?;
+    each_row_under(kv, Family::Meta, meta::UNUSED_PREFIX, |key, value| {
+        let (group, _) = live.groups.get_key_value(rows::parse_unused_key(key)?)?;
+        live.marked.insert(group.clone());
+        effects.push(Effect::GroupMarked { group: group.clone(), unused_since_ms: Some(rows::parse_u64(value)?) });
         Some(())
     })?;
     each_row(kv, Family::Offsets, |key, value| {
@@ -235,9 +246,19 @@ fn meta_row<M: Message + Default>(kv: &dyn Kv, key: &[u8]) -> Result<Option<M>, 
 }
 
 /// Visits all rows of a family; `None` from the visitor means that it could not read one.
-fn each_row(kv: &dyn Kv, family: Family, mut visit: impl FnMut(&[u8], &[u8]) -> Option<()>) -> Result<(), OpenError> {
+fn each_row(kv: &dyn Kv, family: Family, visit: impl FnMut(&[u8], &[u8]) -> Option<()>) -> Result<(), OpenError> {
+    each_row_under(kv, family, b"", visit)
+}
+
+/// As [`each_row`], for the keys that begin with `prefix`.
+fn each_row_under(
+    kv: &dyn Kv,
+    family: Family,
+    prefix: &[u8],
+    mut visit: impl FnMut(&[u8], &[u8]) -> Option<()>,
+) -> Result<(), OpenError> {
     let mut bad = None;
-    kv.scan(family, b"", &mut |key, value| match visit(key, value) {
+    scan_prefix(kv, family, prefix, |key, value| match visit(key, value) {
         Some(()) => ControlFlow::Continue(()),
         None => {
             bad = Some(bad_row(family, key));

@@ -145,6 +145,7 @@ impl BrokerMachine {
         let due_ms: u64 =
             due_ms.ok_or_else(|| malformed(format!("the message that waits at {} has no time", place.pos)))?;
         let is_half = record.topic() == names::HALF_TOPIC;
+        self.live.clear_mark_for(record);
         let (timer, waits) = match self.live.timers.carried.pop_front() {
             Some(timer) if timer.is_half() != is_half || !is_half && timer.due_ms != due_ms => {
                 return Err(malformed(format!("the message at {}, due at {due_ms}, stands for {timer:?}", place.pos)));

@@ -9,9 +9,12 @@
 //! Kind and version stand in front of the body, because a protobuf reader skips fields that it does not know: a replica that
 //! applied only the known half of a command would silently differ from the others. So whoever adds a field or a meaning
 //! raises the version of that kind, and an older program stops at it with [`ApplyError::UnknownCommand`].
+//! A new kind or version belongs to a new level ([`Command::level`]), so no older member meets it.
 
 mod dedup;
+mod group_use;
 mod halves;
+mod level;
 mod locks;
 mod pop;
 mod settings;
@@ -28,7 +31,9 @@ use prost::Message;
 use thiserror::Error;
 
 pub use dedup::{DEDUP, DEDUP_ID_BYTES, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DedupLimits};
+pub use group_use::{GROUP_USE_LEVEL, GROUPS_PER_COMMAND_MAX, MarkGroups, PruneGroups};
 pub use halves::{CHECKS_PER_COMMAND_MAX, CheckHalves, HalfCheck};
+pub use level::{FIRST_LEVEL, RaiseLevel};
 pub use locks::{LEASE_MS_MAX, LOCK_CLIENT_LEN_MAX, LOCKS_PER_COMMAND_MAX, LockQueues, QueueOfTopic, UnlockQueues};
 pub use pop::{
     ACKS_PER_COMMAND_MAX, AckMessages, ChangeInvisibleTime, HandOut, INVISIBLE_MS_MAX, POPPED_MESSAGES_MAX,
@@ -98,6 +103,12 @@ pub enum Command {
     ChangeInvisibleTime(ChangeInvisibleTime),
     /// Says how a group gets messages.
     SetRequestMode(SetRequestMode),
+    /// Steps up to a higher level. Only the log proposes it.
+    RaiseLevel(RaiseLevel),
+    /// Records since when consumer groups are unused.
+    MarkGroups(MarkGroups),
+    /// Deletes unused consumer groups.
+    PruneGroups(PruneGroups),
 }
 
 /// What a replica group is born with and never changes, and the topics and groups that exist from the start.
@@ -115,7 +126,7 @@ pub struct Genesis {
     /// Bytes of a log segment.
     #[prost(uint64, tag = "4")]
     pub segment_size: u64,
-    /// Version of the log's format.
+    /// The level at the group's birth.
     #[prost(uint32, tag = "5")]
     pub log_format: u32,
     /// The first members.
@@ -272,6 +283,9 @@ impl Command {
             Command::AckMessages(_) => 19,
             Command::ChangeInvisibleTime(_) => 20,
             Command::SetRequestMode(_) => 21,
+            Command::RaiseLevel(_) => level::RAISE_LEVEL_KIND,
+            Command::MarkGroups(_) => 23,
+            Command::PruneGroups(_) => 24,
         }
     }
 
@@ -304,6 +318,9 @@ impl Command {
             Command::AckMessages(body) => self.encode_body(body),
             Command::ChangeInvisibleTime(body) => self.encode_body(body),
             Command::SetRequestMode(body) => self.encode_body(body),
+            Command::RaiseLevel(body) => self.encode_body(body),
+            Command::MarkGroups(body) => self.encode_body(body),
+            Command::PruneGroups(body) => self.encode_body(body),
         }
     }
 
@@ -328,6 +345,9 @@ impl Command {
                 Command::AckMessages(body) => body.encoded_len(),
                 Command::ChangeInvisibleTime(body) => body.encoded_len(),
                 Command::SetRequestMode(body) => body.encoded_len(),
+                Command::RaiseLevel(body) => body.encoded_len(),
+                Command::MarkGroups(body) => body.encoded_len(),
+                Command::PruneGroups(body) => body.encoded_len(),
             }
     }
 
@@ -378,6 +398,9 @@ impl Command {
             19 => AckMessages::decode(body).map(Command::AckMessages),
             20 => ChangeInvisibleTime::decode(body).map(Command::ChangeInvisibleTime),
             21 => SetRequestMode::decode(body).map(Command::SetRequestMode),
+            level::RAISE_LEVEL_KIND => RaiseLevel::decode(body).map(Command::RaiseLevel),
+            23 => MarkGroups::decode(body).map(Command::MarkGroups),
+            24 => PruneGroups::decode(body).map(Command::PruneGroups),
             _ => return Err(unknown),
         };
         let command = command.map_err(|error| malformed(format!("command of kind {kind}: {error}")))?;
@@ -408,6 +431,9 @@ impl Command {
             Command::AckMessages(ack) => ack.check(),
             Command::ChangeInvisibleTime(change) => change.check(),
             Command::SetRequestMode(set) => set.check(),
+            Command::RaiseLevel(step) => step.check(),
+            Command::MarkGroups(mark) => group_use::check_groups(&mark.groups),
+            Command::PruneGroups(prune) => group_use::check_groups(&prune.groups),
         }
     }
 

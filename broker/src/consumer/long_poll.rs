@@ -4,7 +4,7 @@
 //! incarnation, so a topic deleted and made again never wakes the pulls of its former self. Their count is bounded, and so are their
 //! bytes: a header may hold a long filter.
 //!
-//! Each way to find a pull has an ordered index, so no operation walks over the pulls of other queues or connections.
+//! Each way to find a pull has an ordered index, so only [`ParkedPulls::each`] walks over the pulls of other queues or connections.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -158,6 +158,11 @@ impl<P> ParkedPulls<P> {
     pub fn wake_topic(&self, incarnation: u64) -> Vec<P> {
         let queue = |queue_id| QueueKey { incarnation, queue_id };
         self.take_out(|inner| inner.of_queues(queue(i32::MIN), queue(i32::MAX)).collect())
+    }
+
+    /// Visits all pulls, under the lock.
+    pub fn each(&self, mut visit: impl FnMut(&P)) {
+        self.inner.lock().entries.values().for_each(|entry| visit(&entry.pull));
     }
 
     /// Takes out all pulls.

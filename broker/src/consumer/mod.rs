@@ -4,6 +4,7 @@ pub(crate) mod acks;
 pub(crate) mod commits;
 pub mod group;
 mod joined;
+pub(crate) mod last_use;
 pub mod long_poll;
 pub mod producers;
 pub mod requesters;

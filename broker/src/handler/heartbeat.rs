@@ -47,6 +47,7 @@ fn take(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder
     let admitted =
         data.consumer_data_set.iter().map(|consumer| replica.admit_group(&consumer.group_name)).reduce(Result::or);
     for consumer in data.consumer_data_set {
+        replica.note_use(&consumer.group_name);
         let notify = replica.tables().group(&consumer.group_name).is_none_or(|group| group.notify_consumer_ids_changed);
         let join = join(&replica.consumers, &client, &consumer, notify);
         replica

@@ -31,6 +31,7 @@ pub mod pop;
 mod pop_look;
 pub(crate) mod pop_moves;
 pub(crate) mod pop_wake;
+pub mod prune;
 pub mod pull;
 mod pull_filter;
 pub mod query_message;
@@ -53,6 +54,7 @@ pub mod topic;
 pub mod topic_stats;
 pub mod transaction;
 pub mod unsupported;
+pub mod upgrade;
 pub mod view_message;
 
 use std::sync::Arc;

@@ -141,6 +141,7 @@ pub fn update(replica: &Arc<Replica>, request: &RemotingCommand, responder: Resp
 fn checked(replica: &Replica, request: &RemotingCommand) -> Result<(UpdateConsumerOffset, Arc<Topic>), Refusal> {
     let update: UpdateConsumerOffset = header(request)?;
     check_group(&update.consumer_group)?;
+    replica.note_use(&update.consumer_group);
     let Some(topic) = replica.tables().topic(&update.topic) else {
         let remark = format!("topic {} does not exist", update.topic);
         return Err(Refusal::new(ResponseCode::TOPIC_NOT_EXIST, remark));

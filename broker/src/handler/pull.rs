@@ -383,6 +383,7 @@ fn check(replica: &Arc<Replica>, pull: &PullMessage) -> Result<Checked, Refusal>
 
 /// The settings of a group that wants messages. One that is not there yet is made.
 pub(super) fn may_consume(replica: &Arc<Replica>, name: &str) -> Result<Option<Arc<GroupSettings>>, Refusal> {
+    replica.note_use(name);
     let group = replica.tables().group(name);
     match &group {
         None => {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ledgermq_dledger::group::ElectionReason;
-use ledgermq_dledger::{Distribution, FramePos, GroupStatus, Role, Standing};
+use ledgermq_dledger::{Distribution, FramePos, GroupStatus, Program, Role, Standing};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde::Serialize;
 use uuid::Uuid;
@@ -52,6 +52,12 @@ struct RaftStatus {
     /// Highest number that was ever given out.
     highest_raft_id: u64,
     members: Vec<Member>,
+    /// The applied level.
+    level: u32,
+    #[serde(flatten)]
+    program: Installed,
+    /// On a leader: why the group cannot step to the level of its program.
+    step_holds: Vec<String>,
     /// What a new replica must know of the group; absent before the group's first command is applied here.
     birth: Option<Birth>,
     /// Why this replica should not lead, in words.
@@ -72,6 +78,20 @@ struct RaftStatus {
     buffered_offsets: usize,
     /// Topics that store each message once.
     dedup: Vec<Remembered>,
+}
+
+/// The program of a node, as far as it is known.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Installed {
+    program_level: Option<u32>,
+    release: Option<String>,
+}
+
+impl From<Program> for Installed {
+    fn from(program: Program) -> Self {
+        Installed { program_level: program.level, release: program.release }
+    }
 }
 
 /// What a topic remembers of its messages.
@@ -142,13 +162,14 @@ struct Member {
     client: String,
 }
 
-/// What never changes in a group.
+/// What a new replica is created with.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Birth {
     cluster: String,
     cluster_id: String,
     segment_size: u64,
+    /// The level of today, so that an older program refuses to start the new replica.
     log_format: u32,
     members: Vec<Member>,
 }
@@ -171,6 +192,8 @@ struct Peer {
     active: bool,
     /// Whether a snapshot is on its way there.
     in_snapshot: bool,
+    #[serde(flatten)]
+    program: Installed,
 }
 
 /// Digest of the logical state, as JSON.
@@ -212,7 +235,7 @@ pub async fn state_digest(replica: Arc<Replica>, responder: Responder) {
     }
 }
 
-fn answer(responder: Responder, body: &impl Serialize) {
+pub(super) fn answer(responder: Responder, body: &impl Serialize) {
     let body = serde_json::to_vec(body).expect("numbers and texts are JSON");
     let answer = responder.command(ResponseCode::SUCCESS).with_body(body);
     responder.send(answer);
@@ -273,7 +296,7 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
         cluster: genesis.cluster.clone(),
         cluster_id: replica.cluster_id.to_string(),
         segment_size: genesis.segment_size,
-        log_format: genesis.log_format,
+        log_format: replica.tables().level(),
         members: born,
     });
     RaftStatus {
@@ -300,6 +323,9 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
         joint: status.membership.is_joint(),
         highest_raft_id: status.membership.highest,
         members,
+        level: replica.tables().level(),
+        program: Program::own().into(),
+        step_holds: status.step_holds.iter().map(ToString::to_string).collect(),
         birth,
         voters: status.membership.voters,
         learners: status.membership.learners,
@@ -316,6 +342,7 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
                 lag_bytes: peer.lag_bytes,
                 active: peer.active,
                 in_snapshot: peer.in_snapshot,
+                program: peer.program.map(Installed::from).unwrap_or_default(),
             })
             .collect(),
         snapshot: (snapshots.total > 0).then_some(Snapshot { bytes: snapshots.total, missing: snapshots.missing }),

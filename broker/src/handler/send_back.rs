@@ -59,6 +59,7 @@ enum Prepared {
 async fn prepare(replica: &Arc<Replica>, request: &RemotingCommand) -> Result<Prepared, Refusal> {
     let asked: ConsumerSendMsgBack = header(request)?;
     check_group(&asked.group)?;
+    replica.note_use(&asked.group);
     replica.catch_up().await;
     let Some(group) = replica.tables().group(&asked.group) else {
         let remark = format!("subscription group {} does not exist", asked.group);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ledgermq_dledger::log::Reader;
+use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::{CertificateExpiry, Role, Unfit};
 
 use super::measures;
@@ -84,7 +85,7 @@ fn dedup_sum(replica: &Replica, figure: impl Fn(&DedupWindow) -> u64) -> u64 {
 
 /// Figures of each group in the text format of Prometheus.
 fn metrics(replicas: &[Arc<Replica>]) -> String {
-    let gauges: [Figure; 25] = [
+    let gauges: [Figure; 27] = [
         ("ledgermq_leads", "1 when this replica leads and serves, else 0", |replica| u64::from(replica.serves())),
         (
             "ledgermq_abstains",
@@ -102,6 +103,8 @@ fn metrics(replicas: &[Arc<Replica>]) -> String {
         ("ledgermq_disk_free_bytes", "free bytes of the disk under the data folder", |replica| {
             replica.room.free_bytes()
         }),
+        ("ledgermq_level", "level at which the group works", |replica| u64::from(replica.tables().level())),
+        ("ledgermq_program_level", "highest level at which this program can work", |_| u64::from(LEVEL)),
         ("ledgermq_term", "Raft term", |replica| replica.role().term),
         ("ledgermq_commit_index", "committed Raft index", |replica| replica.handle.commit_index()),
         ("ledgermq_applied_index", "applied Raft index", |replica| replica.tables().applied_index()),

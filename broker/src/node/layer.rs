@@ -168,7 +168,7 @@ impl Layer {
             Ok((Arc::new(kv) as Arc<dyn Kv>, MachineConfig::new(dir.join("cq"))))
         }));
         let genesis = genesis(&self.config, &self.group, meta);
-        let payload_max = meta.constants.layout().max_payload_len();
+        let payload_max = meta.format.layout().max_payload_len();
         let stamper = BrokerStamper::new(machine.tables(), genesis, payload_max).with_log(log.clone());
         let opened = Opened {
             tables: machine.tables(),
@@ -228,8 +228,8 @@ fn genesis(config: &BrokerConfig, group: &GroupConfig, meta: &Meta) -> Genesis {
         group_id: group.id.as_bytes().to_vec().into(),
         cluster: config.cluster.clone(),
         broker_name: group.name.clone(),
-        segment_size: meta.constants.segment_size,
-        log_format: meta.constants.format,
+        segment_size: meta.format.segment_size,
+        log_format: meta.format.level,
         members: group.members.iter().map(member).collect(),
         topics,
         groups: vec![PutSubscriptionGroup {

@@ -41,6 +41,7 @@ pub fn survivor(config: &BrokerConfig, group: &GroupConfig) -> Result<Survivor, 
 pub fn unsafe_recover(config: &BrokerConfig, group: &GroupConfig, new_id: Uuid) -> Result<Recovered, SurvivorError> {
     let _lock = lock_data_dir(&config.data_dir)?;
     let fs: Arc<dyn Fs> = Arc::new(OsFs);
+    super::levels::check(config)?;
     let (mut setup, parts) = set_up(config, group, &RocksBudget::default());
     Ok(salvage::unsafe_recover(&fs, &setup.dir, GroupId(new_id), |meta, view| {
         // The state is opened twice, and RocksDB keeps its folder locked while a handle of the first time lives.

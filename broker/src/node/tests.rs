@@ -16,6 +16,7 @@ mod membership;
 mod offsets;
 pub(super) mod patience;
 mod pops;
+mod prunes;
 mod pulls;
 mod queries;
 mod registering;

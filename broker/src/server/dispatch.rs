@@ -16,9 +16,9 @@ use super::outbox::{Connection, Responder};
 use crate::handler::{
     ack, assignment, batch, broker_config, broker_stats, clean_up, client_calls, client_config, clone_offset,
     connections, consume_stats, consumer_list, controller, epochs, faults, ha_status, heartbeat, lock, members,
-    notification, offset, peek, pop, pull, query_message, queue_ends, queue_units, raft_status, recall, reply,
+    notification, offset, peek, pop, prune, pull, query_message, queue_ends, queue_units, raft_status, recall, reply,
     request_mode, reset_offset, rewind, runtime_info, send, send_back, subscription_group, topic, topic_stats,
-    transaction, unsupported, view_message,
+    transaction, unsupported, upgrade, view_message,
 };
 use crate::replica::Replica;
 
@@ -55,6 +55,8 @@ impl Service for Dispatch {
             request.code,
             code::LEDGER_CHANGE_MEMBERS
                 | code::LEDGER_TRANSFER
+                | code::LEDGER_PRUNE_GROUPS
+                | code::LEDGER_RAISE_LEVEL
                 | code::LEDGER_HALF_MESSAGES
                 | code::LEDGER_DECIDE_HALF_MESSAGE
         ) {
@@ -107,6 +109,8 @@ impl Dispatch {
         if let Some(responder) = self.here.refuse_private(responder) {
             let (replica, forwarder) = (Arc::clone(&self.here.replica), Arc::clone(&self.forwarder));
             match request.code {
+                code::LEDGER_RAISE_LEVEL => spawn(responder, |to| upgrade::raise_level(replica, request, to)),
+                code::LEDGER_PRUNE_GROUPS => spawn(responder, |to| prune::prune(replica, request, to)),
                 code::LEDGER_TRANSFER => spawn(responder, |to| members::transfer(replica, forwarder, request, to)),
                 code::LEDGER_HALF_MESSAGES | code::LEDGER_DECIDE_HALF_MESSAGE => {
                     spawn(responder, |to| transaction::of_operator(replica, request, to));

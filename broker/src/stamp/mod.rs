@@ -11,6 +11,7 @@ mod item;
 mod offset_buffer;
 mod pop;
 mod projection;
+mod prune;
 mod send;
 mod stamped_time;
 mod stamper;
@@ -29,5 +30,5 @@ pub use timers::{Purpose, TimerItem, TimerMove};
 
 pub(crate) use budget::check_room_for_group;
 pub(crate) use stamped_time::StampedTime;
-pub(crate) use stamper::incarnation_of;
+pub(crate) use stamper::{check_level, incarnation_of};
 pub(crate) use timers::{already_ended, too_late};

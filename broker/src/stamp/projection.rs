@@ -22,7 +22,7 @@ pub(super) const ANY_INCARNATION: u64 = 0;
 #[derive(Debug, Default)]
 pub(super) struct Projection {
     pub(super) topics: HashMap<Arc<str>, ProjectedTopic>,
-    /// Subscription groups, each with the Raft index of the last entry that may have changed its offsets; 0 before this leadership.
+    /// Subscription groups, each with the Raft index of the last entry that may have changed it or its offsets; 0 before this leadership.
     pub(super) groups: HashMap<Arc<str>, u64>,
     /// How many of the topics are retry or dead-letter topics.
     pub(super) group_topics: usize,
@@ -98,8 +98,8 @@ impl Projection {
         }
     }
 
-    /// The entry `index` may change offsets of a group.
-    pub(super) fn moves_offsets(&mut self, group: &str, index: u64) {
+    /// The entry `index` may change a group, its mark or its offsets.
+    pub(super) fn touch_group(&mut self, group: &str, index: u64) {
         if let Some(last) = self.groups.get_mut(group) {
             *last = index;
         }

@@ -101,6 +101,9 @@ fn admit_waiting(
         ..Sent::default()
     };
     *next += 1;
+    if let Some(group) = names::topic_group(&send.topic) {
+        projection.touch_group(group, index);
+    }
     projection.last_store_ms = store_ms;
     Ok(Verdict::Take { len: send.size(), records: 1 })
 }

@@ -13,10 +13,12 @@ use super::dedup::check_put;
 use super::item::{Answer, Item, Refusal};
 use super::pop::{check_change, check_mode, check_pop, lives};
 use super::projection::{ANY_INCARNATION, Projection};
+use super::prune::retain_prunable;
 use super::send::{admit_send, precede_send, write_send};
 use super::timers::admit_timers;
 use crate::command::{
-    CheckHalves, Command, CommitOffsets, Genesis, HalfCheck, LockQueues, OffsetCommit, QueueOfTopic, TruncatePrefix,
+    CheckHalves, Command, CommitOffsets, Genesis, HalfCheck, LockQueues, MarkGroups, OffsetCommit, QueueOfTopic,
+    RaiseLevel, TruncatePrefix,
 };
 use crate::plant::{self, Bug};
 use crate::tables::{GroupQueue, Tables, TopicKey};
@@ -79,7 +81,7 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
         let verdict = match item {
             Item::Send(send) => admit_send(projection, &self.tables, send, self.payload_max, index, now_ms),
             Item::Command(command) => {
-                let checked = match command {
+                let checked = check_level(&self.tables, command.level()).and_then(|()| match command {
                     Command::LockQueues(lock) => {
                         // Never before what is in the log: a slow clock makes leases longer, and must not make them overlap. Who asks
                         // knows how far time has come where the clock stays behind for long.
@@ -90,8 +92,13 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
                     Command::ChangeInvisibleTime(change) => check_change(projection, change, now_ms),
                     Command::TruncatePrefix(truncate) => check_truncation(projection, self.log.as_ref(), truncate),
                     Command::CheckHalves(checks) => retain_due(checks, now_ms),
+                    Command::MarkGroups(MarkGroups { unused_since_ms: Some(since_ms), .. }) => {
+                        // A slow clock must not make a group look unused for longer.
+                        *since_ms = (*since_ms).max(now_ms).max(projection.last_store_ms);
+                        Ok(())
+                    }
                     _ => Ok(()),
-                };
+                });
                 checked.and_then(|()| admit_command(projection, &self.tables, command, self.payload_max, index))
             }
             Item::Timers(timers) => {
@@ -144,11 +151,32 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
         genesis
     }
 
+    fn step_command(&self, level: u32) -> Option<Bytes> {
+        Some(Command::RaiseLevel(RaiseLevel { level }).encode())
+    }
+
+    fn level_of_step(&self, command: &[u8]) -> Option<u32> {
+        RaiseLevel::read(command).map(|step| step.level)
+    }
+
     fn end(&mut self) {
         if !plant::on(Bug::StaleProjection) {
             self.projection = None;
         }
     }
+}
+
+/// Refuses what needs a level above the applied one. Clients repeat no request for this code.
+pub(crate) fn check_level(tables: &Tables, needed: u32) -> Result<(), Refusal> {
+    let level = tables.level();
+    if needed <= level || plant::on(Bug::LevelIgnored) {
+        return Ok(());
+    }
+    let remark = format!(
+        "this request needs level {needed}, and this broker name is at level {level}; \
+         `ledgermq admin upgrade` shows what holds the step back"
+    );
+    Err(Refusal::new(ResponseCode::ILLEGAL_OPERATION, remark))
 }
 
 /// The incarnation of a topic created by the entry `index`.
@@ -175,6 +203,9 @@ fn admit_command(
     match command {
         Command::Genesis(_) => {
             return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, "the group has its constants already"));
+        }
+        Command::RaiseLevel(_) => {
+            return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, "only the log proposes a step"));
         }
         Command::MoveTimers(_) => {
             return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, "what waits is moved by an item of its own"));
@@ -216,12 +247,16 @@ fn admit_command(
         // All of it or nothing: somebody waits for just these.
         Command::ResetOffsets(commit) | Command::TakeUpResets(commit) => {
             commit.offsets.iter().try_for_each(|commit| check_offset(projection, tables, commit))?;
-            commit.offsets.iter().for_each(|commit| projection.moves_offsets(&commit.group, index));
         }
         Command::LockQueues(lock) => retain_lockable(projection, tables, lock),
         // Stamped and checked before.
-        Command::PopMessages(pop) => projection.moves_offsets(&pop.group, index),
-        Command::ChangeInvisibleTime(_) => {}
+        Command::PopMessages(_) | Command::ChangeInvisibleTime(_) | Command::MarkGroups(_) => {}
+        Command::PruneGroups(prune) => {
+            retain_prunable(projection, tables, prune);
+            if prune.groups.is_empty() {
+                return Ok(Verdict::Refuse(Answer::Done { index: tables.applied_index() }));
+            }
+        }
         Command::AckMessages(ack) => {
             ack.acks.retain(|ack| lives(projection, ack));
             if ack.acks.is_empty() {
@@ -234,6 +269,7 @@ fn admit_command(
         // What has changed meanwhile is left out when it is applied.
         Command::CheckHalves(_) => {}
     }
+    command.each_touched_group(|group| projection.touch_group(group, index));
     Ok(Verdict::Take { len: command.encoded_len(), records: 0 })
 }
 
@@ -257,14 +293,12 @@ fn retain_valid_offsets(
     index: u64,
 ) -> Result<(), Refusal> {
     if let [only] = commit.offsets.as_slice() {
-        check_offset(projection, tables, only)?;
-        projection.moves_offsets(&only.group, index);
-        return Ok(());
+        return check_offset(projection, tables, only);
     }
     commit.offsets.retain(|commit| {
         let is_kept = !is_stored(projection, tables, commit) && check_offset(projection, tables, commit).is_ok();
         if is_kept {
-            projection.moves_offsets(&commit.group, index);
+            projection.touch_group(&commit.group, index);
         }
         is_kept
     });

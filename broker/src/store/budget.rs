@@ -16,6 +16,10 @@ const WRITE_BUFFER_BYTES: usize = 64 << 20;
 /// (`db/column_family.cc` of 11.8), 56 nearly empty families use the budget up, and every write causes a flush.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
 
+/// Format of RocksDB's table files at levels 1 and 2. A newer RocksDB has a newer default, which an older program takes for
+/// corruption: that program would give its state up after a return or a snapshot.
+const TABLE_FORMAT_VERSION: i32 = 7;
+
 /// What all stores of one node share: give the same budget to each of them.
 #[derive(Clone)]
 pub struct RocksBudget {
@@ -77,6 +81,7 @@ impl RocksBudget {
     pub(super) fn family_options(&self) -> Options {
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&self.cache);
+        blocks.set_format_version(TABLE_FORMAT_VERSION);
         let mut options = Options::default();
         options.set_block_based_table_factory(&blocks);
         options.set_compression_type(rocksdb::DBCompressionType::Lz4);

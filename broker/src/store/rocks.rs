@@ -14,7 +14,7 @@ use rocksdb::{
     Options, ReadOptions, SstFileWriter, WriteOptions,
 };
 
-use super::{Family, Kv, KvError, RocksBudget, To, Visitor, WriteBatch};
+use super::{Family, Kv, KvError, RocksBudget, To, Visitor, WriteBatch, rows};
 
 /// Start of the names of files that are about to be ingested. RocksDB's own begin with digits or capital letters.
 const RUN_FILE_PREFIX: &str = "ingest-";
@@ -70,6 +70,21 @@ impl RocksKv {
         Ok(RocksKv { db, dir: dir.to_owned(), budget: budget.clone(), run: AtomicU64::new(0) })
     }
 
+    /// Reads the level of a store without changing a file. `None` at level 1, and for a store that [`Self::open`] must judge.
+    pub fn peek_level(dir: &Path) -> Option<u32> {
+        let path = Some(dir.to_owned()).filter(|dir| dir.is_dir())?;
+        let peek = move || {
+            let mut options = Options::default();
+            options.set_max_open_files(Self::OPEN_FILES_MAX);
+            // A read-only store may leave families out, so those of a newer release do no harm.
+            let db = DB::open_cf_for_read_only(&options, path, [Family::Meta.name()], false).ok()?;
+            let row = db.get_cf(db.cf_handle(Family::Meta.name())?, rows::meta::LEVEL).ok()??;
+            Some(u32::from_be_bytes(row.try_into().ok()?))
+        };
+        // As in `open`: RocksDB's threads inherit the priority of this one.
+        background::spawn("rocksdb", peek).ok()?.join().ok()?
+    }
+
     fn family(&self, family: Family) -> &ColumnFamily {
         self.db.cf_handle(family.name()).expect("all families are opened")
     }
@@ -85,8 +100,7 @@ impl RocksKv {
         first: &'a [u8],
         rest: &mut dyn Iterator<Item = &'a [u8]>,
     ) -> Result<(), rocksdb::Error> {
-        let mut options = Options::default();
-        options.set_compression_type(rocksdb::DBCompressionType::Lz4);
+        let options = self.budget.family_options();
         let mut writer = SstFileWriter::create(&options);
         writer.open(path)?;
         writer.put(first, b"")?;

@@ -2,7 +2,7 @@
 //! order of the numbers; names never contain a zero byte, so that it ends them.
 //!
 //! ```text
-//! meta     a name, see `meta`                                     protobuf, or u64
+//! meta     a name, see `meta`                                     protobuf, or a number
 //! topics   topic                                                  protobuf TopicRow
 //! groups   group                                                  protobuf GroupSettings
 //! offsets  group 0 topic 0 u64 incarnation u32 queue              u64 offset, its highest bit set by a reset
@@ -47,6 +47,10 @@ pub(crate) mod meta {
     pub(crate) const INDEX_SYNCED: &[u8] = b"index_synced";
     /// [`super::KeepRow`]: where the log may begin; absent until something was given up.
     pub(crate) const KEEP: &[u8] = b"keep";
+    /// `u32` level of the state; absent at level 1.
+    pub(crate) const LEVEL: &[u8] = b"level";
+    /// In front of a consumer group's name: `u64` since when it is unused, ms since 1970. From level 2 on.
+    pub(crate) const UNUSED_PREFIX: &[u8] = b"unused\0";
     /// In front of `u64 start`: [`super::RunRow`], one per run of the key index.
     pub(crate) const RUN_PREFIX: &[u8] = b"run\0";
 }
@@ -485,6 +489,21 @@ pub(crate) fn run_key(start: u64) -> Vec<u8> {
     [meta::RUN_PREFIX, &start.to_be_bytes()].concat()
 }
 
+/// Reads the value of [`meta::LEVEL`].
+pub(crate) fn parse_level(value: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(value.try_into().ok()?))
+}
+
+/// Key of a consumer group's mark in the meta family.
+pub(crate) fn unused_key(group: &str) -> Vec<u8> {
+    [meta::UNUSED_PREFIX, group.as_bytes()].concat()
+}
+
+/// Reads what [`unused_key`] wrote.
+pub(crate) fn parse_unused_key(key: &[u8]) -> Option<&str> {
+    std::str::from_utf8(key.strip_prefix(meta::UNUSED_PREFIX)?).ok()
+}
+
 /// Decodes a row.
 pub(crate) fn decode<M: Message + Default>(value: Vec<u8>) -> Option<M> {
     M::decode(Bytes::from(value)).ok()
@@ -504,6 +523,7 @@ mod tests {
         assert_eq!(queue_key(&topic, 3), b"T\0\0\0\0\0\0\0\x01\x02\0\0\0\x03");
         assert_eq!(offset_key("g", &topic, 3), b"g\0T\0\0\0\0\0\0\0\x01\x02\0\0\0\x03");
         assert_eq!(queue_ends(1, 2), [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]);
+        assert_eq!(unused_key("g"), b"unused\0g");
         assert_eq!(run_key(64 << 20), b"run\0\0\0\0\0\x04\0\0\0");
         let at = FramePos { index: 3, term: 2, pos: LogPos(300), len: 64, chain: 0xAABB_CCDD };
         let row = AppliedRow {

@@ -60,9 +60,9 @@ impl Locks {
         over.take(max).map(|(_, key)| key.clone()).collect()
     }
 
-    /// Locks of an incarnation of a topic.
-    pub(crate) fn of_topic(&self, topic: &TopicKey) -> Vec<GroupQueue> {
-        self.by_queue.keys().filter(|key| key.topic == *topic).cloned().collect()
+    /// Locks of the wanted topics.
+    pub(crate) fn of_topics(&self, is_wanted: impl Fn(&TopicKey) -> bool) -> Vec<GroupQueue> {
+        self.by_queue.keys().filter(|key| is_wanted(&key.topic)).cloned().collect()
     }
 
     /// Locks of a group.
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(locks.expired(99, 1).len(), 1);
         assert_eq!(locks.of_group(&"g".into()), [key("g", "T", 0), key("g", "T", 1)]);
         assert!(locks.any_of(&"ga".into(), 29) && !locks.any_of(&"ga".into(), 30) && !locks.any_of(&"f".into(), 0));
-        assert_eq!(locks.of_topic(&key("", "T", 0).topic).len(), 3);
+        assert_eq!(locks.of_topics(|topic| *topic == key("", "T", 0).topic).len(), 3);
         assert_eq!(locks.remove(&key("g", "T", 1)), Some(lock(20)));
         assert_eq!(locks.remove(&key("g", "T", 1)), None);
         assert_eq!((locks.len(), locks.by_expiry.len(), locks.iter().count()), (3, 3, 3));

@@ -8,6 +8,7 @@
 //! state (offsets, MAX_OFFSET) asks for a barrier first.
 
 mod dedup;
+mod group_use;
 mod locks;
 mod offsets;
 mod pops;
@@ -19,7 +20,7 @@ mod topic_changes;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use ledgermq_dledger::FramePos;
 use ledgermq_protocol::names;
@@ -37,7 +38,7 @@ pub(crate) use locks::Locks;
 pub(crate) use offsets::Offsets;
 pub(crate) use pops::{PopChange, Pops, QueuePops};
 
-use crate::command::{Genesis, GroupSettings};
+use crate::command::{FIRST_LEVEL, Genesis, GroupSettings};
 use crate::plant::{self, Bug};
 
 /// Applied state. Shared by `Arc`.
@@ -48,11 +49,14 @@ pub struct Tables {
     group_topics: AtomicUsize,
     pub(crate) topic_changes: RwLock<topic_changes::TopicChanges>,
     groups: RwLock<BTreeMap<Arc<str>, Arc<GroupSettings>>>,
+    marks: RwLock<group_use::GroupMarks>,
     offsets: RwLock<Offsets>,
     locks: RwLock<Locks>,
     pops: RwLock<Pops>,
     modes: RwLock<BTreeMap<GroupTopic, GroupMode>>,
     genesis: RwLock<Option<Arc<Genesis>>>,
+    /// 0 at the first level.
+    raised_level: AtomicU32,
     kept: RwLock<Kept>,
     applied: RwLock<FramePos>,
     applied_index: AtomicU64,
@@ -68,6 +72,7 @@ pub struct Tables {
 #[derive(Debug, Clone)]
 pub(crate) enum Effect {
     Genesis(Arc<Genesis>),
+    LevelRaised(u32),
     TopicPut(Arc<Topic>),
     TopicDropped(Arc<Topic>),
     GroupPut {
@@ -77,6 +82,11 @@ pub(crate) enum Effect {
     GroupDropped {
         group: Arc<str>,
         clean_offsets: bool,
+    },
+    /// `None`: the group is in use.
+    GroupMarked {
+        group: Arc<str>,
+        unused_since_ms: Option<u64>,
     },
     OffsetSet {
         group: Arc<str>,
@@ -269,6 +279,11 @@ impl Tables {
         self.genesis.read().clone()
     }
 
+    /// The level of applied state: that of the group's birth, or of its highest step.
+    pub fn level(&self) -> u32 {
+        self.raised_level.load(Ordering::Acquire).max(FIRST_LEVEL)
+    }
+
     /// Where the messages begin that are kept.
     pub fn kept(&self) -> Kept {
         *self.kept.read()
@@ -310,6 +325,7 @@ impl Tables {
         for effect in effects {
             match effect {
                 Effect::Genesis(genesis) => *self.genesis.write() = Some(genesis.clone()),
+                Effect::LevelRaised(level) => self.raised_level.store(*level, Ordering::Release),
                 Effect::TopicPut(topic) => {
                     let is_new = self.topics.write().insert(topic.name().clone(), topic.clone()).is_none();
                     if is_new && names::is_group_topic(topic.name()) {
@@ -329,13 +345,16 @@ impl Tables {
                 }
                 Effect::GroupPut { group, settings } => {
                     self.groups.write().insert(group.clone(), settings.clone());
+                    self.marks.write().set(group, None);
                 }
                 Effect::GroupDropped { group, clean_offsets } => {
                     self.groups.write().remove(group);
+                    self.marks.write().remove(group);
                     if *clean_offsets {
                         self.offsets.write().remove_group(group);
                     }
                 }
+                Effect::GroupMarked { group, unused_since_ms } => self.marks.write().set(group, *unused_since_ms),
                 Effect::OffsetSet { group, topic, queue, committed } => {
                     self.offsets.write().set(group, topic, *queue, *committed);
                 }
@@ -372,12 +391,14 @@ impl Tables {
         self.group_topics.store(other.group_topic_count(), Ordering::Relaxed);
         self.topic_changes.write().note_all();
         *self.groups.write() = std::mem::take(&mut *other.groups.write());
+        *self.marks.write() = std::mem::take(&mut *other.marks.write());
         *self.offsets.write() = std::mem::take(&mut *other.offsets.write());
         self.resets.store(self.offsets.read().resets(), Ordering::Release);
         *self.locks.write() = std::mem::take(&mut *other.locks.write());
         *self.pops.write() = std::mem::take(&mut *other.pops.write());
         *self.modes.write() = std::mem::take(&mut *other.modes.write());
         *self.genesis.write() = other.genesis.write().take();
+        self.raised_level.store(other.raised_level.load(Ordering::Acquire), Ordering::Release);
         *self.kept.write() = other.kept();
         self.topics_version.store(other.topics_version(), Ordering::Release);
         self.groups_version.store(other.groups_version(), Ordering::Release);

@@ -71,9 +71,9 @@ impl Pops {
         }
     }
 
-    /// Queues in which something of this incarnation of a topic is handed out.
-    pub(crate) fn of_topic(&self, topic: &TopicKey) -> Vec<GroupQueue> {
-        self.queues.keys().filter(|key| key.topic == *topic).cloned().collect()
+    /// Queues in which something of the wanted topics is handed out.
+    pub(crate) fn of_topics(&self, is_wanted: impl Fn(&TopicKey) -> bool) -> Vec<GroupQueue> {
+        self.queues.keys().filter(|key| is_wanted(&key.topic)).cloned().collect()
     }
 
     /// Queues in which something is handed out to a group.
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!((offsets(4), offsets(10), offsets(20)), (vec![], vec![5, 6], vec![5, 6, 7]));
         assert_eq!((queue.in_hand(10).count(), queue.in_hand(20).count(), queue.by_time.len()), (1, 0, 3));
         assert_eq!(pops.of_group(&"g".into()), [key("g", "T", 0)]);
-        assert_eq!((pops.of_topic(&key("", "T", 0).topic).len(), pops.len()), (2, 4));
+        assert_eq!((pops.of_topics(|topic| *topic == key("", "T", 0).topic).len(), pops.len()), (2, 4));
         pops.change(&key("g", "T", 0), &[(5, None), (6, None), (7, None)]);
         assert!(pops.queue(&key("g", "T", 0)).is_none() && pops.get(&key("g", "T", 0), 5).is_none());
         assert_eq!((pops.len(), pops.iter().count()), (1, 1));

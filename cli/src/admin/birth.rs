@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_broker::config::{BrokerConfig, GROUPS_MAX, GroupConfig, ListenerConfig, MEMBERS_MAX, MemberConfig};
-use ledgermq_dledger::log::GroupConstants;
-use ledgermq_dledger::log::meta::FORMAT;
+use ledgermq_dledger::log::GroupFormat;
+use ledgermq_dledger::log::meta::LEVEL;
 use serde::Deserialize;
 use uuid::Uuid;
 
@@ -130,12 +130,12 @@ impl Plan {
             self.config(n, cluster_id, self.with_listeners(n, own.collect()))
         };
         let configs: Vec<BrokerConfig> = (0..self.nodes.len()).map(of_node).collect::<Result<_>>()?;
-        let constants = GroupConstants { segment_size: self.segment_mib << 20, format: FORMAT };
+        let format = GroupFormat { segment_size: self.segment_mib << 20, level: LEVEL };
         for config in &configs {
             let data = &config.data_dir;
             std::fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
             for group in &config.groups {
-                create_replica(config, group, constants).with_context(|| format!("cannot create {}", group.name))?;
+                create_replica(config, group, format).with_context(|| format!("cannot create {}", group.name))?;
             }
         }
         for (node, config) in self.nodes.iter().zip(&configs) {

@@ -18,8 +18,8 @@ use clap::Args;
 use ledgermq_broker::config::{BrokerConfig, GroupConfig, MemberConfig};
 use ledgermq_client::Admin;
 use ledgermq_dledger::fs::{Fs, OsFs};
-use ledgermq_dledger::log::meta::FORMAT;
-use ledgermq_dledger::log::{GroupConstants, Identity, Member};
+use ledgermq_dledger::log::meta::LEVEL;
+use ledgermq_dledger::log::{GroupFormat, Identity, Member};
 use ledgermq_dledger::{GroupId, replica};
 use ledgermq_protocol::settings_text::Settings;
 use serde::{Deserialize, Serialize};
@@ -123,7 +123,7 @@ impl Birth {
             id: Uuid::new_v4(),
             preferred_leader: args.preferred,
             segment_size: args.segment_mib << 20,
-            log_format: FORMAT,
+            log_format: LEVEL,
             members,
             new_cluster: args.new_cluster.is_some(),
         })
@@ -196,13 +196,13 @@ impl Birth {
             members: self.members.clone(),
         });
         config.validate().context("with the new group the config would not be valid")?;
-        let constants = GroupConstants { segment_size: self.segment_size, format: self.log_format };
-        create_replica(config, config.groups.last().expect("just pushed"), constants)
+        let format = GroupFormat { segment_size: self.segment_size, level: self.log_format };
+        create_replica(config, config.groups.last().expect("just pushed"), format)
     }
 }
 
 /// The create step on one node, for one group of its config: a folder with a synced identity.
-pub(crate) fn create_replica(config: &BrokerConfig, group: &GroupConfig, constants: GroupConstants) -> Result<()> {
+pub(crate) fn create_replica(config: &BrokerConfig, group: &GroupConfig, format: GroupFormat) -> Result<()> {
     let fs: Arc<dyn Fs> = Arc::new(OsFs);
     let own = group.member(group.raft_id).context("the config leaves this node out")?;
     let identity = Identity {
@@ -212,17 +212,18 @@ pub(crate) fn create_replica(config: &BrokerConfig, group: &GroupConfig, constan
         raft_id: group.raft_id,
     };
     let members = group.members.iter().map(|it| Member { raft_id: it.raft_id, replica: it.replica }).collect();
-    replica::create(&fs, &config.data_dir.join(&group.name), identity, constants, members)?;
+    replica::create(&fs, &config.data_dir.join(&group.name), identity, format, members)?;
     Ok(())
 }
 
 /// Draws a group.
 pub(super) async fn draw(admin: &Admin, args: &DrawArgs, as_json: bool) -> Result<()> {
-    let (cluster, cluster_id) = match &args.new_cluster {
-        Some(name) => (name.clone(), Uuid::new_v4()),
+    let (cluster, cluster_id, level) = match &args.new_cluster {
+        Some(name) => (name.clone(), Uuid::new_v4(), LEVEL),
         None => running_cluster(admin, &args.group).await?,
     };
-    let birth = Birth::draw(args, cluster, cluster_id)?;
+    // A group at a higher level than its cluster would close the way back for its nodes.
+    let birth = Birth { log_format: level, ..Birth::draw(args, cluster, cluster_id)? };
     let mut file = std::fs::File::create_new(&args.out)
         .with_context(|| format!("cannot make {}: a file that is there is not written over", args.out.display()))?;
     serde_json::to_writer_pretty(&mut file, &birth).context("cannot write what was drawn")?;
@@ -268,8 +269,8 @@ pub(super) async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     Ok(())
 }
 
-/// Name and identity of the cluster that the name servers know, which has no group of this name.
-async fn running_cluster(admin: &Admin, group: &str) -> Result<(String, Uuid)> {
+/// Name, identity and level of the cluster that the name servers know, which has no group of this name.
+async fn running_cluster(admin: &Admin, group: &str) -> Result<(String, Uuid, u32)> {
     let info = admin.cluster().await.context("for the first group of a new cluster say --new-cluster")?;
     ensure!(!info.broker_addr_table.contains_key(group), "there is a group {group} already");
     let Some(other) = info.broker_addr_table.keys().next() else {
@@ -277,7 +278,7 @@ async fn running_cluster(admin: &Admin, group: &str) -> Result<(String, Uuid)> {
     };
     let invited = invitation(admin, other).await?;
     let (cluster_id, cluster) = invited.cluster();
-    Ok((cluster.to_owned(), cluster_id))
+    Ok((cluster.to_owned(), cluster_id, super::upgrade::cluster_level(admin).await?))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use ledgermq_broker::config::{BrokerConfig, GroupConfig, MemberConfig};
 use ledgermq_broker::live_config::LIVE_KEYS;
 use ledgermq_client::Admin;
 use ledgermq_dledger::fs::{Fs, OsFs};
-use ledgermq_dledger::log::{GroupConstants, Identity, Member};
+use ledgermq_dledger::log::{GroupFormat, Identity, Member};
 use ledgermq_dledger::{GroupId, replica};
 use ledgermq_protocol::settings_text::Settings;
 use serde::Deserialize;
@@ -152,10 +152,10 @@ impl Invitation {
         config.validate().context("with the new group the config would not be valid")?;
         let fs: Arc<dyn Fs> = Arc::new(OsFs);
         let identity = Identity { cluster_id: config.cluster_id, group: GroupId(self.group), replica, raft_id };
-        let constants = GroupConstants { segment_size: self.birth.segment_size, format: self.birth.log_format };
+        let format = GroupFormat { segment_size: self.birth.segment_size, level: self.birth.log_format };
         let born = |it: &Told| Member { raft_id: it.raft_id, replica: it.replica };
         let birth_members = self.birth.members.iter().map(born).collect();
-        replica::join(&fs, &config.data_dir.join(name), identity, constants, birth_members)?;
+        replica::join(&fs, &config.data_dir.join(name), identity, format, birth_members)?;
         Ok(raft_id)
     }
 }

@@ -20,6 +20,7 @@ mod moment;
 mod namesrv;
 mod offset;
 mod progress;
+mod prune;
 mod raft;
 mod recover;
 mod resend;
@@ -29,6 +30,7 @@ mod subscription;
 mod topic;
 mod trace;
 mod transaction;
+mod upgrade;
 mod watch;
 
 use std::process::ExitCode;
@@ -131,6 +133,11 @@ enum AdminCommand {
         #[command(subcommand)]
         command: RaftCommand,
     },
+    /// The release of each node, the level of each group, and what holds the next level back
+    Upgrade {
+        #[command(subcommand)]
+        command: Option<upgrade::UpgradeCommand>,
+    },
 }
 
 impl AdminCommand {
@@ -146,6 +153,7 @@ impl AdminCommand {
             Self::Offset { command } => command.only_shows(),
             Self::Subscription { command } => command.only_shows(),
             Self::Transaction { command } => command.only_shows(),
+            Self::Upgrade { command } => command.is_none(),
             Self::Raft { command } => matches!(command, RaftCommand::Status | RaftCommand::History(_)),
         }
     }
@@ -217,6 +225,7 @@ fn is_in_doubt(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
         cause.downcast_ref::<CallError>().is_some_and(CallError::outcome_unknown)
             || cause.downcast_ref::<SendError>().is_some_and(SendError::outcome_unknown)
+            || cause.is::<upgrade::Unconfirmed>()
     })
 }
 
@@ -261,6 +270,7 @@ async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
         AdminCommand::Client { command } => client::run(session, command).await,
         AdminCommand::Delayed => delayed::show(session).await,
         AdminCommand::Transaction { command } => transaction::run(session, command).await,
+        AdminCommand::Upgrade { command } => upgrade::run(session, command).await,
         AdminCommand::Group { command } => match command {
             GroupCommand::Draw(of) => create::draw(admin, &of, *json).await,
             GroupCommand::Create(of) => create::create(session, &of).await,

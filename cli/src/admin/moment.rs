@@ -45,7 +45,8 @@ fn number(text: &str) -> Option<i64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-fn ago_ms(text: &str) -> Option<i64> {
+/// A span such as 90s or 3d, in ms.
+pub(super) fn ago_ms(text: &str) -> Option<i64> {
     let unit_s = match text.chars().last()? {
         's' => 1,
         'm' => 60,

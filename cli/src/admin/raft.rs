@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use crate::terminal::{say, show_table};
 
-/// Prints it.
-pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
+/// What each replica says of itself, and the names of all groups on the nodes that answer.
+pub(super) async fn replicas(admin: &Admin) -> Result<(Vec<Value>, BTreeSet<String>)> {
+    let mut hosted = BTreeSet::new();
     let info = admin.cluster().await?;
     let mut replicas: Vec<Value> = Vec::new();
     for (broker_name, broker) in &info.broker_addr_table {
@@ -18,6 +19,8 @@ pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
             match admin.raft_status(address).await {
                 Ok(node) => {
                     let groups = node.get("groups").and_then(Value::as_array).cloned().unwrap_or_default();
+                    let active = groups.iter().filter(|group| group["standing"] != "removed");
+                    hosted.extend(active.filter_map(|group| group["brokerName"].as_str().map(str::to_owned)));
                     let own = groups.into_iter().find(|group| group["brokerName"] == json!(broker_name));
                     let mut own = own.unwrap_or_else(|| json!({"brokerName": broker_name, "role": "unknown"}));
                     own["address"] = json!(address);
@@ -37,6 +40,12 @@ pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
         }
     }
     replicas.extend(missing(&replicas));
+    Ok((replicas, hosted))
+}
+
+/// Prints it.
+pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
+    let (replicas, _) = replicas(admin).await?;
     if as_json {
         say(Value::from(replicas));
         return Ok(());

@@ -9,6 +9,7 @@ use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use serde_json::{Value, json};
 
 use super::Session;
+use super::prune::{PruneArgs, prune};
 use crate::terminal::{confirm, say, show_table};
 
 /// What can be done with subscription groups.
@@ -24,11 +25,13 @@ pub(super) enum SubscriptionCommand {
     Set(SetArgs),
     /// Delete a consumer group and its offsets. One that still runs comes back, and begins anew
     Delete(DeleteArgs),
+    /// Delete the consumer groups that nobody has used for a while. Groups with own settings or messages stay
+    Prune(PruneArgs),
 }
 
 impl SubscriptionCommand {
     pub(super) fn only_shows(&self) -> bool {
-        matches!(self, Self::List { .. })
+        matches!(self, Self::List { .. } | Self::Prune(PruneArgs { dry_run: true, .. }))
     }
 }
 
@@ -82,6 +85,7 @@ pub(super) async fn run(session: &Session, command: SubscriptionCommand) -> Resu
         SubscriptionCommand::List { group } => list(session, group.as_deref()).await,
         SubscriptionCommand::Set(args) => set(session, &args).await,
         SubscriptionCommand::Delete(args) => delete(session, &args).await,
+        SubscriptionCommand::Prune(args) => prune(session, &args).await,
     }
 }
 

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_broker::config::BrokerConfig;
-use ledgermq_dledger::log::GroupConstants;
-use ledgermq_dledger::log::meta::FORMAT;
+use ledgermq_dledger::log::GroupFormat;
+use ledgermq_dledger::log::meta::LEVEL;
 
 use super::certificates;
 use super::plan::{Plan, config_path, data_dir, node_dir};
@@ -63,9 +63,9 @@ pub(crate) fn create(dir: &Path, plan: &Plan, wishes: &Wishes) -> Result<()> {
         let path = config_path(dir, node);
         let text = toml::to_string(&config).context("cannot encode the config")?;
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-        let constants = GroupConstants { segment_size: wishes.segment_mib << 20, format: FORMAT };
+        let format = GroupFormat { segment_size: wishes.segment_mib << 20, level: LEVEL };
         for group in &config.groups {
-            create_replica(&config, group, constants)
+            create_replica(&config, group, format)
                 .with_context(|| format!("cannot create the replicas of node {node}"))?;
         }
     }

@@ -1,11 +1,13 @@
 //! Consumer groups as brokers know them: their settings, who is in them, and how far they are.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ledgermq_protocol::consumer_list::{ConsumerConnection, ProducerTable};
-use ledgermq_protocol::extension::field;
+use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
+use ledgermq_protocol::prune::{MAX_DELETED_GROUPS, PruneAnswer, PruneRequest};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::{self as headers, ConsumerConnectionList};
 use ledgermq_protocol::remoting::headers::topic::DeleteSubscriptionGroup;
@@ -66,6 +68,49 @@ impl Admin {
         self.settled(broker_name, &request).await.map(drop)
     }
 
+    /// All consumer groups of a broker name. A group that [`Self::prune_groups`] would delete comes with the time since which it is
+    /// unused, ms since 1970. LedgerMQ only.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] below level 2.
+    pub async fn prunable_groups(
+        &self,
+        broker_name: &str,
+        unused_for: Duration,
+    ) -> Result<BTreeMap<String, Option<u64>>, CallError> {
+        let (mut groups, mut after) = (BTreeMap::new(), String::new());
+        loop {
+            let (addr, answer) = self.question(broker_name, &prune_request(unused_for, &after, &[])).await?;
+            let page: PruneAnswer = read(addr.clone(), &answer)?;
+            let Some((last, _)) = page.groups.last_key_value() else { return Ok(groups) };
+            if *last <= after {
+                let why = format!("the page of groups behind {after:?} holds no later group");
+                return Err(CallError::Malformed { addr, why });
+            }
+            after.clone_from(last);
+            groups.extend(page.groups);
+        }
+    }
+
+    /// Deletes those of `groups` that are unused on a broker name, with their offsets and their two topics. Returns the groups that
+    /// it has spared. Other broker names are not asked. LedgerMQ only.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] below level 2. Some groups may be gone after another error.
+    pub async fn prune_groups(
+        &self,
+        broker_name: &str,
+        groups: &[String],
+        unused_for: Duration,
+    ) -> Result<Vec<String>, CallError> {
+        let mut spared = Vec::new();
+        for batch in groups.chunks(MAX_DELETED_GROUPS) {
+            let (addr, answer) = self.settled(broker_name, &prune_request(unused_for, "", batch)).await?;
+            spared.extend(read::<PruneAnswer>(addr, &answer)?.groups.into_keys());
+        }
+        Ok(spared)
+    }
+
     /// The consumers of a group that are connected to a broker name, and what they want; `None` when there is none.
     ///
     /// # Errors
@@ -116,4 +161,10 @@ impl Admin {
         let request = RemotingCommand::request(RequestCode::GET_BROKER_CONSUME_STATS, 0).with_header(&header);
         self.told(broker_name, &request).await
     }
+}
+
+fn prune_request(unused_for: Duration, after: &str, delete: &[String]) -> RemotingCommand {
+    let unused_for_ms = u64::try_from(unused_for.as_millis()).unwrap_or(u64::MAX);
+    let body = PruneRequest { unused_for_ms, after: after.to_owned(), delete: delete.to_vec() };
+    RemotingCommand::request(code::LEDGER_PRUNE_GROUPS, 0).with_body(body.to_json())
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_dledger::fs::{Fs, OsFs};
-use ledgermq_dledger::log::meta::{FORMAT, GroupConstants, Identity, Member};
+use ledgermq_dledger::log::meta::{GroupFormat, Identity, LEVEL, Member};
 use ledgermq_dledger::{GroupId, replica};
 use uuid::Uuid;
 
@@ -141,8 +141,8 @@ impl Cluster {
             let dir = dir.join(member.raft_id.to_string());
             std::fs::create_dir_all(&dir)?;
             let identity = Identity { cluster_id, group, replica: member.replica, raft_id: member.raft_id };
-            let constants = GroupConstants { segment_size: SEGMENT_SIZE, format: FORMAT };
-            replica::create(&fs, &dir, identity, constants, members.clone())?;
+            let format = GroupFormat { segment_size: SEGMENT_SIZE, level: LEVEL };
+            replica::create(&fs, &dir, identity, format, members.clone())?;
             let mut child = Command::new(std::env::current_exe()?)
                 .args(["node", &member.raft_id.to_string()])
                 .arg(&dir)

@@ -58,7 +58,7 @@ pub enum ChangeError {
         leader: Option<RaftId>,
     },
     /// A change, or a hand-over of the leadership, is under way.
-    #[error("another change of the membership, or of the leader, is under way: try again when it is done")]
+    #[error("another change of the membership, the level or the leader is under way: try again when it is done")]
     UnderWay,
     /// Nothing to do.
     #[error("the change has no step")]
@@ -140,6 +140,14 @@ pub enum ChangeError {
         /// The silent ones.
         missing: Vec<RaftId>,
     },
+    /// The newcomer could not read the log.
+    #[error("replica {id} runs a program below the group's level {level}: install the leader's release on its node")]
+    OldProgram {
+        /// The newcomer.
+        id: RaftId,
+        /// The level of the group.
+        level: u32,
+    },
     /// The node stops.
     #[error("the node is stopping")]
     Stopping,
@@ -182,14 +190,20 @@ impl<S: Stamper> GroupCore<S> {
     /// # Errors
     /// [`ChangeError`]: why not.
     pub fn may_change_membership(&self, steps: &[MemberChange], two_voters: bool) -> Result<(), ChangeError> {
+        self.check_no_change()?;
+        self.judge(steps, two_voters)
+    }
+
+    /// Changes of members, level and leader go one at a time: each is judged by the result of the one before.
+    pub(super) fn check_no_change(&self) -> Result<(), ChangeError> {
         if !self.serves_now() {
             return Err(ChangeError::NotLeader { leader: self.known_leader() });
         }
         let busy = self.raft.raft.has_pending_conf() || !self.conf_indexes.is_empty() || self.membership.is_joint();
-        if busy || self.raft.raft.lead_transferee.is_some() || self.transfer_to.is_some() {
+        if busy || self.is_stepping() || self.raft.raft.lead_transferee.is_some() || self.transfer_to.is_some() {
             return Err(ChangeError::UnderWay);
         }
-        self.judge(steps, two_voters)
+        Ok(())
     }
 
     fn single(&self, step: &MemberChange) -> ConfChangeSingle {
@@ -249,6 +263,7 @@ impl<S: Stamper> GroupCore<S> {
                     if *id > now.highest.saturating_add(ID_STEP_MAX) {
                         return Err(ChangeError::FarId { id: *id, next });
                     }
+                    self.check_program(*id)?;
                     members.insert(*id);
                 }
                 MemberChange::Promote(id) => {
@@ -256,6 +271,7 @@ impl<S: Stamper> GroupCore<S> {
                     if !now.learners.contains(id) {
                         return Err(ChangeError::NotALearner(*id));
                     }
+                    self.check_program(*id)?;
                     self.check_lag(*id)?;
                     voters.insert(*id);
                 }
@@ -370,7 +386,7 @@ impl<S: Stamper> GroupCore<S> {
         let _ = self.raft.propose_conf_change(Vec::new(), ConfChangeV2::default());
     }
 
-    /// Hands committed entries to apply, in order, up to a membership change whose commit is not durable yet.
+    /// Hands committed entries to apply, in order, up to a membership change or a step that waits for the meta file.
     pub(super) fn drain_backlog(&mut self, out: &mut Outputs<S>) -> Result<(), GroupError> {
         let mut frames = Vec::new();
         while let Some(entry) = self.backlog.front() {
@@ -378,9 +394,12 @@ impl<S: Stamper> GroupCore<S> {
             if changes_members && self.conf_commit_durable < entry.index && !plant::on(Bug::ConfCommitNotSynced) {
                 break;
             }
+            let content = entry::content(entry).map_err(|error| self.placement(error.into()))?;
+            if self.awaits_level(&content, out)? {
+                break;
+            }
             let entry = self.backlog.pop_front().expect("just seen");
             let membership = if changes_members { Some(self.apply_conf_change(&entry, out)?) } else { None };
-            let content = entry::content(&entry).map_err(|error| self.placement(error.into()))?;
             let at = self.raft.store().frame_at(entry.index).map_err(|failure| self.placement(failure))?;
             assert_eq!(at.term, entry.term, "committed entry {} has another frame", entry.index);
             assert_eq!(entry.index, self.handed_to_apply + 1, "apply gets every entry once, in order");

@@ -16,6 +16,7 @@ mod doubt;
 mod election;
 mod health;
 mod leadership;
+mod level;
 mod measures;
 mod members;
 mod membership;
@@ -45,12 +46,14 @@ use crate::log::meta::Meta;
 use crate::log::scrub::Run;
 use crate::log::view::LogView;
 use crate::plant::{self, Bug};
+use crate::program::Program;
 use crate::seam::{AppliedState, MemberInfo, Membership, Outcome, Proposal, Stamper};
 use crate::snapshot::conf_state;
 use crate::storage::{GroupStorage, LogStart, StorageFailure};
 use crate::transport::codec::PeerMessage;
 use crate::types::{FramePos, GroupId, LogPos, RaftId};
 
+pub use level::StepError;
 pub use measures::{ElectionReason, Measures};
 pub use members::{ADDRESS_MAX, MEMBERS_MAX};
 pub(crate) use membership::at_birth;
@@ -207,6 +210,10 @@ pub struct GroupCore<S: Stamper> {
     heard: BTreeMap<RaftId, Duration>,
     /// A member has said that this replica was removed.
     told_removed: bool,
+    /// The programs of the connected peers.
+    programs: BTreeMap<RaftId, Program>,
+    /// Term and index of the last step that this replica has proposed.
+    last_step: (u64, u64),
 
     /// Frame headers that came with appends: `(index, term)` to position, chain and sender.
     expected: BTreeMap<(u64, u64), (LogPos, u32, RaftId)>,
@@ -250,7 +257,7 @@ impl<S: Stamper> GroupCore<S> {
         let commit = meta.commit_hint.min(tail.index).min(hold).max(applied.at.index);
         let (term, vote) = if tail.term > meta.term { (tail.term, raft_id) } else { (meta.term, meta.vote) };
         let hard_state = HardState { term, vote, commit, ..HardState::default() };
-        let layout = Layout { segment_size: meta.constants.segment_size };
+        let layout = Layout { segment_size: meta.format.segment_size };
         let start_mark = LogStart { prev: meta.first.before() };
         let storage = GroupStorage::new(
             layout,
@@ -342,6 +349,8 @@ impl<S: Stamper> GroupCore<S> {
             addresses,
             heard: BTreeMap::new(),
             told_removed: false,
+            programs: BTreeMap::new(),
+            last_step: (0, 0),
             expected: BTreeMap::new(),
             announced_commit: commit,
             notice_at: None,

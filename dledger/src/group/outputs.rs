@@ -120,6 +120,16 @@ pub enum GroupError {
         /// What did not fit.
         reason: String,
     },
+    /// The group has stepped to a level above this program's.
+    #[error(
+        "group {group} has stepped to level {level}, which this program cannot read: install the release that its leader runs"
+    )]
+    Level {
+        /// The group.
+        group: GroupId,
+        /// Its new level.
+        level: u32,
+    },
     /// The leader lacks entries that this replica knows to be committed.
     #[error(
         "replica {leader} leads group {group} with a log that ends at entry {last}, but entry {committed} was committed here: \

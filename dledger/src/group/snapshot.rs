@@ -217,7 +217,7 @@ impl<S: Stamper> GroupCore<S> {
                 return;
             }
         };
-        if let Err(error) = manifest.check(self.group, &self.meta.constants) {
+        if let Err(error) = manifest.check(self.group, &self.meta.format) {
             tracing::warn!(group = %self.group, peer = from, %error, "dropped a snapshot");
             return;
         }

@@ -6,7 +6,7 @@ use raft::{ProgressState, StateRole};
 
 use super::{GroupCore, Measures};
 use crate::handle::{GroupStatus, PeerStatus, RoleView, Standing};
-use crate::log::meta::Meta;
+use crate::log::meta::{LEVEL, Meta};
 use crate::seam::Stamper;
 use crate::types::{GroupId, RaftId};
 
@@ -100,6 +100,7 @@ impl<S: Stamper> GroupCore<S> {
                     lag_bytes: self.lag_bytes(progress.matched),
                     in_snapshot: progress.state == ProgressState::Snapshot,
                     clock_off: self.has_clock_off(*id),
+                    program: self.programs.get(id).cloned(),
                 })
                 .collect();
             peers.sort_by_key(|peer| peer.raft_id);
@@ -122,6 +123,7 @@ impl<S: Stamper> GroupCore<S> {
             doubts: self.doubts(),
             repairs: self.repairs(),
             clock_off_ms: self.clock_off_ms(),
+            step_holds: if self.role.serves() { self.step_holds(LEVEL) } else { Vec::new() },
             peers,
         }
     }

@@ -60,8 +60,8 @@ pub fn compare(fs: &Arc<dyn Fs>, dirs: &[PathBuf]) -> Result<Comparison, Inspect
     let logs = dirs.iter().map(|dir| OfflineLog::open(fs, dir)).collect::<Result<Vec<_>, _>>()?;
     let (one, others) = logs.split_first().filter(|(_, others)| !others.is_empty()).ok_or(InspectError::TooFew)?;
     for other in others {
-        let same = (one.meta.identity.cluster_id, one.meta.identity.group, one.meta.constants)
-            == (other.meta.identity.cluster_id, other.meta.identity.group, other.meta.constants);
+        let same = (one.meta.identity.cluster_id, one.meta.identity.group, one.meta.format.segment_size)
+            == (other.meta.identity.cluster_id, other.meta.identity.group, other.meta.format.segment_size);
         if !same {
             return Err(InspectError::Strangers(one.dir.clone(), other.dir.clone()));
         }

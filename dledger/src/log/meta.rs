@@ -23,8 +23,11 @@ pub const SLOT_LEN: usize = 4096;
 /// First four bytes of a slot: three letters and the format version.
 pub const MAGIC: [u8; 4] = *b"LMM\x01";
 
-/// Format version of frames and files that this code writes and reads.
-pub const FORMAT: u32 = 1;
+/// The level of this program. The program reads and writes every level from 1 to this one (docs/upgrading.md).
+pub const LEVEL: u32 = 2;
+
+/// Offset of the level in a slot. Magic, checksum and this field never move, so that every release recognises a newer one.
+const LEVEL_AT: usize = 80;
 
 /// Members that a group may be born with; later ones come through the log.
 pub const BIRTH_MEMBERS_MAX: usize = 16;
@@ -61,19 +64,28 @@ pub struct Identity {
     pub raft_id: RaftId,
 }
 
-/// What all replicas of a group agree on from birth.
+/// What all replicas of a group agree on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupConstants {
-    /// Bytes of a log segment.
+pub struct GroupFormat {
+    /// Bytes of a log segment. Fixed at the group's birth.
     pub segment_size: u64,
-    /// Format version of frames ([`FORMAT`]).
-    pub format: u32,
+    /// The level that a program needs for these files, at most [`LEVEL`]. It never falls.
+    pub level: u32,
 }
 
-impl GroupConstants {
+impl GroupFormat {
     /// The geometry of the log.
     pub fn layout(&self) -> Layout {
         Layout { segment_size: self.segment_size }
+    }
+
+    fn check(&self, path: &Path) -> Result<(), MetaError> {
+        let GroupFormat { segment_size, level } = *self;
+        check_level(level, path)?;
+        if level == 0 || !self.layout().is_valid() {
+            return Err(MetaError::Unsupported { path: path.to_owned(), level, segment_size });
+        }
+        Ok(())
     }
 }
 
@@ -115,7 +127,7 @@ pub struct Meta {
     /// Who this replica is.
     pub identity: Identity,
     /// What the group agreed on.
-    pub constants: GroupConstants,
+    pub format: GroupFormat,
     /// Members at birth, at most [`BIRTH_MEMBERS_MAX`].
     pub birth_members: Vec<Member>,
     /// Boot and mount in which this was written. A change, or nil, means that the page cache may be lost.
@@ -152,10 +164,10 @@ pub struct Meta {
 
 impl Meta {
     /// Meta of a replica that is being born: term 0, empty log.
-    pub fn new(identity: Identity, constants: GroupConstants, birth_members: Vec<Member>) -> Meta {
+    pub fn new(identity: Identity, format: GroupFormat, birth_members: Vec<Member>) -> Meta {
         Meta {
             identity,
-            constants,
+            format,
             birth_members,
             boot_id: Uuid::nil(),
             clean_shutdown: false,
@@ -195,8 +207,8 @@ impl Meta {
         put(32, self.identity.group.0.as_bytes());
         put(48, self.identity.replica.as_bytes());
         put(64, &self.identity.raft_id.to_le_bytes());
-        put(72, &self.constants.segment_size.to_le_bytes());
-        put(80, &self.constants.format.to_le_bytes());
+        put(72, &self.format.segment_size.to_le_bytes());
+        put(LEVEL_AT, &self.format.level.to_le_bytes());
         let flag = |on: bool, bit: u8| if on { bit } else { 0 };
         put(
             84,
@@ -234,9 +246,7 @@ impl Meta {
         let u64_at = |at: usize| u64::from_le_bytes(slot[at..at + 8].try_into().expect("eight bytes"));
         let u32_at = |at: usize| u32::from_le_bytes(slot[at..at + 4].try_into().expect("four bytes"));
         let uuid_at = |at: usize| Uuid::from_bytes(slot[at..at + 16].try_into().expect("sixteen bytes"));
-        if slot[0..4] != MAGIC || payload_crc(&slot[8..]) != u32_at(4) {
-            return None;
-        }
+        let level = level_of(slot)?;
         let members = usize::from(u16::from_le_bytes([slot[216], slot[217]]));
         if members > BIRTH_MEMBERS_MAX {
             return None;
@@ -250,6 +260,7 @@ impl Meta {
         if first.index == 0 || first.index >= COUNTER_END || first.pos.0 >= COUNTER_END {
             return None;
         }
+        let first = if level == 1 && plant::on(Bug::OldSlotMisread) { FirstFrame::ORIGIN } else { first };
         let flags = slot[84];
         let meta = Meta {
             identity: Identity {
@@ -258,7 +269,7 @@ impl Meta {
                 replica: uuid_at(48),
                 raft_id: u64_at(64),
             },
-            constants: GroupConstants { segment_size: u64_at(72), format: u32_at(80) },
+            format: GroupFormat { segment_size: u64_at(72), level },
             birth_members: (0..members)
                 .map(|n| MEMBERS_AT + n * MEMBER_LEN)
                 .map(|at| Member { raft_id: u64_at(at), replica: uuid_at(at + 8) })
@@ -280,6 +291,17 @@ impl Meta {
         };
         Some((u64_at(8), meta))
     }
+}
+
+fn check_level(level: u32, path: &Path) -> Result<(), MetaError> {
+    if level <= LEVEL { Ok(()) } else { Err(MetaError::Newer { path: path.to_owned(), level }) }
+}
+
+/// The level of a slot of any release; `None` for a damaged slot.
+pub(crate) fn level_of(slot: &[u8]) -> Option<u32> {
+    let slot: &[u8; SLOT_LEN] = slot.first_chunk()?;
+    let is_whole = slot[0..4] == MAGIC && slot[4..8] == payload_crc(&slot[8..]).to_le_bytes();
+    slot[LEVEL_AT..].first_chunk().filter(|_| is_whole).map(|level| u32::from_le_bytes(*level))
 }
 
 /// A [`FramePos`] in 32 bytes: index, term, pos, len, chain. Also the record of an `.idx` file.
@@ -319,13 +341,21 @@ pub enum MetaError {
     /// Neither slot is valid.
     #[error("{path} has no valid slot: term and vote are lost, so remove this replica from the group and rejoin under a new raft id", path = .0.display())]
     Unreadable(PathBuf),
-    /// Written by another version, or with a geometry that this one refuses.
-    #[error("{path} has format {format} and segment size {segment_size}, which this version does not know: install the version that wrote it", path = .path.display())]
+    /// The group is at a level of a newer release.
+    #[error("{path} needs level {level}, but this program works at levels 1 to {LEVEL}: install the newer release; a group cannot return to a lower level", path = .path.display())]
+    Newer {
+        /// The file.
+        path: PathBuf,
+        /// Its level.
+        level: u32,
+    },
+    /// The level or the segment size is invalid.
+    #[error("{path} has level {level} and segment size {segment_size}, which this version does not know: install the version that wrote it", path = .path.display())]
     Unsupported {
         /// The file.
         path: PathBuf,
-        /// Its format version.
-        format: u32,
+        /// Its level.
+        level: u32,
         /// Its segment size, bytes.
         segment_size: u64,
     },
@@ -356,6 +386,7 @@ impl MetaFile {
     /// when this returns.
     pub fn create(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<MetaFile, MetaError> {
         let path = dir.join(FILE_NAME);
+        meta.format.check(&path)?;
         let io_error = |source| MetaError::Io { path: path.clone(), source };
         let missing: Vec<&Path> = dir
             .ancestors()
@@ -394,7 +425,7 @@ impl MetaFile {
         Ok(read_slots(&*file, &path)?.newest)
     }
 
-    /// Opens the file and reads the newest valid slot. When the other slot is invalid or holds another term or vote, it
+    /// Opens the file and reads the newest valid slot. When the other slot is invalid or holds another term, vote or level, it
     /// is written anew and synced, so that both slots carry the vote again.
     pub fn open(fs: &Arc<dyn Fs>, dir: &Path) -> Result<(MetaFile, Meta), MetaError> {
         let path = dir.join(FILE_NAME);
@@ -454,7 +485,7 @@ struct Slots {
     seq: u64,
     /// Which of the two it lies in.
     slot: u64,
-    /// Whether the other slot is valid and holds the same term and vote.
+    /// Whether the other slot is valid and holds the same term, vote and level.
     other_agrees: bool,
 }
 
@@ -469,24 +500,26 @@ fn read_slots(file: &dyn File, path: &Path) -> Result<Slots, MetaError> {
     let mut bytes = vec![0u8; 2 * SLOT_LEN];
     // From the disk: after a failed sync the cache can show a vote that the disk does not have.
     file.read_uncached_at(&mut bytes, 0).map_err(|source| MetaError::Io { path: path.to_owned(), source })?;
+    // A crash during the step leaves two levels. The higher one counts, even if this program cannot decode its slot.
+    let level = bytes.chunks(SLOT_LEN).filter_map(level_of).max().unwrap_or_default();
+    check_level(level, path)?;
     let a = Meta::decode(&bytes[..SLOT_LEN]);
     let b = Meta::decode(&bytes[SLOT_LEN..]);
     if let (Some((_, a)), Some((_, b))) = (&a, &b)
-        && (a.identity != b.identity || a.constants != b.constants)
+        && (a.identity != b.identity || a.format.segment_size != b.format.segment_size)
     {
         return Err(MetaError::Mixed(path.to_owned()));
     }
-    let other_agrees = matches!((&a, &b), (Some((_, a)), Some((_, b))) if (a.term, a.vote) == (b.term, b.vote));
-    let (slot, (seq, newest)) = match (a, b) {
+    let other_agrees =
+        matches!((&a, &b), (Some((_, a)), Some((_, b))) if (a.term, a.vote, a.format) == (b.term, b.vote, b.format));
+    let (slot, (seq, mut newest)) = match (a, b) {
         (Some(a), Some(b)) if b.0 > a.0 => (1, b),
         (Some(a), _) => (0, a),
         (None, Some(b)) => (1, b),
         (None, None) => return Err(MetaError::Unreadable(path.to_owned())),
     };
-    let GroupConstants { segment_size, format } = newest.constants;
-    if format != FORMAT || !newest.constants.layout().is_valid() {
-        return Err(MetaError::Unsupported { path: path.to_owned(), format, segment_size });
-    }
+    newest.format.level = level;
+    newest.format.check(path)?;
     Ok(Slots { newest, seq, slot, other_agrees })
 }
 

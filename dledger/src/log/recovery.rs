@@ -146,7 +146,7 @@ pub(crate) fn recover_offline(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Resu
 }
 
 fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Result<Recovered, RecoveryError> {
-    let layout = meta.constants.layout();
+    let layout = meta.format.layout();
     if meta.durable.index + 1 < meta.first.index {
         return Err(RecoveryError::Meta { dir: dir.to_owned(), durable: meta.durable.index, first: meta.first.index });
     }

@@ -12,7 +12,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -120,6 +120,8 @@ struct Shared {
     published: AtomicU64,
     /// See [`LogView::spared`].
     spared: AtomicU64,
+    /// See [`LogView::level`].
+    level: AtomicU32,
     spares: Arc<Spares>,
     inner: RwLock<Inner>,
     cold: Mutex<Cold>,
@@ -144,18 +146,18 @@ pub struct LogView {
 impl LogView {
     pub(super) fn new(
         dir: &Path,
-        layout: Layout,
-        first: FirstFrame,
+        meta: &Meta,
         segments: BTreeMap<LogPos, Arc<Segment>>,
         index: SparseIndex,
         published: LogPos,
         spares: Arc<Spares>,
     ) -> LogView {
-        let inner = RwLock::new(Inner { first, segments, index });
+        let inner = RwLock::new(Inner { first: meta.first, segments, index });
         LogView {
             shared: Arc::new(Shared {
                 dir: dir.to_owned(),
-                layout,
+                layout: meta.format.layout(),
+                level: AtomicU32::new(meta.format.level),
                 published: AtomicU64::new(published.0),
                 spared: AtomicU64::new(0),
                 spares,
@@ -169,14 +171,23 @@ impl LogView {
 
     /// The read side of a log that nobody writes.
     pub(crate) fn offline(dir: &Path, meta: &Meta, recovered: Recovered) -> io::Result<LogView> {
-        let layout = meta.constants.layout();
+        let layout = meta.format.layout();
         let segments = recovered
             .segments
             .into_iter()
             .map(|(base, file)| Ok((base, Arc::new(Segment::new(dir, base, &layout, file)?))))
             .collect::<io::Result<_>>()?;
         let end = recovered.tail.end();
-        Ok(LogView::new(dir, layout, meta.first, segments, recovered.index, end, Arc::default()))
+        Ok(LogView::new(dir, meta, segments, recovered.index, end, Arc::default()))
+    }
+
+    /// The level that both slots of the meta file hold on the disk. The applied state is never at a higher one.
+    pub fn level(&self) -> u32 {
+        self.shared.level.load(Ordering::Acquire)
+    }
+
+    pub(super) fn publish_level(&self, level: u32) {
+        self.shared.level.store(level, Ordering::Release);
     }
 
     pub(super) fn publish(&self, end: LogPos) {

@@ -70,13 +70,13 @@ impl LogWriter {
         recovered: Recovered,
         supply: SegmentSupply,
     ) -> io::Result<LogWriter> {
-        let layout = meta.constants.layout();
+        let layout = meta.format.layout();
         let Recovered { tail, index, segments, mend, tail_state, .. } = recovered;
         let segments: BTreeMap<LogPos, Arc<Segment>> = segments
             .into_iter()
             .map(|(base, file)| Ok((base, Arc::new(Segment::new(dir, base, &layout, file)?))))
             .collect::<io::Result<_>>()?;
-        let view = LogView::new(dir, layout, meta.first, segments.clone(), index, tail.end(), supply.spares());
+        let view = LogView::new(dir, &meta, segments.clone(), index, tail.end(), supply.spares());
         let mut writer = LogWriter {
             fs: fs.clone(),
             dir: dir.to_owned(),
@@ -263,7 +263,7 @@ impl LogWriter {
     /// Stores meta that came from outside.
     fn put_meta(&mut self, meta: &Meta, both_slots: bool) -> io::Result<()> {
         assert!(
-            meta.identity == self.meta.identity && meta.constants == self.meta.constants,
+            meta.identity == self.meta.identity && meta.format.layout() == self.layout,
             "meta of another replica: {:?}, here lives {:?}",
             meta.identity,
             self.meta.identity
@@ -279,6 +279,9 @@ impl LogWriter {
         // A job may have been made before the one that moved them.
         (meta.first, meta.installing) = (self.meta.first, self.meta.installing);
         meta.generation = meta.generation.max(self.meta.generation);
+        meta.format.level = meta.format.level.max(self.view.level());
+        // Rot in one slot must not let an older program in.
+        let both_slots = both_slots || meta.format.level > self.view.level();
         if !plant::on(Bug::CommitHintAhead) {
             meta.commit_hint = meta.commit_hint.min(self.durable.index);
         }
@@ -287,6 +290,7 @@ impl LogWriter {
         } else {
             self.meta_file.store(&meta)?;
         }
+        self.view.publish_level(meta.format.level);
         self.counters.meta_synced(if both_slots { 2 } else { 1 });
         self.meta = meta;
         Ok(())

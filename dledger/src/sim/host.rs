@@ -141,6 +141,12 @@ pub trait Host {
     /// What must not be.
     fn finish(&mut self, node: RaftId, machine: &Self::Machine, view: &LogView) -> Result<(), Violation>;
 
+    /// The level that a program needs to read this command.
+    fn level_of_command(&self, command: &[u8]) -> u32 {
+        let _ = command;
+        1
+    }
+
     /// How often things happened in the workload.
     fn counters(&self) -> Vec<(&'static str, u64)> {
         Vec::new()

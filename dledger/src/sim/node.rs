@@ -16,7 +16,7 @@ use super::snapshots::SimPull;
 use crate::apply::{Applier, FlushBy};
 use crate::fs::Fs;
 use crate::group::{ApplyTask, GroupCore, WriteTask};
-use crate::log::meta::{FORMAT, FirstFrame, GroupConstants, Identity, Member, Meta, MetaFile};
+use crate::log::meta::{FirstFrame, GroupFormat, Identity, Member, Meta, MetaFile};
 use crate::log::recovery::TailState;
 use crate::log::{Doubts, LogView, LogWriter};
 use crate::replica::{self, OpenError, OpenReplica, Replica, Supply};
@@ -75,6 +75,8 @@ pub(super) struct SimNode<H: Host> {
     pub(super) disk: SimFs,
     pub(super) store: H::Store,
     pub(super) clock: NodeClock,
+    /// The level of the installed program.
+    pub(super) program_level: u32,
     pub(super) live: Option<Live<H>>,
     /// Raised at each death: events of an earlier run are void.
     pub(super) run: u64,
@@ -115,9 +117,9 @@ impl<H: Host> SimNode<H> {
         let identity = Identity { cluster_id, group, replica: replica_uuid(seed, id), raft_id: id };
         let members =
             (1..=plan.birth as u64).map(|raft_id| Member { raft_id, replica: replica_uuid(seed, raft_id) }).collect();
-        let constants = GroupConstants { segment_size: plan.segment_size, format: FORMAT };
+        let format = GroupFormat { segment_size: plan.segment_size, level: plan.level };
         let born = if id <= plan.birth as u64 { replica::create } else { replica::join };
-        born(&fs, &PathBuf::from(DIR), identity, constants, members)
+        born(&fs, &PathBuf::from(DIR), identity, format, members)
             .map_err(|error| Violation::new("create", error.to_string()))?;
         let skew = rng.random_range(0..=2 * plan.clock_skew);
         let clock = NodeClock::new(super::clock::TRUE_RATE + skew - plan.clock_skew, 0);
@@ -126,6 +128,7 @@ impl<H: Host> SimNode<H> {
             disk,
             store: host.store(id, rng),
             clock,
+            program_level: plan.level,
             live: None,
             run: 0,
             boot: 0,

@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use super::faults::Fault;
 use crate::group::{Flush, GroupTuning};
 use crate::log::Layout;
+use crate::log::meta::LEVEL;
 
 /// Microseconds in a millisecond.
 pub(super) const MS: u64 = 1_000;
@@ -38,6 +39,8 @@ pub struct Plan {
     pub nodes: usize,
     /// Bytes of a log segment.
     pub segment_size: u64,
+    /// Level of the group and of all programs at the birth. Below [`LEVEL`], an operator upgrades during the faults.
+    pub level: u32,
     /// Limits and times of the group.
     pub tuning: GroupTuning,
     /// Whether limits and sizes were drawn to be awkward.
@@ -88,6 +91,7 @@ impl Plan {
             birth,
             nodes,
             segment_size: 64 << 10,
+            level: LEVEL,
             // Nobody is left behind, unless a plan says so.
             tuning: GroupTuning { lag_hold_bytes: u64::MAX, lag_hold: Duration::MAX, ..GroupTuning::default() },
             buggify: false,
@@ -162,6 +166,9 @@ impl Plan {
             clock_skew: if rng.random_bool(0.5) { 0 } else { rng.random_range(0..300_000) },
             ..Plan::calm(birth, nodes)
         };
+        if SmallRng::seed_from_u64(seed ^ 0x6c65_766c).random_ratio(1, 4) {
+            plan.level = LEVEL - 1;
+        }
         if is_async {
             plan.tuning.flush = Flush::Async;
             plan.lost_cache = birth == 3 && nodes == 3 && seed.is_multiple_of(2);

@@ -31,6 +31,8 @@ enum Command {
     Offset { consumer: u32, queue: u32, version: u64 },
     /// Records before this position are given up; `index` is that of the frame there.
     Truncate { index: u64, pos: u64 },
+    /// The group steps up.
+    Step { level: u32 },
 }
 
 impl Command {
@@ -41,6 +43,7 @@ impl Command {
             Command::Delete { queue, incarnation } => (2, [u64::from(queue), incarnation, 0]),
             Command::Offset { consumer, queue, version } => (3, [u64::from(consumer), u64::from(queue), version]),
             Command::Truncate { index, pos } => (4, [index, pos, 0]),
+            Command::Step { level } => (5, [u64::from(level), 0, 0]),
         };
         let mut out = BytesMut::with_capacity(COMMAND_LEN);
         out.put_u64_le(tag);
@@ -48,8 +51,12 @@ impl Command {
         out.freeze()
     }
 
-    fn decode(mut bytes: Bytes) -> Option<Command> {
-        if bytes.len() != COMMAND_LEN {
+    fn level_of_step(bytes: &[u8]) -> Option<u32> {
+        if let Command::Step { level } = Command::decode(bytes)? { Some(level) } else { None }
+    }
+
+    fn decode(mut bytes: impl Buf) -> Option<Command> {
+        if bytes.remaining() != COMMAND_LEN {
             return None;
         }
         let (tag, a, b, c) = (bytes.get_u64_le(), bytes.get_u64_le(), bytes.get_u64_le(), bytes.get_u64_le());
@@ -59,6 +66,7 @@ impl Command {
             2 => Command::Delete { queue: a as u32, incarnation: b },
             3 => Command::Offset { consumer: a as u32, queue: b as u32, version: c },
             4 => Command::Truncate { index: a, pos: b },
+            5 => Command::Step { level: a as u32 },
             _ => return None,
         })
     }

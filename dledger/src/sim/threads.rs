@@ -273,6 +273,8 @@ impl<H: Host> World<H> {
         let live = self.live(id);
         live.apply_busy = false;
         let task = live.rounds.pop_front().expect("a round is waiting");
+        self.check_levels(id, &task)?;
+        let live = self.live(id);
         let run = live.applier.run(&task);
         let at = match run {
             Ok(at) => at,

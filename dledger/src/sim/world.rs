@@ -13,7 +13,9 @@ use super::node::SimNode;
 use super::plan::{MS, Plan};
 use super::report::{Progress, SimConfig, Stats, mix};
 use super::rot::Rot;
+use super::upgrade::Upgrade;
 use crate::group::Outputs;
+use crate::log::meta::LEVEL;
 use crate::log::{FirstFrame, Layout};
 use crate::raft_loop::TICK;
 use crate::types::RaftId;
@@ -84,6 +86,8 @@ pub(super) enum Event {
     },
     Clients,
     Strike,
+    /// The operator of an upgrade does the next thing.
+    Upgrade,
     Cut {
         pairs: Vec<(RaftId, RaftId)>,
         ms: u64,
@@ -110,7 +114,12 @@ impl Event {
             | Event::Checkpoint { node, run, .. }
             | Event::Pull { node, run } => Some((*node, Some(*run))),
             Event::Arrive(parcel) => Some((parcel.to, None)),
-            Event::Start { .. } | Event::Clients | Event::Strike | Event::Cut { .. } | Event::Heal { .. } => None,
+            Event::Start { .. }
+            | Event::Clients
+            | Event::Strike
+            | Event::Upgrade
+            | Event::Cut { .. }
+            | Event::Heal { .. } => None,
         }
     }
 
@@ -132,6 +141,7 @@ impl Event {
             Event::ToldRemoved { node, by, .. } => ("told-removed", *node, *by),
             Event::Clients => ("clients", 0, 0),
             Event::Strike => ("strike", 0, 0),
+            Event::Upgrade => ("upgrade", 0, 0),
             Event::Cut { pairs, ms } => ("cut", pairs.len() as u64, *ms),
             Event::Heal { cut } => ("heal", *cut, 0),
         }
@@ -161,6 +171,7 @@ pub struct World<H: Host> {
     pub(super) print: bool,
     /// A byte that has gone bad and is not mended.
     pub(super) rot: Option<Rot>,
+    pub(super) upgrade: Upgrade,
     /// New leaders that are cut off at once.
     pub(super) storm: u32,
     /// Whether operations and faults go on.
@@ -201,6 +212,7 @@ impl<H: Host> World<H> {
             progress,
             print: config.print,
             rot: None,
+            upgrade: Upgrade::default(),
             storm: 0,
             clients_on: true,
             faults_on: true,
@@ -284,6 +296,9 @@ impl<H: Host> World<H> {
         }
         if self.plan.fault_gap > 0 {
             self.schedule(self.plan.fault_gap, Event::Strike);
+        }
+        if self.plan.level < LEVEL {
+            self.schedule(0, Event::Upgrade);
         }
         self.run_for(self.plan.duration)?;
         if self.plan.cut_at_end {
@@ -393,6 +408,7 @@ impl<H: Host> World<H> {
                 }
             }
             Event::Clients => self.clients()?,
+            Event::Upgrade => self.go_on_upgrading()?,
             Event::Strike => {
                 if self.faults_on {
                     self.strike()?;

@@ -13,7 +13,7 @@ use parking_lot::RwLock;
 use super::manifest::{MANIFEST_LEN_MAX, Manifest, ManifestFile, SnapshotId};
 use super::{FileRange, GIVE_DIR, MANIFEST_FILE, REQUEST_BYTES_MAX, REQUEST_RANGES_MAX, SNAP_DIR};
 use crate::fs::{File, Fs, OpenMode};
-use crate::log::meta::{FirstFrame, GroupConstants};
+use crate::log::meta::{FirstFrame, GroupFormat};
 use crate::log::view::{LogView, ViewError};
 use crate::plant::{self, Bug};
 use crate::seam::{CheckpointFile, Membership};
@@ -79,7 +79,6 @@ pub struct Giver {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     group: GroupId,
-    constants: GroupConstants,
     birth: Membership,
     view: LogView,
     given: RwLock<Option<Given>>,
@@ -87,16 +86,9 @@ pub struct Giver {
 
 impl Giver {
     /// Nothing is given yet. `dir` is the group's folder.
-    pub(crate) fn new(
-        fs: &Arc<dyn Fs>,
-        dir: &Path,
-        group: GroupId,
-        constants: GroupConstants,
-        birth: Membership,
-        view: LogView,
-    ) -> Giver {
+    pub(crate) fn new(fs: &Arc<dyn Fs>, dir: &Path, group: GroupId, birth: Membership, view: LogView) -> Giver {
         let given = RwLock::new(None);
-        Giver { fs: fs.clone(), dir: dir.join(SNAP_DIR).join(GIVE_DIR), group, constants, birth, view, given }
+        Giver { fs: fs.clone(), dir: dir.join(SNAP_DIR).join(GIVE_DIR), group, birth, view, given }
     }
 
     /// Folder of the checkpoint.
@@ -136,7 +128,8 @@ impl Giver {
         if at.index < first.index {
             return Err(GiveError::Range);
         }
-        let manifest = Manifest { group: self.group, constants: self.constants, first, tail: at, membership, files };
+        let format = GroupFormat { segment_size: self.view.layout().segment_size, level: self.view.level() };
+        let manifest = Manifest { group: self.group, format, first, tail: at, membership, files };
         let encoded = manifest.encode();
         if encoded.len() > MANIFEST_LEN_MAX {
             return Err(GiveError::TooLong { files: manifest.files.len(), len: encoded.len() });

@@ -37,7 +37,7 @@ pub(crate) fn move_in(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> io::Result<(
             fs.rename(&taken_log.join(&name), &log.join(&name))?;
         }
     }
-    let layout = meta.constants.layout();
+    let layout = meta.format.layout();
     let kept = layout.base_of(meta.first.pos)..=layout.base_of(meta.durable.pos);
     for name in fs.list(&log)? {
         let old = match name.strip_suffix(IDX_SUFFIX) {

@@ -8,7 +8,7 @@ use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 use uuid::Uuid;
 
 use crate::log::frame::{Layout, payload_crc};
-use crate::log::meta::{FORMAT, FirstFrame, GroupConstants, decode_frame_pos, encode_frame_pos};
+use crate::log::meta::{FirstFrame, GroupFormat, LEVEL, decode_frame_pos, encode_frame_pos};
 use crate::seam::{MemberInfo, Membership};
 use crate::types::{FramePos, GroupId, LogPos};
 
@@ -46,7 +46,7 @@ pub struct Manifest {
     /// The group.
     pub group: GroupId,
     /// What the group agreed on at birth.
-    pub constants: GroupConstants,
+    pub format: GroupFormat,
     /// Where the log begins.
     pub first: FirstFrame,
     /// Last frame that the state contains: index, term, next position and chain of the snapshot. The log in it ends here.
@@ -84,8 +84,8 @@ pub enum ManifestError {
     /// Something in it cannot be.
     #[error("the snapshot's manifest is malformed: {0}")]
     Malformed(&'static str),
-    /// It belongs to another group, or to one with other constants.
-    #[error("the snapshot is of another group, or of one with other constants")]
+    /// It belongs to another group, or to one with another segment size.
+    #[error("the snapshot is of another group, or of one with another segment size")]
     Foreign,
 }
 
@@ -102,7 +102,7 @@ impl Manifest {
         let (size, crc) = (encoded.len() as u64, payload_crc(&encoded));
         Manifest {
             group: self.group,
-            constants: self.constants,
+            format: self.format,
             first: self.first,
             tail: self.tail,
             membership: self.membership.clone(),
@@ -112,7 +112,7 @@ impl Manifest {
 
     /// Bases of the log segments in it, ascending.
     pub fn segments(&self) -> impl Iterator<Item = LogPos> + use<> {
-        let layout: Layout = self.constants.layout();
+        let layout: Layout = self.format.layout();
         let first = layout.base_of(self.first.pos).0;
         // An empty log has no segment.
         let end = if self.tail.index < self.first.index { first } else { layout.base_of(self.tail.pos).0 + 1 };
@@ -121,7 +121,7 @@ impl Manifest {
 
     /// Bytes of the segment with this base that count: up to its end, or to the end of the log.
     pub(crate) fn segment_len(&self, base: LogPos) -> u64 {
-        self.constants.segment_size.min(self.tail.end().0 - base.0)
+        self.format.segment_size.min(self.tail.end().0 - base.0)
     }
 
     /// Bytes to be pulled.
@@ -131,8 +131,12 @@ impl Manifest {
     }
 
     /// Checks that it belongs to this group.
-    pub(crate) fn check(&self, group: GroupId, constants: &GroupConstants) -> Result<(), ManifestError> {
-        if self.group == group && self.constants == *constants { Ok(()) } else { Err(ManifestError::Foreign) }
+    pub(crate) fn check(&self, group: GroupId, format: &GroupFormat) -> Result<(), ManifestError> {
+        if self.group == group && self.format.segment_size == format.segment_size {
+            Ok(())
+        } else {
+            Err(ManifestError::Foreign)
+        }
     }
 
     /// The form on the wire, of what is announced, and in `snap/take/manifest`.
@@ -141,8 +145,8 @@ impl Manifest {
         out.extend_from_slice(&MAGIC);
         out.put_u32_le(0);
         out.extend_from_slice(self.group.0.as_bytes());
-        out.put_u64_le(self.constants.segment_size);
-        out.put_u32_le(self.constants.format);
+        out.put_u64_le(self.format.segment_size);
+        out.put_u32_le(self.format.level);
         out.put_u64_le(self.first.index);
         out.put_u64_le(self.first.pos.0);
         out.put_u64_le(self.first.prev_term);
@@ -193,7 +197,7 @@ impl Manifest {
         let mut rest = &bytes[8..];
         let mut group = [0; 16];
         rest.copy_to_slice(&mut group);
-        let constants = GroupConstants { segment_size: rest.get_u64_le(), format: rest.get_u32_le() };
+        let format = GroupFormat { segment_size: rest.get_u64_le(), level: rest.get_u32_le() };
         let first = FirstFrame {
             index: rest.get_u64_le(),
             pos: LogPos(rest.get_u64_le()),
@@ -202,15 +206,18 @@ impl Manifest {
         };
         let tail = decode_frame_pos(&rest[..32]).ok_or(bad("last frame"))?;
         rest.advance(32);
-        if constants.format != FORMAT || !constants.layout().is_valid() {
-            return Err(bad("constants"));
+        if format.level > LEVEL {
+            return Err(ManifestError::Version);
+        }
+        if format.level == 0 || !format.layout().is_valid() {
+            return Err(bad("level or segment size"));
         }
         let fits = (1..COUNTER_END).contains(&first.index)
             && first.pos.0 < COUNTER_END
-            && first.pos == constants.layout().base_of(first.pos)
+            && first.pos == format.layout().base_of(first.pos)
             && tail.index >= first.index
             && tail.pos >= first.pos
-            && tail.end().0 - constants.layout().base_of(tail.pos).0 <= constants.segment_size;
+            && tail.end().0 - format.layout().base_of(tail.pos).0 <= format.segment_size;
         if !fits {
             return Err(bad("range of the log"));
         }
@@ -223,7 +230,7 @@ impl Manifest {
         if rest.has_remaining() {
             return Err(bad("bytes behind the last file"));
         }
-        Ok(Manifest { group: GroupId(Uuid::from_bytes(group)), constants, first, tail, membership, files })
+        Ok(Manifest { group: GroupId(Uuid::from_bytes(group)), format, first, tail, membership, files })
     }
 
     /// The raft-rs form of what is announced, which is all of its data.

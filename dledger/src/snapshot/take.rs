@@ -326,7 +326,7 @@ impl Files {
     /// Bytes of zeros that the last segment still needs behind the end of the log.
     fn missing_zeros(&self) -> Result<u64, PullError> {
         let Some(last) = self.items.last().filter(|item| item.crc.is_none()) else { return Ok(0) };
-        Ok(self.manifest.constants.segment_size.saturating_sub(self.len_of(last)?.max(last.size)))
+        Ok(self.manifest.format.segment_size.saturating_sub(self.len_of(last)?.max(last.size)))
     }
 
     fn len_of(&self, item: &Item) -> Result<u64, PullError> {
@@ -364,7 +364,7 @@ impl Files {
                     }
                 }
                 None => {
-                    let segment_size = self.manifest.constants.segment_size;
+                    let segment_size = self.manifest.format.segment_size;
                     if !plant::on(Bug::SnapshotLeavesHole) {
                         let sync =
                             |at: u64| if at.is_multiple_of(ZEROS_SYNC_BYTES) { file.sync_data() } else { Ok(()) };
@@ -428,7 +428,7 @@ impl Files {
 
     /// The log is wrong behind this position: in its segment, or at the beginning of the next.
     fn damaged_at(&mut self, pos: LogPos) -> Result<PullError, PullError> {
-        let layout = self.manifest.constants.layout();
+        let layout = self.manifest.format.layout();
         let base = layout.base_of(pos.min(self.manifest.tail.pos));
         for base in [base + layout.segment_size, base] {
             let path = segment_path(&self.dir, base);
@@ -471,7 +471,7 @@ fn keep_useful(fs: &Arc<dyn Fs>, take: &Path, manifest: &Manifest) -> Result<(),
     let exists = fs.try_exists(take).map_err(io_error(take))?;
     match read_manifest(fs, take) {
         Some(old) if old == *manifest => return Ok(()),
-        Some(old) if old.constants == manifest.constants && old.group == manifest.group => {
+        Some(old) if old.format.segment_size == manifest.format.segment_size && old.group == manifest.group => {
             let new: BTreeMap<&str, _> = manifest.files.iter().map(|file| (file.name.as_str(), file)).collect();
             for file in old.files.iter().filter(|file| new.get(file.name.as_str()) != Some(file)) {
                 let path = take.join(STATE_DIR).join(&file.name);

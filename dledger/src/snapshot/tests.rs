@@ -19,7 +19,7 @@ use crate::doorbell::{Doorbell, Inbox};
 use crate::fs::{Fs, OpenMode};
 use crate::group::PullOrder;
 use crate::log::frame::{Layout, make_header};
-use crate::log::meta::{FORMAT, GroupConstants, Identity, Member, MetaFile};
+use crate::log::meta::{GroupFormat, Identity, LEVEL, Member, MetaFile};
 use crate::log::recovery::recover;
 use crate::log::segment::{SegmentSupply, segment_path};
 use crate::log::writer::{FrameBytes, LogWriter, WriteJob};
@@ -32,7 +32,7 @@ use crate::types::{FrameKind, FramePos, GroupId};
 
 const DIR: &str = "/data/group";
 const GROUP: GroupId = GroupId(Uuid::from_u128(5));
-const CONSTANTS: GroupConstants = GroupConstants { segment_size: 16 << 10, format: FORMAT };
+const FORMAT: GroupFormat = GroupFormat { segment_size: 16 << 10, level: LEVEL };
 const LAYOUT: Layout = Layout { segment_size: 16 << 10 };
 
 /// A disk with a replica that has so many frames.
@@ -57,7 +57,7 @@ fn bed(raft_id: u64, frames: u64) -> Bed {
     let fs: Arc<dyn Fs> = Arc::new(disk.clone());
     let member = |raft_id| Member { raft_id, replica: Uuid::from_u128(u128::from(raft_id)) };
     let identity = Identity { cluster_id: Uuid::nil(), group: GROUP, replica: member(raft_id).replica, raft_id };
-    replica::create(&fs, Path::new(DIR), identity, CONSTANTS, (1..=3).map(member).collect()).unwrap();
+    replica::create(&fs, Path::new(DIR), identity, FORMAT, (1..=3).map(member).collect()).unwrap();
     let mut writer = open(&fs);
     write(&mut writer, frames);
     Bed { disk, fs, writer }
@@ -94,7 +94,7 @@ fn giver(bed: &mut Bed) -> (Giver, Manifest) {
     let view = bed.writer.view();
     let first = view.segment_starts()[1];
     bed.writer.remove_before(first).unwrap();
-    let giver = Giver::new(&bed.fs, Path::new(DIR), GROUP, CONSTANTS, Membership::default(), view);
+    let giver = Giver::new(&bed.fs, Path::new(DIR), GROUP, Membership::default(), view);
     giver.prepare().unwrap();
     let mut files = Vec::new();
     for (name, from, bytes) in state() {

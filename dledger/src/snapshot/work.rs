@@ -111,7 +111,7 @@ impl Turn {
 pub(crate) struct SnapshotWork {
     pub(crate) fs: Arc<dyn Fs>,
     pub(crate) dir: PathBuf,
-    /// Identity and constants of this replica.
+    /// Identity and format of this replica.
     pub(crate) meta: Meta,
     pub(crate) giver: Arc<Giver>,
     pub(crate) events: Inbox<LoopEvent>,

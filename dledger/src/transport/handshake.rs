@@ -6,7 +6,7 @@
 //! ```
 //! Over TLS all that is inside it. A wrong cluster, group, raft id or replica identity is refused in words: two nodes with one id, or a wiped disk
 //! under its old id, must never be heard. A replica that was removed from its group is told so, and not heard either; other
-//! groups of its node are. Later releases add fields to the two messages; the version changes only when that is not enough.
+//! groups of its node are. Later releases add fields to the two messages; the version stays, since older programs refuse any other.
 
 use std::io;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use super::{Certificate, Lane, Local, tls};
 use crate::log::frame::payload_crc;
+use crate::program::Program;
 use crate::types::{GroupId, RaftId};
 
 const MAGIC: [u8; 4] = *b"LMP\x01";
@@ -53,6 +54,11 @@ struct HelloRow {
     address: String,
     #[prost(message, repeated, tag = "5")]
     replicas: Vec<ReplicaRow>,
+    /// See [`Program::named`].
+    #[prost(uint32, tag = "6")]
+    level: u32,
+    #[prost(bytes = "vec", tag = "7")]
+    release: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -81,6 +87,7 @@ pub(crate) struct Hello {
     pub(super) run_id: Uuid,
     pub(super) address: String,
     pub(super) replicas: Vec<(GroupId, Uuid, RaftId)>,
+    pub(super) program: Program,
 }
 
 /// What an acceptor thinks of a dialer that it hears.
@@ -103,6 +110,7 @@ impl Hello {
             run_id: local.run_id,
             address: local.address.clone(),
             replicas: replicas.collect(),
+            program: Program::own(),
         }
     }
 
@@ -118,6 +126,8 @@ impl Hello {
             run_id: self.run_id.as_bytes().to_vec(),
             address: self.address.clone(),
             replicas: self.replicas.iter().map(row).collect(),
+            level: self.program.level.unwrap_or_default(),
+            release: self.program.release.clone().unwrap_or_default().into_bytes(),
         }
         .encode_to_vec();
         let mut out = BytesMut::with_capacity(FIXED_LEN + body.len() + 4);
@@ -147,6 +157,7 @@ impl Hello {
             cluster_id: uuid(&row.cluster_id)?,
             run_id: uuid(&row.run_id)?,
             address: row.address,
+            program: Program::named(row.level, &row.release),
             replicas,
         })
     }
@@ -356,6 +367,7 @@ mod tests {
             run_id: Uuid::from_u128(98),
             address: "b:2".to_owned(),
             replicas: vec![(GROUP, Uuid::from_u128(replica), raft_id)],
+            program: Program::named(2, b"0.2"),
         }
     }
 
@@ -386,9 +398,12 @@ mod tests {
     fn golden_bytes() {
         let hello = hello(1, 2, 22);
         let bytes = hello.encode();
-        assert_eq!(&bytes[..12], b"LMP\x01\x02\x00\x00\x00\x51\x00\x00\x00");
+        assert_eq!(&bytes[..12], b"LMP\x01\x02\x00\x00\x00\x58\x00\x00\x00");
         assert_eq!(&bytes[12..16], [0x12, 16, 0, 0], "lane 0 is not written, the cluster comes first");
-        assert_eq!(bytes.len(), 12 + 0x51 + 4);
+        assert_eq!(bytes.len(), 12 + 0x58 + 4);
+        let (first_release, added) = bytes[12..bytes.len() - 4].split_at(0x51);
+        assert_eq!(added, b"\x30\x02\x3a\x030.2");
+        assert_eq!(Hello::decode(first_release).unwrap().program, Program { level: Some(1), release: None });
         assert_eq!(Hello::decode(&bytes[12..bytes.len() - 4]), Ok(hello));
     }
 }

@@ -38,6 +38,10 @@ impl Incoming {
         self.from
     }
 
+    pub(super) fn hello(&self) -> &Hello {
+        &self.hello
+    }
+
     pub(super) fn lane(&self) -> Lane {
         if self.hello.lane == Lane::Control as u32 { Lane::Control } else { Lane::Bulk }
     }

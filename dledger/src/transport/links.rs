@@ -16,6 +16,7 @@ use super::outgoing::Outgoing;
 use super::poller::{Happened, Poller};
 use super::{Handover, Hello, LANES, Lane, Local, link};
 use crate::doorbell::{Doorbell, Inbox};
+use crate::program::Program;
 use crate::raft_loop::LoopEvent;
 use crate::seam::Membership;
 use crate::types::{GroupId, RaftId};
@@ -192,6 +193,19 @@ impl Links {
         for (_, said) in peer.lanes.iter().zip(&peer.news.said).filter(|(lane, _)| !lane.is_open()) {
             *said.lock() = Some(address.to_owned());
         }
+    }
+
+    /// The programs of the connected replicas of a group. A connection of an earlier run may still look open, so the lowest level counts.
+    pub(crate) fn programs(&self, group: GroupId) -> BTreeMap<RaftId, Program> {
+        let mut programs = BTreeMap::<RaftId, Program>::new();
+        for hello in self.incoming.values().map(Incoming::hello) {
+            for (_, _, id) in hello.replicas.iter().filter(|(of, _, _)| *of == group) {
+                if programs.get(id).is_none_or(|known| hello.program.level < known.level) {
+                    programs.insert(*id, hello.program.clone());
+                }
+            }
+        }
+        programs
     }
 
     /// Where a member is reached, as far as is known.

@@ -33,7 +33,7 @@ pub(super) fn disk_of(n: u64, segment_bytes: u64) -> SimFs {
     let (disk, born) = (SimFs::new(), meta(segment_bytes));
     let member = |raft_id| Member { raft_id, replica: Uuid::from_u128(100 + u128::from(raft_id)) };
     let identity = Identity { raft_id: n, replica: member(n).replica, ..born.identity };
-    replica::create(&fs_of(&disk), &folder(n), identity, born.constants, ALL.map(member).into()).unwrap();
+    replica::create(&fs_of(&disk), &folder(n), identity, born.format, ALL.map(member).into()).unwrap();
     disk
 }
 

@@ -11,7 +11,7 @@ use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::group::{
     ApplyTask, CheckpointOrder, Clock, GroupCore, GroupTuning, Outputs, ReadTicket, WriteTask,
 };
-use ledgermq_dledger::log::meta::{GroupConstants, Identity, Member};
+use ledgermq_dledger::log::meta::{GroupFormat, Identity, Member};
 use ledgermq_dledger::log::{LogView, LogWriter};
 use ledgermq_dledger::replica::{self, OpenReplica, Supply};
 use ledgermq_dledger::transport::codec::{self, PeerMessage};
@@ -63,6 +63,12 @@ impl Stamper for Plain {
         None
     }
     fn end(&mut self) {}
+    fn step_command(&self, level: u32) -> Option<Bytes> {
+        Some(format!("step {level}").into())
+    }
+    fn level_of_step(&self, command: &[u8]) -> Option<u32> {
+        str::from_utf8(command.strip_prefix(b"step ")?).ok()?.parse().ok()
+    }
 }
 
 #[derive(Default)]
@@ -124,8 +130,8 @@ impl One {
     pub(crate) fn born_on(fs: &Arc<dyn Fs>, dir: &Path, n: u64, tuning: &GroupTuning, supply: Supply) -> One {
         let member = |raft_id| Member { raft_id, replica: Uuid::from_u128(100 + u128::from(raft_id)) };
         let identity = Identity { cluster_id: CLUSTER, group: GROUP, replica: member(n).replica, raft_id: n };
-        let constants = GroupConstants { segment_size: 1 << 20, format: 1 };
-        replica::create(fs, &dir.join(n.to_string()), identity, constants, (1..=3).map(member).collect()).unwrap();
+        let format = GroupFormat { segment_size: 1 << 20, level: 1 };
+        replica::create(fs, &dir.join(n.to_string()), identity, format, (1..=3).map(member).collect()).unwrap();
         One::start_on(fs, dir, n, tuning, supply)
     }
 

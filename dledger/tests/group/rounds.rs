@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ledgermq_dledger::group::{ChangeError, CheckpointOrder, ElectionReason, GroupTuning, MemberChange};
-use ledgermq_dledger::log::{FirstFrame, GroupConstants};
+use ledgermq_dledger::log::{FirstFrame, GroupFormat};
 use ledgermq_dledger::snapshot::Manifest;
 use ledgermq_dledger::transport::codec::PeerMessage;
 use ledgermq_dledger::{MemberInfo, Outcome, Unfit};
@@ -306,7 +306,7 @@ fn a_checkpoint_that_is_given_no_more_is_dropped() {
 
     let manifest = Manifest {
         group: one.core.group(),
-        constants: GroupConstants { segment_size: 1 << 20, format: 1 },
+        format: GroupFormat { segment_size: 1 << 20, level: 1 },
         first: FirstFrame::ORIGIN,
         tail,
         membership: one.core.membership().clone(),

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ledgermq_dledger::fs::Fs;
-use ledgermq_dledger::log::meta::{GroupConstants, Identity, Member};
+use ledgermq_dledger::log::meta::{GroupFormat, Identity, Member};
 use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{GroupId, replica, salvage};
 use uuid::Uuid;
@@ -25,8 +25,8 @@ fn a_recovery_that_was_killed_can_be_repeated() {
     for changes in 0.. {
         let disk = SimFs::new();
         let fs: Arc<dyn Fs> = Arc::new(disk.clone());
-        let constants = GroupConstants { segment_size: 16 << 10, format: 1 };
-        replica::create(&fs, dir, identity, constants, (1..=3).map(member).collect()).unwrap();
+        let format = GroupFormat { segment_size: 16 << 10, level: 1 };
+        replica::create(&fs, dir, identity, format, (1..=3).map(member).collect()).unwrap();
         disk.power_off_after(changes);
         let done = recover(&fs).is_ok();
         disk.crash();

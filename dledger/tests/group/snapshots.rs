@@ -26,7 +26,7 @@ fn a_new_term_in_the_round_of_a_snapshot_names_the_old_state() {
     let (meta, view, term) = (from.writer.meta().clone(), from.view.clone(), from.term());
     let manifest = Manifest {
         group: meta.identity.group,
-        constants: meta.constants,
+        format: meta.format,
         first: FirstFrame::ORIGIN,
         tail: from.writer.tail(),
         membership: from.core.membership().clone(),

@@ -22,7 +22,7 @@ fn only_a_new_boot_after_answers_from_the_page_cache_is_a_reason_for_doubt() {
         let (fs, dir): (Arc<dyn Fs>, _) = (Arc::new(SimFs::new()), Path::new("/data/group"));
         let born = meta(SMALL);
         let members = (1..=3).map(|raft_id| Member { raft_id, replica: Uuid::from_u128(u128::from(raft_id) + 2) });
-        replica::create(&fs, dir, born.identity, born.constants, members.collect()).unwrap();
+        replica::create(&fs, dir, born.identity, born.format, members.collect()).unwrap();
         // The replica is dropped without a clean stop.
         let starts_in_doubt = |boot| {
             let params = OpenReplica {

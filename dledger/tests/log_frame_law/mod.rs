@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ledgermq_dledger::fs::{Fs, OpenMode};
 use ledgermq_dledger::log::segment::{LOG_DIR, SegmentSupply, segment_path};
 use ledgermq_dledger::log::{
-    GroupConstants, Header, Identity, Layout, LogWriter, Meta, MetaFile, Recovered, TailState, make_header, recover,
+    GroupFormat, Header, Identity, Layout, LogWriter, Meta, MetaFile, Recovered, TailState, make_header, recover,
 };
 use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{FrameKind, FramePos, GroupId, LogPos};
@@ -26,7 +26,7 @@ pub(crate) fn check(image: &[u8]) {
     let fs: Arc<dyn Fs> = Arc::new(SimFs::new());
     let dir = Path::new("/g");
     let identity = Identity { cluster_id: Uuid::nil(), group: GroupId(Uuid::nil()), replica: Uuid::nil(), raft_id: 1 };
-    let meta = Meta::new(identity, GroupConstants { segment_size: SEGMENT as u64, format: 1 }, Vec::new());
+    let meta = Meta::new(identity, GroupFormat { segment_size: SEGMENT as u64, level: 1 }, Vec::new());
     MetaFile::create(&fs, dir, &meta).unwrap();
     fs.create_dir_all(&dir.join(LOG_DIR)).unwrap();
     let mut log = image[..image.len().min(2 * SEGMENT)].to_vec();
@@ -42,7 +42,7 @@ pub(crate) fn check(image: &[u8]) {
         Err(error) => panic!("two small segments are never a hole longer than a job: {error}"),
     };
     assert_eq!(bytes(&fs, dir), log, "recovery changed a byte");
-    let layout = meta.constants.layout();
+    let layout = meta.format.layout();
     let supply = SegmentSupply::inline(&fs, dir, layout).unwrap();
     let recovered = recover(&fs, dir, &meta).unwrap();
     let writer = LogWriter::open(&fs, dir, meta_file, meta, recovered, supply).unwrap();

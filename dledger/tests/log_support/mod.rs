@@ -13,7 +13,7 @@ use ledgermq_dledger::fs::Fs;
 use ledgermq_dledger::log::frame::{Layout, blank_header};
 use ledgermq_dledger::log::segment::{SegmentSupply, segment_path};
 use ledgermq_dledger::log::{
-    FrameBytes, GroupConstants, Identity, LogWriter, Meta, MetaFile, RecoveryError, TailState, WriteJob, make_header,
+    FrameBytes, GroupFormat, Identity, LogWriter, Meta, MetaFile, RecoveryError, TailState, WriteJob, make_header,
     recover,
 };
 use ledgermq_dledger::sim::disk::SimFs;
@@ -30,7 +30,7 @@ pub fn meta(segment_size: u64) -> Meta {
         replica: Uuid::from_u128(3),
         raft_id: 1,
     };
-    Meta::new(identity, GroupConstants { segment_size, format: 1 }, Vec::new())
+    Meta::new(identity, GroupFormat { segment_size, level: 1 }, Vec::new())
 }
 
 /// A replica's folder.

@@ -4,6 +4,7 @@ mod delays;
 mod halves;
 mod once;
 mod pops;
+mod prunes;
 mod retention;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,9 +28,9 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 pub use self::retention::{LogExtent, LogLimits};
-use super::operations::{self, CLIENTS, GROUPS, POPPING, REWOUND, TOPICS, Wish};
+use super::operations::{self, CLIENTS, GROUPS, POPPING, REWOUND, TOPICS, TRANSIENT, Wish};
 use super::oracle::{Oracle, OracleTopic};
-use super::{keys, timers};
+use super::{keys, levels, timers};
 
 /// What a command counts against the queue, as in the broker.
 const COMMAND_SIZE_HINT: usize = 256;
@@ -105,6 +106,8 @@ pub struct BrokerHost {
     is_planned: bool,
     planners: BTreeMap<RaftId, Planner>,
     limits: LogLimits,
+    /// Draws for [`TRANSIENT`], apart from the world's.
+    prune_rng: SmallRng,
     /// Stands for virtual time 0.
     began: Instant,
     counters: BTreeMap<&'static str, u64>,
@@ -143,6 +146,7 @@ impl BrokerHost {
             is_planned: seed % 4 == 3,
             planners: BTreeMap::new(),
             limits: LogLimits::draw(plan.segment_size, rng),
+            prune_rng: SmallRng::seed_from_u64(seed ^ 0x0070_7275_6e65),
             began: Instant::now(),
             counters: BTreeMap::new(),
         }
@@ -259,7 +263,7 @@ impl BrokerHost {
             }
             Wish::Delete(topic) => Some(self.command(operations::delete(topic), Sent::Other)),
             Wish::Commit(topic) => self.commit(node, topic, GROUPS[0], 0),
-            Wish::Group => Some(self.command(operations::put_group(), Sent::Other)),
+            Wish::Group => Some(self.command(operations::put_group(REWOUND), Sent::Other)),
             Wish::Reset(topic) => self.rewind(node, topic, |_, end| (Command::ResetOffsets, end / 2)),
             Wish::CommitEnd(topic) => self.rewind(node, topic, |_, end| (Command::CommitOffsets, end)),
             Wish::TakeUp(topic) => self.rewind(node, topic, |reset, end| match reset {
@@ -348,6 +352,7 @@ impl BrokerHost {
         self.counters.insert("topic deletion", oracle.deletions);
         self.counters.insert("old messages given up", oracle.truncations);
         self.counters.insert("lock taken over", oracle.taken_over);
+        self.counters.insert("group pruned", oracle.groups.pruned);
         oracle.timers.count(&mut self.counters);
         oracle.pops.count(&mut self.counters);
         Ok(())
@@ -416,7 +421,7 @@ fn check_topic(
                 from += 1;
             }
         }
-        for group in GROUPS.into_iter().chain([REWOUND, POPPING]) {
+        for group in GROUPS.into_iter().chain([REWOUND, POPPING, TRANSIENT]) {
             let expected = topic.offsets.get(&(group.to_owned(), queue)).copied();
             let seen = tables.offset(group, there.key(), queue);
             let waits = tables.reset(group, there.key(), queue).is_some();
@@ -483,7 +488,7 @@ impl Host for BrokerHost {
         };
         self.planners.insert(place.node, Planner::new(waiting.clone()));
         self.waiting.insert(place.node, waiting);
-        let stamper = BrokerStamper::new(tables, operations::genesis(), self.payload_max);
+        let stamper = BrokerStamper::new(tables, operations::genesis(place.meta.format.level), self.payload_max);
         Ok((stamper.with_log(place.view.clone()), machine))
     }
 
@@ -503,6 +508,9 @@ impl Host for BrokerHost {
         if let Some(wish) = self.wishes.pop_front()
             && let Some(operation) = self.granted(&wish, node, now_ms)
         {
+            return operation;
+        }
+        if let Some(operation) = self.transient(node, now_ms) {
             return operation;
         }
         let topic = *TOPICS.choose(rng).expect("not empty");
@@ -582,8 +590,8 @@ impl Host for BrokerHost {
             }
         };
         let index = match (answer, sent) {
-            (Answer::Refused(_), sent) => {
-                self.count("refused");
+            (Answer::Refused(refusal), sent) => {
+                self.count(if refusal.remark.contains("needs level") { "refused for its level" } else { "refused" });
                 self.not_appended(&sent);
                 return Ok(None);
             }
@@ -690,12 +698,18 @@ impl Host for BrokerHost {
         timers::check(&oracle.timers, oracle.kept_pos, machine, view)
             .map_err(|reason| Violation::new("waits-once", format!("node {node}: {reason}")))?;
         check_locks(oracle, machine)
+            .and_then(|()| oracle.check_level(&machine.tables()))
+            .and_then(|()| oracle.groups.check(&machine.tables()))
             .map_err(|reason| Violation::new("state-follows-log", format!("node {node}: {reason}")))?;
         let more = machine.tables().topics().into_iter().find(|topic| !oracle.topics.contains_key(&**topic.name()));
         match more {
             Some(topic) => Err(wrong(topic.name(), "it is there, by the log it is not".to_owned())),
             None => Ok(()),
         }
+    }
+
+    fn level_of_command(&self, command: &[u8]) -> u32 {
+        levels::level_of_command(command)
     }
 
     fn counters(&self) -> Vec<(&'static str, u64)> {

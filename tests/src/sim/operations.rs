@@ -28,6 +28,8 @@ pub(super) const GROUPS: [&str; 2] = ["billing", "audit"];
 pub(super) const REWOUND: &str = "rewound";
 /// A group that pops, there from the start.
 pub(super) const POPPING: &str = "popping";
+/// A group that is pruned and made again. It consumes its retry topic only.
+pub(super) const TRANSIENT: &str = "transient";
 /// Clients that consume in order.
 pub(super) const CLIENTS: [&str; 3] = ["one", "two", "three"];
 /// Who decides over half messages.
@@ -82,14 +84,14 @@ pub enum Wish {
 }
 
 /// What every group is born with here.
-pub(super) fn genesis() -> Genesis {
+pub(super) fn genesis(level: u32) -> Genesis {
     let template = TopicSettings { perm: perm::ALL & !perm::PRIORITY, ..TopicSettings::plain(4) };
     Genesis {
         group_id: Bytes::from_static(&[1; 16]),
         cluster: "DefaultCluster".to_owned(),
         broker_name: "broker-a".to_owned(),
         segment_size: 64 << 10,
-        log_format: 1,
+        log_format: level,
         members: vec![Member {
             raft_id: 1,
             replica_id: Bytes::from_static(&[2; 16]),
@@ -188,10 +190,10 @@ pub(super) fn commit(group: &str, topic: &str, incarnation: u64, queue: u32, off
     Item::Command(Command::CommitOffsets(CommitOffsets { offsets: vec![commit] }))
 }
 
-/// The creation of [`REWOUND`].
-pub(super) fn put_group() -> Item {
+/// The creation of a group.
+pub(super) fn put_group(group: &str) -> Item {
     let settings = GroupSettings::standard();
-    let put = PutSubscriptionGroup { group: REWOUND.to_owned(), settings, replace: false };
+    let put = PutSubscriptionGroup { group: group.to_owned(), settings, replace: false };
     Item::Command(Command::PutSubscriptionGroup(put))
 }
 

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_broker::command::{Command, LockQueues, OffsetCommit, TopicSettings, UnlockQueues};
+use ledgermq_broker::tables::Tables;
 use ledgermq_dledger::log::LogView;
 use ledgermq_dledger::{Frame, FrameKind};
 use ledgermq_protocol::message::record::{RecordRef, Records};
 use ledgermq_protocol::names;
 
+use super::groups::OracleGroups;
 use super::operations::{ONCE, ONCE_WINDOW_MS, id_of};
 use super::pops::OraclePops;
 use super::timers::OracleTimers;
@@ -59,6 +61,8 @@ pub(super) struct Oracle {
     once: BTreeMap<u64, i64>,
     /// Messages that are handed out.
     pub(super) pops: OraclePops,
+    pub(super) groups: OracleGroups,
+    level: u32,
     last_store_ms: i64,
     /// Raft index of the last frame read.
     pub(super) read: u64,
@@ -99,8 +103,12 @@ impl Oracle {
     }
 
     fn command(&mut self, index: u64, command: Command) -> Result<(), String> {
+        self.groups.take(&command)?;
         match command {
+            Command::RaiseLevel(step) => self.level = self.level.max(step.level),
+            Command::PruneGroups(prune) => prune.groups.iter().try_for_each(|group| self.prune(group))?,
             Command::Genesis(genesis) => {
+                self.level = self.level.max(genesis.log_format);
                 for put in genesis.topics {
                     self.put(index, put.topic, &put.settings, put.replace);
                 }
@@ -175,7 +183,25 @@ impl Oracle {
             Command::AckMessages(ack) => self.pops.ack(&ack),
             Command::ChangeInvisibleTime(change) => self.pops.change(index, &change),
             Command::SetRequestMode(_) => {}
-            Command::PutSubscriptionGroup(_) | Command::DeleteSubscriptionGroup(_) => {}
+            Command::PutSubscriptionGroup(_) | Command::DeleteSubscriptionGroup(_) | Command::MarkGroups(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The level of a machine against the log.
+    pub(super) fn check_level(&self, tables: &Tables) -> Result<(), String> {
+        let level = tables.level();
+        if level == self.level { Ok(()) } else { Err(format!("the level is {level}, by the log {}", self.level)) }
+    }
+
+    /// The retry topic goes with its group, and must hold nothing that the group has yet to consume.
+    fn prune(&mut self, group: &str) -> Result<(), String> {
+        let Some(retry) = self.topics.remove(&names::retry_topic(group)) else { return Ok(()) };
+        for (queue, messages) in &retry.messages {
+            let consumed = retry.offsets.get(&(group.to_owned(), *queue)).map_or(0, |offset| *offset as usize);
+            if let Some(lost) = messages.iter().skip(consumed).find(|stored| stored.physical_offset >= self.kept_pos) {
+                return Err(format!("{group} is pruned before it has consumed message {}", lost.id));
+            }
         }
         Ok(())
     }

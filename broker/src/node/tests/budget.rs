@@ -17,7 +17,7 @@ use crate::replica::Replica;
 use crate::stamp::{Answer, SUBSCRIPTION_GROUPS_MAX};
 
 /// Creates groups `pod-N` until there are `count` groups.
-async fn fill(replica: &Replica, count: usize) {
+pub(super) async fn fill(replica: &Replica, count: usize) {
     let numbers: Vec<usize> = (replica.tables().group_count()..count).collect();
     let put =
         |n| PutSubscriptionGroup { group: format!("pod-{n}"), settings: GroupSettings::standard(), replace: false };

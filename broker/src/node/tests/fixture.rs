@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::BytesMut;
 use ledgermq_dledger::fs::Fs;
-use ledgermq_dledger::log::meta::FORMAT;
-use ledgermq_dledger::log::{GroupConstants, Identity as LogIdentity, Member as LogMember};
+use ledgermq_dledger::log::meta::LEVEL;
+use ledgermq_dledger::log::{GroupFormat, Identity as LogIdentity, Member as LogMember};
 use ledgermq_dledger::{FAULT_TIME_MAX, Fault, GroupId, replica};
 use ledgermq_protocol::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
 use ledgermq_protocol::json::Body;
@@ -127,10 +127,10 @@ fn create_replica(config: &BrokerConfig) {
     };
     let members =
         group.members.iter().map(|member| LogMember { raft_id: member.raft_id, replica: member.replica }).collect();
-    let constants = GroupConstants { segment_size: 64 << 20, format: FORMAT };
+    let format = GroupFormat { segment_size: 64 << 20, level: LEVEL };
     let fs: Arc<dyn Fs> = Arc::new(OsFs);
     std::fs::create_dir_all(&config.data_dir).unwrap();
-    replica::create(&fs, &config.data_dir.join(&group.name), identity, constants, members).unwrap();
+    replica::create(&fs, &config.data_dir.join(&group.name), identity, format, members).unwrap();
 }
 
 impl Cluster {

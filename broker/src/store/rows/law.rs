@@ -6,9 +6,9 @@ use prost::Message;
 use crate::store::rows::{
     AppliedRow, IndexSyncedRow, KeepRow, MembershipRow, RunRow, TopicRow, decode, dedup_key, dedup_value,
     half_check_key, half_value, lock_key, lock_value, mode_key, mode_value, offset_key, parse_dedup,
-    parse_half_check_key, parse_half_value, parse_lock, parse_mode, parse_offset_key, parse_pop, parse_queue_ends,
-    parse_queue_key, parse_timer_key, parse_timer_place, parse_timer_value, parse_u64, pop_key, pop_value, queue_ends,
-    queue_key, timer_key, timer_place_value, timer_value,
+    parse_half_check_key, parse_half_value, parse_level, parse_lock, parse_mode, parse_offset_key, parse_pop,
+    parse_queue_ends, parse_queue_key, parse_timer_key, parse_timer_place, parse_timer_value, parse_u64,
+    parse_unused_key, pop_key, pop_value, queue_ends, queue_key, timer_key, timer_place_value, timer_value, unused_key,
 };
 use crate::tables::Committed;
 
@@ -30,6 +30,12 @@ pub(crate) fn check(bytes: &[u8]) {
     if let Some(number) = parse_u64(bytes) {
         assert_eq!(number.to_be_bytes(), bytes);
         assert_eq!(Committed::from_bits(number).bits(), number);
+    }
+    if let Some(level) = parse_level(bytes) {
+        assert_eq!(level.to_be_bytes(), bytes);
+    }
+    if let Some(group) = parse_unused_key(bytes) {
+        assert_eq!(unused_key(group), bytes);
     }
     if let Some(timer) = parse_timer_key(bytes) {
         assert_eq!(timer_key(timer), bytes);

@@ -10,8 +10,8 @@ fn meta(term: u64, vote: RaftId) -> Meta {
         replica: Uuid::from_u128(3),
         raft_id: 4,
     };
-    let constants = GroupConstants { segment_size: 1 << 20, format: FORMAT };
-    Meta { term, vote, ..Meta::new(identity, constants, Vec::new()) }
+    let format = GroupFormat { segment_size: 1 << 20, level: LEVEL };
+    Meta { term, vote, ..Meta::new(identity, format, Vec::new()) }
 }
 
 fn born() -> (SimFs, Arc<dyn Fs>, MetaFile) {
@@ -113,10 +113,13 @@ fn a_foreign_or_unknown_file_is_refused() {
     file.store(&other).unwrap();
     assert!(matches!(MetaFile::open(&fs, Path::new("/a/b")), Err(MetaError::Mixed(_))));
     file.store(&other).unwrap();
-    other.constants.format = 2;
-    file.store(&other).unwrap();
-    file.store(&other).unwrap();
-    assert!(matches!(MetaFile::open(&fs, Path::new("/a/b")), Err(MetaError::Unsupported { format: 2, .. })));
+    other.format.level = LEVEL + 1;
+    for _slot in 0..2 {
+        file.store(&other).unwrap();
+        assert!(matches!(MetaFile::open(&fs, Path::new("/a/b")), Err(MetaError::Newer { .. })));
+    }
+    assert!(matches!(MetaFile::create(&fs, Path::new("/c"), &other), Err(MetaError::Newer { .. })));
+    assert!(!fs.try_exists(Path::new("/c")).unwrap());
 }
 
 #[test]

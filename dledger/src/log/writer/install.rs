@@ -17,11 +17,12 @@ impl LogWriter {
         let manifest = &staged.manifest;
         // The old log is what a crash before the switch finds.
         self.sync_segments()?;
-        assert!(manifest.constants == self.meta.constants, "a snapshot of another group");
+        assert!(manifest.format.layout() == self.layout, "a snapshot of another group");
         (self.tail, self.durable, self.stale_until) = (manifest.tail, manifest.tail, LogPos(0));
         self.hint_wanted = None;
         self.unsealed.clear();
         self.meta = Meta {
+            format: manifest.format,
             first: manifest.first,
             generation: self.meta.generation + 1,
             installing: true,

@@ -261,6 +261,7 @@ impl Shared {
         }
         match command {
             Command::Genesis => self.tables.genesis = true,
+            Command::Step { .. } => {}
             Command::Create { queue } => {
                 self.tables.queues.entry(queue).or_insert((index, 0));
             }

@@ -186,4 +186,12 @@ impl Stamper for QueueStamper {
     fn end(&mut self) {
         self.projection = None;
     }
+
+    fn step_command(&self, level: u32) -> Option<Bytes> {
+        Some(Command::Step { level }.encode())
+    }
+
+    fn level_of_step(&self, command: &[u8]) -> Option<u32> {
+        Command::level_of_step(command)
+    }
 }

@@ -174,6 +174,10 @@ impl Host for QueueHost {
         store.detach();
     }
 
+    fn level_of_command(&self, command: &[u8]) -> u32 {
+        super::Command::level_of_step(command).unwrap_or(1)
+    }
+
     fn forgive(&mut self) {
         self.acked.clear();
         self.newest.clear();

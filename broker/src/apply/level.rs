@@ -1,0 +1,39 @@
+//! The level of applied state.
+
+use ledgermq_dledger::ApplyError;
+use ledgermq_dledger::log::meta::LEVEL;
+
+use super::live::Live;
+use crate::command::{Command, FIRST_LEVEL, Genesis, RaiseLevel};
+use crate::plant::{self, Bug};
+use crate::tables::Effect;
+
+impl Live {
+    fn level(&self) -> u32 {
+        self.raised_level.unwrap_or(FIRST_LEVEL)
+    }
+
+    pub(super) fn raise_level(&mut self, level: u32) {
+        if level > self.level() {
+            self.raised_level = Some(level);
+            self.effects.push(Effect::LevelRaised(level));
+        }
+    }
+
+    /// Stops at a command above the state's level, and at a level above the program's.
+    pub(super) fn check_level(&self, index: u64, command: &Command) -> Result<(), ApplyError> {
+        let reason = match command {
+            Command::RaiseLevel(RaiseLevel { level }) | Command::Genesis(Genesis { log_format: level, .. })
+                if *level > LEVEL =>
+            {
+                format!("it begins level {level}, and this program runs level {LEVEL}: install the leader's release")
+            }
+            _ if command.level() > self.level() && !plant::on(Bug::LevelIgnored) => {
+                let (kind, needed, level) = (command.kind(), command.level(), self.level());
+                format!("its command of kind {kind} needs level {needed}, but the group is at level {level}")
+            }
+            _ => return Ok(()),
+        };
+        Err(ApplyError::Malformed { index, reason })
+    }
+}

@@ -1,0 +1,69 @@
+//! Commands about unused consumer groups. A mark says that nobody has used a group since a time.
+
+use ledgermq_protocol::names;
+use prost::Message;
+
+use super::{Command, CommandError, at_most};
+
+/// The level that brought these commands.
+pub const GROUP_USE_LEVEL: u32 = 2;
+
+/// Most groups in one of these commands.
+pub const GROUPS_PER_COMMAND_MAX: usize = 1_024;
+
+/// Sets or clears the marks of consumer groups. A group that does not exist is passed over.
+#[derive(Clone, PartialEq, Message)]
+pub struct MarkGroups {
+    /// The groups.
+    #[prost(string, repeated, tag = "1")]
+    pub groups: Vec<String>,
+    /// The new mark, ms since 1970; `None` for groups in use. The stamper raises it to the time of the entry.
+    #[prost(uint64, optional, tag = "2")]
+    pub unused_since_ms: Option<u64>,
+}
+
+/// Deletes consumer groups with their offsets, retry topics and dead-letter topics.
+#[derive(Clone, PartialEq, Message)]
+pub struct PruneGroups {
+    /// The groups. The stamper leaves out those that must stay, and apply deletes all others.
+    #[prost(string, repeated, tag = "1")]
+    pub groups: Vec<String>,
+    /// The latest mark that a deleted group may have, ms since 1970.
+    #[prost(uint64, tag = "2")]
+    pub cutoff_ms: u64,
+}
+
+pub(super) fn check_groups(groups: &[String]) -> Result<(), CommandError> {
+    at_most("consumer groups", groups.len(), GROUPS_PER_COMMAND_MAX)?;
+    Ok(groups.iter().try_for_each(|group| names::check_group(group))?)
+}
+
+impl Command {
+    /// Visits the consumer groups whose marks this command ends or replaces.
+    pub(crate) fn each_touched_group(&self, mut visit: impl FnMut(&str)) {
+        match self {
+            Command::CommitOffsets(commit) | Command::ResetOffsets(commit) | Command::TakeUpResets(commit) => {
+                commit.offsets.iter().for_each(|commit| visit(&commit.group));
+            }
+            Command::MarkGroups(MarkGroups { groups, .. }) | Command::PruneGroups(PruneGroups { groups, .. }) => {
+                groups.iter().for_each(|group| visit(group));
+            }
+            Command::AckMessages(ack) => ack.acks.iter().for_each(|ack| visit(&ack.group)),
+            Command::PutSubscriptionGroup(put) => visit(&put.group),
+            Command::DeleteSubscriptionGroup(delete) => visit(&delete.group),
+            Command::LockQueues(lock) => visit(&lock.group),
+            Command::UnlockQueues(unlock) => visit(&unlock.group),
+            Command::PopMessages(pop) => visit(&pop.group),
+            Command::ChangeInvisibleTime(change) => visit(&change.hand_out.group),
+            Command::SetRequestMode(set) => visit(&set.group),
+            Command::Genesis(_)
+            | Command::PutTopic(_)
+            | Command::DeleteTopic(_)
+            | Command::TruncatePrefix(_)
+            | Command::MoveTimers(_)
+            | Command::PutHalfTopic(_)
+            | Command::CheckHalves(_)
+            | Command::RaiseLevel(_) => {}
+        }
+    }
+}

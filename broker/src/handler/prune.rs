@@ -1,0 +1,127 @@
+//! LEDGER_PRUNE_GROUPS: lists the consumer groups that may be pruned, or deletes some of them.
+//!
+//! This handler checks what the stamper cannot see: members, recent requests, and retries that wait for their time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use ledgermq_dledger::Outcome;
+use ledgermq_protocol::json::Body;
+use ledgermq_protocol::message::properties::{self, name};
+use ledgermq_protocol::message::record::RecordRef;
+use ledgermq_protocol::names;
+use ledgermq_protocol::prune::{MAX_LISTED_GROUPS, PruneAnswer, PruneRequest};
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+
+use super::{body, from_disk, no_barrier};
+use crate::command::{Command, GROUP_USE_LEVEL, PruneGroups, TimerRef};
+use crate::delay::Delay;
+use crate::delay::moves::Waiting;
+use crate::replica::Replica;
+use crate::server::outbox::Responder;
+use crate::server::ticket::failed;
+use crate::stamp::{Answer, Refusal, check_level};
+use crate::store::KvError;
+
+/// Most delayed messages that one request reads.
+const TIMERS_READ_MAX: usize = 16_384;
+
+/// Answers on a confirmed leader.
+pub async fn prune(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+    let answer = responder.command(ResponseCode::SUCCESS);
+    if let Err(error) = replica.read_barrier().await {
+        return responder.send(no_barrier(answer, &error, replica.identity()));
+    }
+    responder.send(match list_or_delete(&replica, &request).await {
+        Ok(groups) => answer.with_body(groups.to_json()),
+        Err(failure) => failed(answer, failure, replica.identity()),
+    });
+}
+
+async fn list_or_delete(replica: &Arc<Replica>, request: &RemotingCommand) -> Result<PruneAnswer, Outcome<Answer>> {
+    let refused = |refusal| Outcome::Answered(Answer::Refused(refusal));
+    let tables = replica.tables();
+    check_level(tables, GROUP_USE_LEVEL).map_err(refused)?;
+    let PruneRequest { unused_for_ms, after, delete } = body(request).map_err(refused)?;
+    let cutoff_ms = replica.time_ms().saturating_sub(unused_for_ms);
+    let groups = if delete.is_empty() {
+        let page: Vec<_> =
+            tables.groups_after(&after, MAX_LISTED_GROUPS).iter().map(|(group, _)| group.to_string()).collect();
+        let unused = prunable(replica, page.clone(), cutoff_ms, u64::MAX).await.map_err(refused)?;
+        page.iter().map(|group| (group.clone(), unused.get(group).copied())).collect()
+    } else {
+        // The listing has looked further. A message that has come since then has ended the mark.
+        let due_until_ms = last_retry_due_ms(cutoff_ms);
+        let unused: Vec<_> =
+            prunable(replica, delete.clone(), cutoff_ms, due_until_ms).await.map_err(refused)?.into_keys().collect();
+        replica.call_for_groups(&unused, |groups| Command::PruneGroups(PruneGroups { groups, cutoff_ms })).await?;
+        delete.into_iter().filter(|group| tables.group(group).is_some()).map(|group| (group, None)).collect()
+    };
+    Ok(PruneAnswer { groups })
+}
+
+/// Those of `groups` that may go, with their marks.
+async fn prunable(
+    replica: &Arc<Replica>,
+    groups: Vec<String>,
+    cutoff_ms: u64,
+    due_until_ms: u64,
+) -> Result<BTreeMap<String, u64>, Refusal> {
+    let replica = Arc::clone(replica);
+    let search = move || {
+        let retries = WaitingRetries::find(&replica.waiting, due_until_ms)
+            .map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?;
+        let (tables, polling) = (replica.tables(), replica.polling_groups());
+        let judge = |group: String| {
+            let since_ms = tables.unused_since_ms(&group)?;
+            let is_used = replica.consumers.consumption(&group).is_some()
+                || polling.contains(&group)
+                || replica.last_uses.is_used_since(&group, since_ms);
+            let goes = !is_used && !retries.may_wait_for(&group, since_ms) && tables.is_prunable(&group, cutoff_ms);
+            goes.then_some((group, since_ms))
+        };
+        Ok(groups.into_iter().filter_map(judge).collect())
+    };
+    from_disk("a search for unused groups", search).await?
+}
+
+/// A consumer gives a message back before its group is marked, and the retry waits for the highest delay level at most.
+fn last_retry_due_ms(unused_since_ms: u64) -> u64 {
+    Delay::of_level(i64::MAX).due_ms(unused_since_ms)
+}
+
+/// The groups with retries that have not reached their retry topic yet.
+#[derive(Default)]
+struct WaitingRetries {
+    groups: BTreeSet<String>,
+    /// The due time at which the search gave up.
+    unknown_from_ms: Option<u64>,
+}
+
+impl WaitingRetries {
+    fn find(waiting: &Waiting, due_until_ms: u64) -> Result<Self, KvError> {
+        let (mut found, mut read) = (Self::default(), 0);
+        waiting.rows.each_due(TimerRef::default(), &mut |timer, place| {
+            if timer.due_ms > due_until_ms {
+                return ControlFlow::Break(());
+            }
+            read += 1;
+            let bytes = waiting.record(names::TIMER_TOPIC, place).filter(|_| read < TIMERS_READ_MAX);
+            let Some(record) = bytes.as_deref().and_then(|bytes| RecordRef::decode(bytes).ok()) else {
+                found.unknown_from_ms = Some(timer.due_ms);
+                return ControlFlow::Break(());
+            };
+            let group = properties::get(record.properties(), name::REAL_TOPIC).and_then(names::topic_group);
+            found.groups.extend(group.map(str::to_owned));
+            ControlFlow::Continue(())
+        })?;
+        Ok(found)
+    }
+
+    fn may_wait_for(&self, group: &str, unused_since_ms: u64) -> bool {
+        self.groups.contains(group)
+            || self.unknown_from_ms.is_some_and(|from_ms| from_ms <= last_retry_due_ms(unused_since_ms))
+    }
+}

@@ -1,0 +1,31 @@
+//! LEDGER_RAISE_LEVEL: the step to a higher level, for `ledgermq admin upgrade finish`.
+
+use std::sync::Arc;
+
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use serde::{Deserialize, Serialize};
+
+use super::raft_status::answer;
+use crate::replica::Replica;
+use crate::server::outbox::Responder;
+
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct Step {
+    level: u32,
+}
+
+/// Proposes the step, unless the group is at that level already.
+pub async fn raise_level(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+    let step: Step = match serde_json::from_slice(&request.body) {
+        Ok(step) => step,
+        Err(error) => return responder.refuse(ResponseCode::INVALID_PARAMETER, format!("not a step: {error}")),
+    };
+    if step.level != replica.tables().level()
+        && let Err(error) = replica.handle.raise_level(step.level).await
+    {
+        return responder.refuse(ResponseCode::INVALID_PARAMETER, error.to_string());
+    }
+    answer(responder, &step);
+}

@@ -1,0 +1,32 @@
+//! The check of a data folder's levels. It only reads, and runs before any group is opened: a refused start changes no file.
+
+use std::sync::Arc;
+
+use ledgermq_dledger::NodeError;
+use ledgermq_dledger::fs::{Fs, OsFs};
+use ledgermq_dledger::log::{MetaError, MetaFile};
+
+use super::StartError;
+use crate::config::BrokerConfig;
+use crate::store::RocksKv;
+
+/// Refuses a group of a newer release, and a state that is newer than its meta file.
+pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
+    let fs: Arc<dyn Fs> = Arc::new(OsFs);
+    for group in &config.groups {
+        let dir = config.data_dir.join(&group.name);
+        let meta = match MetaFile::peek(&fs, &dir) {
+            Ok(meta) => meta,
+            Err(error @ (MetaError::Newer { .. } | MetaError::Unsupported { .. })) => {
+                return Err(NodeError::Open(error.into()).into());
+            }
+            // Opening the group reports other faults.
+            Err(_) => continue,
+        };
+        let (path, meta_level) = (dir.join(format!("gen-{}", meta.generation)), meta.format.level);
+        if let Some(state_level) = RocksKv::peek_level(&path.join("kv")).filter(|level| *level > meta_level) {
+            return Err(StartError::MixedLevels { path, state_level, meta_level });
+        }
+    }
+    Ok(())
+}

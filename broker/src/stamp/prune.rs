@@ -1,0 +1,31 @@
+//! Which consumer groups a prune deletes. The leader decides it in log order: later sends depend on the topics that go.
+
+use ledgermq_protocol::names;
+
+use super::projection::Projection;
+use crate::command::PruneGroups;
+use crate::tables::Tables;
+
+/// Leaves out the groups that must stay, and drops the others from the projection.
+pub(super) fn retain_prunable(projection: &mut Projection, tables: &Tables, prune: &mut PruneGroups) {
+    prune.groups.retain(|group| {
+        let topics = [names::retry_topic(group), names::dlq_topic(group)];
+        // Applied state decides, so no entry in flight may touch the group or its topics.
+        let goes = projection.groups.get(group.as_str()).is_some_and(|last| *last <= tables.applied_index())
+            && topics.iter().all(|topic| is_applied(projection, tables, topic))
+            && tables.is_prunable(group, prune.cutoff_ms);
+        if goes {
+            projection.groups.remove(group.as_str());
+            topics.iter().for_each(|topic| projection.drop_topic(topic));
+        }
+        goes
+    });
+}
+
+/// Whether the tables show all messages that a topic will have.
+fn is_applied(projection: &Projection, tables: &Tables, topic: &str) -> bool {
+    let Some(projected) = projection.topics.get(topic) else { return true };
+    tables.topic(topic).is_some_and(|applied| {
+        applied.incarnation() == projected.incarnation && applied.messages() == projected.next.iter().sum::<u64>()
+    })
+}

@@ -1,0 +1,85 @@
+//! Since when consumer groups are unused, and which of them may be pruned.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ledgermq_protocol::names;
+
+use super::{GroupTopic, Tables, TopicKey};
+use crate::command::GroupSettings;
+
+/// Each consumer group is in exactly one of the two collections.
+#[derive(Debug, Default)]
+pub(super) struct GroupMarks {
+    unused_since_ms: BTreeMap<Arc<str>, u64>,
+    /// The leader looks at these every second. Abandoned groups cost it nothing.
+    unmarked: BTreeSet<Arc<str>>,
+}
+
+impl GroupMarks {
+    pub(super) fn set(&mut self, group: &Arc<str>, since_ms: Option<u64>) {
+        self.remove(group);
+        if let Some(since_ms) = since_ms {
+            self.unused_since_ms.insert(Arc::clone(group), since_ms);
+        } else {
+            self.unmarked.insert(Arc::clone(group));
+        }
+    }
+
+    pub(super) fn remove(&mut self, group: &str) {
+        self.unused_since_ms.remove(group);
+        self.unmarked.remove(group);
+    }
+}
+
+impl Tables {
+    /// The mark of a consumer group: since when it is unused, ms since 1970.
+    pub fn unused_since_ms(&self, group: &str) -> Option<u64> {
+        self.marks.read().unused_since_ms.get(group).copied()
+    }
+
+    /// All marks, by group.
+    pub fn group_marks(&self) -> BTreeMap<Arc<str>, u64> {
+        self.marks.read().unused_since_ms.clone()
+    }
+
+    /// The consumer groups without a mark, by name.
+    pub(crate) fn unmarked_groups(&self) -> Vec<Arc<str>> {
+        self.marks.read().unmarked.iter().cloned().collect()
+    }
+
+    /// Whether a group is unused since `cutoff_ms`, and has neither settings nor messages of its own.
+    pub(crate) fn is_prunable(&self, group: &str, cutoff_ms: u64) -> bool {
+        self.unused_since_ms(group).is_some_and(|since_ms| since_ms <= cutoff_ms)
+            && !names::is_system_group(group)
+            && !self.has_own_settings(group)
+            && !self.has_own_messages(group)
+            && !self.has_other_readers(group)
+    }
+
+    /// Another group would lose its offsets with the topics.
+    fn has_other_readers(&self, group: &str) -> bool {
+        let topics =
+            [names::retry_topic(group), names::dlq_topic(group)].into_iter().filter_map(|name| self.topic(&name));
+        topics
+            .flat_map(|topic| self.groups_of_topic(topic.key()))
+            .any(|reader| *reader != *group && !names::is_system_group(&reader))
+    }
+
+    fn has_own_settings(&self, group: &str) -> bool {
+        let first = GroupTopic { group: group.into(), topic: TopicKey { name: "".into(), incarnation: 0 } };
+        let has_mode = self.modes.read().range(first..).next().is_some_and(|(of, _)| *of.group == *group);
+        has_mode || self.group(group).is_some_and(|settings| *settings != GroupSettings::standard())
+    }
+
+    fn has_own_messages(&self, group: &str) -> bool {
+        let has_retries = self.topic(&names::retry_topic(group)).is_some_and(|topic| {
+            let done = |queue| self.offset(group, topic.key(), queue).unwrap_or(0).max(topic.min_offset(queue));
+            (0..topic.queue_count()).any(|queue| done(queue) < topic.next_offset(queue))
+        });
+        let has_dead_letters = self.topic(&names::dlq_topic(group)).is_some_and(|topic| {
+            (0..topic.queue_count()).any(|queue| topic.min_offset(queue) < topic.next_offset(queue))
+        });
+        has_retries || has_dead_letters || !self.pops.read().of_group(&group.into()).is_empty()
+    }
+}

@@ -1,0 +1,166 @@
+//! `ledgermq admin upgrade`: shows releases and levels, and steps all groups up (docs/upgrading.md).
+
+mod survey;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Subcommand;
+use ledgermq_client::Admin;
+use serde_json::json;
+
+use self::survey::Group;
+use super::Session;
+use super::members::{in_words, leader};
+use crate::terminal::{confirm, note, say, show_table};
+
+/// A node that has just started, or a new leader, needs a moment to connect.
+const HOLD_PATIENCE: Duration = Duration::from_secs(5);
+
+/// How long the step of one group may take.
+const STEP_PATIENCE: Duration = Duration::from_secs(30);
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum UpgradeCommand {
+    /// Raise all groups to the level of the new release. Older releases cannot run the cluster afterwards
+    Finish,
+}
+
+/// A step was proposed, and no leader has confirmed it.
+#[derive(Debug)]
+pub(super) struct Unconfirmed(anyhow::Error);
+
+impl fmt::Display for Unconfirmed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the step may still be committed, so keep the new release on all nodes: {:#}", self.0)
+    }
+}
+
+impl std::error::Error for Unconfirmed {}
+
+pub(super) async fn run(session: &Session, command: Option<UpgradeCommand>) -> Result<()> {
+    let groups = match command {
+        Some(UpgradeCommand::Finish) => finish(session).await?,
+        None => look(&session.admin).await?,
+    };
+    if session.json {
+        say(json!({ "groups": groups }));
+    } else {
+        show(&groups);
+    }
+    Ok(())
+}
+
+async fn look(admin: &Admin) -> Result<Vec<Group>> {
+    let (mut replicas, hosted) = super::raft::replicas(admin).await?;
+    // The name server may not list a group that has no leader.
+    replicas.extend(hosted.iter().map(|name| json!({ "brokerName": name })));
+    let groups = survey::groups(replicas);
+    ensure!(!groups.is_empty(), "the name server knows no broker: start the brokers, or check --namesrv");
+    Ok(groups)
+}
+
+/// The lowest level of the groups that answer.
+pub(super) async fn cluster_level(admin: &Admin) -> Result<u32> {
+    look(admin).await?.iter().filter_map(|group| group.level).min().context("no group tells its level")
+}
+
+/// Looks until every group is `good`, or the time is over.
+async fn look_until(admin: &Admin, patience: Duration, good: fn(&Group) -> bool) -> Result<Vec<Group>> {
+    let until = Instant::now() + patience;
+    loop {
+        let groups = look(admin).await?;
+        if groups.iter().all(good) || Instant::now() >= until {
+            return Ok(groups);
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// A group whose nodes are all down is unknown here, so the operator is told which groups are meant.
+fn names(groups: &[Group]) -> String {
+    groups.iter().map(|group| group.group.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+fn holds(groups: &[Group]) -> Vec<String> {
+    groups.iter().flat_map(|group| group.holds.iter().map(|hold| format!("{}: {hold}", group.group))).collect()
+}
+
+/// The groups, if nothing holds any of them back. One stepped group would close the way back for all of its nodes.
+async fn ready_groups(admin: &Admin) -> Result<Vec<Group>> {
+    let groups = look_until(admin, HOLD_PATIENCE, |group| group.holds.is_empty()).await?;
+    let holds = holds(&groups);
+    ensure!(holds.is_empty(), "the upgrade cannot be finished, and nothing was changed:\n  {}", holds.join("\n  "));
+    Ok(groups)
+}
+
+async fn finish(session: &Session) -> Result<Vec<Group>> {
+    let admin = &session.admin;
+    let groups = ready_groups(admin).await?;
+    let Some(level) = groups.iter().filter_map(|group| group.next_level).max() else { return Ok(groups) };
+    confirm(
+        format_args!("raise {} to level {level}, with no way back to an older release", names(&groups)),
+        session.yes,
+    )?;
+    // The operator may have taken minutes to answer.
+    for Group { group, next_level, .. } in ready_groups(admin).await? {
+        if next_level.is_some() {
+            let failed = || format!("{group} has not reached level {level}; run `ledgermq admin upgrade finish` again");
+            step(admin, &group, level).await.with_context(failed)?;
+            note(format_args!("{group} has stepped to level {level}"));
+        }
+    }
+    let groups = look_until(admin, STEP_PATIENCE, Group::is_settled).await;
+    groups.context("all groups have stepped up, but their levels cannot be shown")
+}
+
+async fn step(admin: &Admin, group: &str, level: u32) -> Result<()> {
+    let mut is_proposed = false;
+    let result = propose_until_applied(admin, group, level, &mut is_proposed).await;
+    result.map_err(|error| if is_proposed { Unconfirmed(error).into() } else { error })
+}
+
+/// A new leader may have replaced the entry, so the step is asked for again. A leader refuses it while one is under way.
+async fn propose_until_applied(admin: &Admin, group: &str, level: u32, is_proposed: &mut bool) -> Result<()> {
+    let until = Instant::now() + STEP_PATIENCE;
+    loop {
+        let (address, status) = leader(admin, group).await?;
+        if status["level"].as_u64() >= Some(level.into()) {
+            return Ok(());
+        }
+        let answer = admin.raise_level(&address, level).await;
+        *is_proposed |= answer.as_ref().err().is_none_or(|error| error.outcome_unknown());
+        if Instant::now() >= until {
+            answer.map_err(in_words)?;
+            bail!("the leader has not applied it within {} s", STEP_PATIENCE.as_secs());
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+fn show(groups: &[Group]) {
+    let number = |level: Option<u32>| level.map_or("-".to_owned(), |level| level.to_string());
+    let members = groups.iter().flat_map(|group| group.members.iter().map(move |member| (group, member)));
+    let rows = members.map(|(group, member)| {
+        vec![
+            group.group.clone(),
+            member.raft_id.to_string(),
+            number(member.level),
+            number(member.program_level),
+            member.release.as_deref().unwrap_or("-").to_owned(),
+            member.address.clone(),
+        ]
+    });
+    show_table(&["GROUP", "RAFT ID", "LEVEL", "PROGRAM LEVEL", "RELEASE", "ADDRESS"], &rows.collect::<Vec<_>>());
+    let holds = holds(groups);
+    match groups.iter().filter_map(|group| group.next_level).max() {
+        None => say(format_args!("\nAt the newest level, {}: {}.", number(groups[0].level), names(groups))),
+        Some(next) if holds.is_empty() => {
+            say(format_args!("\nAll nodes are ready for level {next}: run `ledgermq admin upgrade finish`."))
+        }
+        Some(next) => say(format_args!("\nLevel {next} is held back:\n  {}", holds.join("\n  "))),
+    }
+}

@@ -1,0 +1,130 @@
+//! The step of a group to a higher level (docs/upgrading.md).
+//!
+//! The leader proposes the step only while every member is connected and can read the level. Each replica stores the level in its
+//! meta file before it applies the step. So an older program never opens a state that it would misread.
+
+use std::collections::BTreeMap;
+
+use super::{ChangeError, GroupCore, GroupError, Outputs};
+use crate::entry::{self, Content};
+use crate::log::meta::LEVEL;
+use crate::plant::{self, Bug};
+use crate::program::Program;
+use crate::seam::Stamper;
+use crate::types::{FrameKind, RaftId};
+
+/// Room for the frame of a step, and for a blank in front of it.
+const STEP_ROOM_BYTES: usize = 256;
+
+/// Why the step is not proposed. Nothing has changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StepError {
+    /// The group takes no change at the moment.
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    /// The leader's program cannot raise the group to this level.
+    #[error("the leader cannot step to level {0}: its program works at levels 1 to {LEVEL}, and a level never falls")]
+    BadLevel(u32),
+    /// A member that is down may come back with an old program.
+    #[error("member {0} is not connected to the leader: start it, or remove it with `ledgermq admin raft remove`")]
+    Down(RaftId),
+    /// A member runs an older program.
+    #[error("member {id} runs level {level}: install the new release on its node")]
+    Old {
+        /// The member.
+        id: RaftId,
+        /// The level of its program.
+        level: u32,
+    },
+    /// A member has named a level that no release has.
+    #[error("member {0} reports an invalid level: install the release on its node again")]
+    Invalid(RaftId),
+    /// The log cannot grow.
+    #[error("the leader's disk has no room for more of the log: free some space")]
+    NoRoom,
+}
+
+impl<S: Stamper> GroupCore<S> {
+    /// Notes the programs of the peers that are connected now. Call it before each step, membership change and status.
+    pub fn set_programs(&mut self, programs: BTreeMap<RaftId, Program>) {
+        self.programs = programs;
+    }
+
+    /// Proposes the step to `level` and returns the index of its entry. Another leader may still replace the entry.
+    ///
+    /// # Errors
+    /// [`StepError`]: nothing was proposed.
+    pub fn raise_level(&mut self, level: u32) -> Result<u64, StepError> {
+        // The stored level is allowed: an asynchronous group can lose its step in a power cut, and keep the meta file.
+        let is_valid = level > 1 && (self.stored_level()..=LEVEL).contains(&level);
+        let command = self.stamper.step_command(level).filter(|_| is_valid).ok_or(StepError::BadLevel(level))?;
+        if let Some(hold) = self.step_holds(level).into_iter().next() {
+            return Err(hold);
+        }
+        let context = entry::context(FrameKind::Command, 0);
+        self.raft.propose(context.to_vec(), command.to_vec()).map_err(|_| ChangeError::UnderWay)?;
+        self.last_step = (self.raft.raft.term, self.last_index());
+        Ok(self.last_index())
+    }
+
+    /// Everything that holds the step to `level` back. Learners count like voters.
+    pub(super) fn step_holds(&self, level: u32) -> Vec<StepError> {
+        if let Err(error) = self.check_no_change() {
+            return vec![error.into()];
+        }
+        // The group's first command goes first.
+        if self.own_command.is_some() {
+            return vec![ChangeError::UnderWay.into()];
+        }
+        let no_room = (!self.has_room_for(self.queue_bytes + STEP_ROOM_BYTES)).then_some(StepError::NoRoom);
+        let hold = |id: RaftId| match self.programs.get(&id).filter(|_| self.is_there(id)).map(|program| program.level)
+        {
+            None if plant::on(Bug::StepSkipsAbsent) => None,
+            None => Some(StepError::Down(id)),
+            Some(None) => Some(StepError::Invalid(id)),
+            Some(Some(known)) => (known < level).then_some(StepError::Old { id, level: known }),
+        };
+        self.membership.ids().into_iter().filter(|id| *id != self.raft_id).filter_map(hold).chain(no_room).collect()
+    }
+
+    /// Whether this leader has proposed a step that is not applied. A leader serves only after it has applied earlier terms.
+    pub(super) fn is_stepping(&self) -> bool {
+        let (term, index) = self.last_step;
+        term == self.raft.raft.term && index > self.applied.index
+    }
+
+    /// Refuses a newcomer whose program would stop at the group's step.
+    pub(super) fn check_program(&self, id: RaftId) -> Result<(), ChangeError> {
+        let level = self.stored_level();
+        match self.programs.get(&id) {
+            Some(program) if program.level.unwrap_or(1) < level => Err(ChangeError::OldProgram { id, level }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a committed entry is a step that waits for the meta file. Orders that write once.
+    pub(super) fn awaits_level(&mut self, content: &Content, out: &mut Outputs<S>) -> Result<bool, GroupError> {
+        if content.kind != FrameKind::Command {
+            return Ok(false);
+        }
+        let Some(level) = self.stamper.level_of_step(&content.payload).filter(|level| *level > self.stored_level())
+        else {
+            return Ok(false);
+        };
+        if level > LEVEL {
+            return Err(GroupError::Level { group: self.group, level });
+        }
+        // The write must not pass a cut or a snapshot that is held back.
+        if self.meta.format.level < level && self.held.is_empty() {
+            tracing::info!(group = %self.group, level, "the group steps up: older programs cannot open this replica any more");
+            self.meta.format.level = level;
+            // The writer stores a new level in both slots. Asking for that here would hold heartbeats back, as a vote does.
+            self.store_meta(out, false);
+        }
+        Ok(!plant::on(Bug::StepBeforeMeta))
+    }
+
+    fn stored_level(&self) -> u32 {
+        self.raft.store().view().level()
+    }
+}

@@ -1,0 +1,56 @@
+//! What the log says of consumer groups: which exist, and since when they are unused.
+
+use std::collections::BTreeMap;
+
+use ledgermq_broker::command::Command;
+use ledgermq_broker::tables::Tables;
+
+/// The oracle's part for consumer groups.
+#[derive(Debug, Clone, Default)]
+pub(super) struct OracleGroups {
+    /// All groups, with their marks.
+    marks: BTreeMap<String, Option<u64>>,
+    pub(super) pruned: u64,
+}
+
+impl OracleGroups {
+    pub(super) fn take(&mut self, command: &Command) -> Result<(), String> {
+        match command {
+            Command::Genesis(genesis) => self.marks.extend(genesis.groups.iter().map(|put| (put.group.clone(), None))),
+            Command::PutSubscriptionGroup(put) => {
+                self.marks.insert(put.group.clone(), None);
+            }
+            Command::MarkGroups(mark) => mark.groups.iter().for_each(|group| self.mark(group, mark.unused_since_ms)),
+            Command::CommitOffsets(commit) => commit.offsets.iter().for_each(|commit| self.mark(&commit.group, None)),
+            Command::LockQueues(lock) => self.mark(&lock.group, None),
+            Command::UnlockQueues(unlock) => self.mark(&unlock.group, None),
+            Command::PopMessages(pop) => self.mark(&pop.group, None),
+            Command::AckMessages(ack) => ack.acks.iter().for_each(|ack| self.mark(&ack.group, None)),
+            Command::ChangeInvisibleTime(change) => self.mark(&change.hand_out.group, None),
+            Command::PruneGroups(prune) => {
+                for group in &prune.groups {
+                    let mark = self.marks.remove(group).flatten();
+                    if mark.is_none_or(|since_ms| since_ms > prune.cutoff_ms) {
+                        return Err(format!("{group} is pruned with mark {mark:?} and cutoff {}", prune.cutoff_ms));
+                    }
+                    self.pruned += 1;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn mark(&mut self, group: &str, since_ms: Option<u64>) {
+        if let Some(mark) = self.marks.get_mut(group) {
+            *mark = since_ms;
+        }
+    }
+
+    /// The groups of a machine against the log.
+    pub(super) fn check(&self, tables: &Tables) -> Result<(), String> {
+        let marks: BTreeMap<_, _> =
+            tables.groups().iter().map(|(group, _)| (group.to_string(), tables.unused_since_ms(group))).collect();
+        if marks == self.marks { Ok(()) } else { Err(format!("the groups are {marks:?}, by the log {:?}", self.marks)) }
+    }
+}

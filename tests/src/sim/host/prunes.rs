@@ -1,0 +1,40 @@
+//! A consumer group that comes, falls silent and is pruned. The commands are proposed at any level.
+
+use ledgermq_broker::command::{Command, MarkGroups, PruneGroups};
+use ledgermq_broker::stamp::{AutoCreate, BrokerStamper, Item};
+use ledgermq_dledger::RaftId;
+use ledgermq_dledger::sim::Operation;
+use ledgermq_protocol::names;
+use rand::Rng;
+
+use super::{BrokerHost, Sent};
+use crate::sim::operations::{self, GROUPS, POPPING, TRANSIENT};
+
+impl BrokerHost {
+    /// Sometimes the next event in the life of [`TRANSIENT`].
+    pub(super) fn transient(&mut self, node: RaftId, now_ms: u64) -> Option<Operation<BrokerStamper<u64>>> {
+        if !self.prune_rng.random_ratio(1, 20) {
+            return None;
+        }
+        let (tables, retry) = (self.tables.get(&node)?, names::retry_topic(TRANSIENT));
+        let mark = |unused_since_ms| {
+            let groups = [TRANSIENT, GROUPS[0], POPPING].map(str::to_owned).into();
+            Item::Command(Command::MarkGroups(MarkGroups { groups, unused_since_ms }))
+        };
+        let item = match self.prune_rng.random_range(0..10) {
+            0..3 => mark(Some(0)),
+            _ if tables.group(TRANSIENT).is_none() => operations::put_group(TRANSIENT),
+            3 => mark(None),
+            4 => return Some(Operation::Propose(self.send(&retry, 0, &[0], AutoCreate::Plain { queues: 1 }))),
+            5..7 => {
+                let topic = tables.topic(&retry)?;
+                operations::commit(TRANSIENT, &retry, topic.incarnation(), 0, topic.next_offset(0))
+            }
+            _ => {
+                let cutoff_ms = now_ms.saturating_sub(self.prune_rng.random_range(0..500));
+                Item::Command(Command::PruneGroups(PruneGroups { groups: vec![TRANSIENT.to_owned()], cutoff_ms }))
+            }
+        };
+        Some(self.command(item, Sent::Other))
+    }
+}

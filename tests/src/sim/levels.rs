@@ -1,0 +1,30 @@
+//! The commands that released programs know. The list is frozen: it must not follow the broker's own account.
+
+/// Kinds and versions that `5cd83a7` reads.
+const LEVEL_1: [(u16, u16); 19] = [
+    (1, 1),
+    (2, 1),
+    (2, 2),
+    (3, 1),
+    (4, 1),
+    (5, 1),
+    (6, 1),
+    (7, 1),
+    (8, 1),
+    (9, 1),
+    (10, 1),
+    (11, 1),
+    (12, 1),
+    (16, 1),
+    (17, 1),
+    (18, 1),
+    (19, 1),
+    (20, 1),
+    (21, 1),
+];
+
+/// The lowest level of a program that reads this command.
+pub(super) fn level_of_command(command: &[u8]) -> u32 {
+    let header = command.first_chunk().map(|&[a, b, c, d]| (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d])));
+    if header.is_some_and(|header| LEVEL_1.contains(&header)) { 1 } else { 2 }
+}
