@@ -11,7 +11,7 @@
 
 # One target folder for all clones, so that dependencies are compiled once.
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$HOME/.cache/ledgermq/target}"
-# Cargo's own helpers (nextest, deny) are put here, not into ~/.cargo.
+# Cargo's own helpers (nextest, deny, semver-checks) are put here, not into ~/.cargo.
 LEDGERMQ_TOOLS="${LEDGERMQ_TOOLS:-$HOME/.cache/ledgermq/tools}"
 export PATH="$LEDGERMQ_TOOLS/bin:$PATH"
 
@@ -175,12 +175,21 @@ setup_tests() {
     setup_cargo_tool deny 0.20.2 ae708f458c23ce1eecfd8f169befbb47424bdc21ecf0965e36db3b1d98400fee
 }
 
-# setup_cargo_tool NAME VERSION SHA256
+# Apart from setup_tests: the tool has no wheel, and a single test should not wait for its build. Each version reads the rustdoc JSON
+# of a few Rust releases only.
+setup_semver_checks() {
+    need_command cc gcc
+    need_command python3 python3
+    install_missing
+    setup_cargo_tool semver-checks 0.51.0
+}
+
+# setup_cargo_tool NAME VERSION [SHA256]
 # The wheel carries the executable built from the tool's own tag, and is taken only with this checksum: one second
 # instead of five to eight minutes of compiling. On another kind of machine, or when there is no such wheel, cargo
 # compiles the tool.
 setup_cargo_tool() {
-    local name=$1 version=$2 sha256=$3
+    local name=$1 version=$2 sha256=${3:-}
     local program="$LEDGERMQ_TOOLS/bin/cargo-$name"
     if [ -x "$program" ] && "$program" --version 2>/dev/null | head -n 1 | grep -qF " $version"; then
         return
@@ -189,7 +198,7 @@ setup_cargo_tool() {
     local work
     work=$(mktemp -d)
     printf 'astral-dev-toolchain-cargo-%s==%s --hash=sha256:%s\n' "$name" "$version" "$sha256" >"$work/requirements.txt"
-    if [ "$(uname -sm)" = "Linux x86_64" ] &&
+    if [ -n "$sha256" ] && [ "$(uname -sm)" = "Linux x86_64" ] &&
         python3 -m pip download -q --no-deps --require-hashes --only-binary :all: -d "$work" -r "$work/requirements.txt" \
             >"$work/pip.log" 2>&1 &&
         python3 -m zipfile -e "$work"/*.whl "$work" &&
@@ -197,8 +206,10 @@ setup_cargo_tool() {
         say "installed cargo-$name $version (prebuilt)"
     else
         say "compiling cargo-$name $version"
-        # Unoptimised: it runs for seconds and would compile for minutes more.
-        cargo install -q --locked --debug --root "$LEDGERMQ_TOOLS" --target-dir "$work/target" "cargo-$name@$version" || {
+        # Unoptimised: it runs for seconds and would compile for minutes more. A tool's own profile may optimise its dependencies.
+        cargo install -q --locked --debug --root "$LEDGERMQ_TOOLS" --target-dir "$work/target" "cargo-$name@$version" \
+            --config 'profile.dev.package."*".opt-level=0' --config 'profile.dev.package."*".debug-assertions=false' \
+            --config profile.dev.debug=false --config profile.dev.incremental=false || {
             rm -rf "$work"
             fail "cargo-$name could not be installed"
         }

@@ -16,7 +16,7 @@ cd "$(dirname "$0")/.." || exit
 . scripts/suite.sh
 
 quick=no drills=no hunts=0 names=()
-unset LEDGERMQ_SIM_PLANT LEDGERMQ_SCENARIO LEDGERMQ_PLANTED_BIN
+unset LEDGERMQ_SIM_PLANT LEDGERMQ_SCENARIO LEDGERMQ_PLANTED_BIN LEDGERMQ_RECORD_INTERFACES
 while [ "$#" -gt 0 ]; do
     case "$1" in
         --quick) quick=yes ;;
@@ -120,6 +120,7 @@ whole_run() {
     part "build" build_tests "$LEDGERMQ_BIN" || finish
     part "lints" lints
     part "documentation" documentation
+    part "client against the release" scripts/client-api.sh
     part "unit and property tests" nextest --profile units
     part "doctests" cargo test "${everything[@]}" --doc
     say "simulation seeds begin with $LEDGERMQ_SIM_FIRST_SEED"

@@ -1,0 +1,74 @@
+#!/usr/bin/env bash
+# Compares the crate `client` with the released one, together with the items of `protocol` that it exposes. Exit status 0 only if
+# cargo-semver-checks allows a minor release, no signature has changed, and the released examples compile.
+#
+#   scripts/client-api.sh            compares
+#   scripts/client-api.sh --record   packs the released sources into tests/data/interfaces, so that comparing needs no git history
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/setup.sh
+. scripts/release.sh
+
+archive=tests/data/interfaces/client-${RELEASED_COMMIT:0:7}.tar.gz
+case "$*" in
+    "") ;;
+    --record)
+        commit=$(release_commit "$RELEASED_COMMIT")
+        exec git archive -9 -o "$archive" "$commit" Cargo.{toml,lock} {client,protocol}/{Cargo.toml,src} client/examples
+        ;;
+    -h | --help)
+        usage scripts/client-api.sh
+        exit 0
+        ;;
+    *) fail "unknown option $* (see --help)" ;;
+esac
+[ -f "$archive" ] || fail "$archive is missing: run scripts/client-api.sh --record"
+setup_rust
+setup_semver_checks
+
+# Rustdoc's JSON needs RUSTC_BOOTSTRAP. Build scripts watch that variable, so it would spoil the common target folder.
+# shellcheck disable=SC2031 # The subshell of release_program does not run here.
+export RUSTC_BOOTSTRAP=1 CARGO_TARGET_DIR="$CARGO_TARGET_DIR/client-api" CARGO_PROFILE_DEV_DEBUG=false
+export RUSTDOCFLAGS="-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow"
+mkdir -p "$CARGO_TARGET_DIR"
+cache=$(realpath "$CARGO_TARGET_DIR")
+exec 9>"$cache/lock"
+flock 9
+released="$cache/released-$({ rustc --version && cat "$archive" scripts/client-api.*; } | sha256sum | cut -c 1-16)"
+
+# describe SOURCES FOLDER: makes FOLDER a user's package of the released examples, with the client and the locked dependencies of
+# SOURCES. Leaves the JSON of both crates there.
+describe() {
+    mkdir -p "$2"
+    ln -sfn "$released/source/client/examples" "$2/examples"
+    cp "$1/Cargo.lock" "$2"
+    cat >"$2/Cargo.toml" <<END
+package = { name = "released-examples", edition = "2024" }
+dependencies = { ledgermq-client = { path = '$1/client' }, tokio = { version = "1", features = ["macros", "rt-multi-thread"] } }
+[workspace]
+END
+    # Both clients write the same files, and cargo would take the rest of a failed run for fresh.
+    rm -rf "$cache/doc"
+    cargo doc --quiet --manifest-path "$2/Cargo.toml" --no-deps -p ledgermq-client -p ledgermq-protocol
+    mv "$cache"/doc/ledgermq_{client,protocol}.json "$2"
+}
+
+if [ ! -e "$released/complete" ]; then
+    mkdir -p "$released/source"
+    tar -xzf "$archive" -C "$released/source"
+    describe "$released/source" "$released/api"
+    python3 scripts/client-api.py prune "$released/api"
+    touch "$released/complete"
+fi
+describe "$PWD" "$cache/today"
+
+status=0
+for crate in client protocol; do
+    say "$crate:"
+    cargo semver-checks --release-type minor --baseline-rustdoc "$released/api/ledgermq_$crate.json" \
+        --current-rustdoc "$cache/today/ledgermq_$crate.json" || status=1
+done
+python3 scripts/client-api.py compare "$released/api" "$cache/today" || status=1
+cargo check --quiet --manifest-path "$cache/today/Cargo.toml" --examples || status=1
+[ "$status" -eq 0 ] || fail "programs written against the client of ${RELEASED_COMMIT:0:7} break: keep the old item beside the new one"
+say "the released examples compile"

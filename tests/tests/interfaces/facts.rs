@@ -1,0 +1,109 @@
+//! Reduces an output to the facts that programs rely on. Sentences and measured values are left out.
+
+use serde_json::Value;
+
+use super::record::{ANY, Facts, NEEDS};
+
+fn between<'a>(text: &'a str, open: &str, close: char) -> Option<&'a str> {
+    text.split_once(open)?.1.split(close).next()
+}
+
+pub(super) fn subcommands(help: &str) -> impl Iterator<Item = &str> {
+    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    lines.map_while(|line| line.split_whitespace().next()).filter(|name| *name != "help")
+}
+
+/// The options and arguments in the output of `command -h`.
+pub(super) fn of_help(command: &str, help: &str) -> Facts {
+    let mut facts = Facts::new();
+    let usage: Vec<&str> = between(help, "Usage: ", '\n').unwrap_or_default().split(' ').skip(1).collect();
+    let own_name: Vec<&str> = usage.iter().copied().take_while(|word| word.starts_with(char::is_alphabetic)).collect();
+    if !command.split(' ').skip(1).eq(own_name.iter().copied()) {
+        facts.insert(format!("means:{}", own_name.join("/")));
+    }
+    facts.extend(usage.iter().filter(|word| word.starts_with("--")).map(|option| format!("{NEEDS}{option}")));
+    let mut arguments = 0;
+    // Clap puts a long description on a line of its own.
+    for line in help.replace("\n          ", "  ").lines().filter(|line| line.starts_with("  ")).map(str::trim) {
+        let head = line.split("  ").next().unwrap();
+        let name = if head.starts_with(['<', '[']) {
+            arguments += 1;
+            let name = format!("arg{arguments}");
+            facts.extend(head.starts_with('<').then(|| format!("{NEEDS}{name}")));
+            facts.extend(head.ends_with("...").then(|| format!("{name}...")));
+            name
+        } else if let Some(long) = head.split(' ').find(|word| word.starts_with("--")) {
+            facts.extend(head.split_once(", ").map(|(short, _)| format!("{long}/{short}")));
+            format!("{long}{}", if head.contains(" <") { "=" } else { "" })
+        } else {
+            continue;
+        };
+        let bare = name.trim_end_matches('=');
+        let values = between(line, "[possible values: ", ']').into_iter().flat_map(|values| values.split(", "));
+        facts.extend(values.map(|value| format!("{bare}={value}")));
+        // A default with a space is a sentence.
+        let default = between(line, "[default: ", ']').filter(|value| !value.contains(' '));
+        facts.extend(default.map(|value| format!("{bare}:default={value}")));
+        facts.insert(name);
+    }
+    facts
+}
+
+/// Path and type of each leaf.
+pub(super) fn of_json(path: &str, value: &Value) -> Facts {
+    let kind = match value {
+        Value::Array(items) if !items.is_empty() => {
+            return items.iter().flat_map(|item| of_json(&format!("{path}[]"), item)).collect();
+        }
+        Value::Object(fields) if !fields.is_empty() => {
+            let path_of = |key: &str| format!("{path}.{}", key.replace(' ', "%20"));
+            return fields.iter().flat_map(|(key, field)| of_json(&path_of(key), field)).collect();
+        }
+        Value::Null | Value::Array(_) | Value::Object(_) => ANY,
+        Value::Bool(_) => ":bool",
+        Value::Number(number) if number.is_f64() => ":float",
+        Value::Number(_) => ":int",
+        Value::String(_) => ":string",
+    };
+    Facts::from([format!("{path}{kind}")])
+}
+
+/// The status, and the types and labels of metrics.
+pub(super) fn of_http(answer: &str) -> Facts {
+    let mut facts: Facts = between(answer, " ", ' ').map(|status| format!("status={status}")).into_iter().collect();
+    for line in answer.lines() {
+        if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
+            facts.insert(name_and_type.replace(' ', ":"));
+        } else if let Some(labels) = between(line, "{", '}').filter(|_| !line.starts_with('#')) {
+            let name = line.split('{').next().unwrap();
+            for (label, value) in labels.split(',').filter_map(|label| label.split_once('=')) {
+                let is_data = ["le", "broker_name"].contains(&label);
+                facts.insert(if is_data { format!("{name}{{{label}}}") } else { format!("{name}{{{label}={value}}}") });
+            }
+        }
+    }
+    facts
+}
+
+/// The metrics that Rust code gives to the `metrics` crate.
+pub(super) fn of_metric_macros(code: &str) -> Facts {
+    let metric = |line| Some(format!("{}:{}", between(line, "!(\"", '"')?, between(line, "metrics::", '!')?));
+    code.lines().filter_map(metric).collect()
+}
+
+/// The options in a script's `case` patterns, and the variables that it reads with a default or names in its help.
+pub(super) fn of_script(script: &str) -> Facts {
+    let mut facts = Facts::from(["exists".to_owned()]);
+    for (front, _) in script.lines().filter(|line| !line.contains('#')).filter_map(|line| line.split_once(')')) {
+        let patterns = front.rsplit(" in ").next().unwrap().split('|').map(str::trim);
+        facts.extend(patterns.filter(|it| it.starts_with('-') && !it.contains([' ', '*'])).map(str::to_owned));
+    }
+    let is_in_name = |letter: char| letter.is_ascii_uppercase() || letter == '_';
+    let read = script.split("${").filter_map(|rest| Some(rest.split_once(":-")?.0));
+    let help = script.lines().take_while(|line| line.starts_with('#'));
+    let named = help.flat_map(|line| line.split(|letter| !is_in_name(letter))).filter(|it| it.starts_with("LEDGERMQ_"));
+    // Colours are for people, like sentences.
+    let variables = read.chain(named).filter(|name| name.chars().all(is_in_name) && *name != "CARGO_TERM_COLOR");
+    facts.extend(variables.map(|name| format!("${name}")));
+    facts
+}

@@ -1,0 +1,114 @@
+//! A file of the record. A line at the margin is a probe or a comment. The indented words below a probe are facts of the release.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Result;
+use ledgermq_tests::cluster::await_that;
+
+pub(super) type Facts = BTreeSet<String>;
+
+/// Begins a fact that is a demand on the user. Today's program may have fewer of them, but no more.
+pub(super) const NEEDS: &str = "needs:";
+
+/// Ends the path of a JSON value whose type did not show.
+pub(super) const ANY: &str = ":any";
+
+const LINE_WIDTH: usize = 130;
+
+pub(super) fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/interfaces")
+}
+
+/// The sources of the release, while the record is being made.
+pub(super) fn released_sources() -> Option<PathBuf> {
+    std::env::var_os("LEDGERMQ_RECORD_INTERFACES").map(PathBuf::from)
+}
+
+pub(super) struct Record {
+    name: &'static str,
+    lines: Vec<(String, Facts)>,
+}
+
+impl Record {
+    pub(super) fn read(name: &'static str) -> Record {
+        let mut lines: Vec<(String, Facts)> = Vec::new();
+        for line in std::fs::read_to_string(folder().join(name)).unwrap().lines() {
+            match lines.last_mut() {
+                Some((_, facts)) if line.starts_with(' ') => facts.extend(line.split_whitespace().map(str::to_owned)),
+                _ => lines.push((line.to_owned(), Facts::new())),
+            }
+        }
+        Record { name, lines }
+    }
+
+    pub(super) fn add(&mut self, probe: &str) {
+        if self.lines.iter().all(|(line, _)| line != probe) {
+            self.lines.push((probe.to_owned(), Facts::new()));
+        }
+    }
+
+    /// Repeats each probe for up to `patience`, until it shows its facts. Writes the facts instead while the record is being made.
+    pub(super) fn check(&self, patience: Duration, observe: impl Fn(&str) -> Result<Facts>) {
+        if released_sources().is_some() {
+            return self.write(patience.min(Duration::from_millis(500)), observe);
+        }
+        for (probe, released) in self.lines.iter().filter(|(line, _)| is_probe(line)) {
+            assert!(!released.is_empty(), "{}: `{probe}` has no facts: run scripts/record-interfaces.sh", self.name);
+            let mut findings = BTreeSet::new();
+            let kept = await_that(probe, patience, || {
+                let finding =
+                    observe(probe).map_or_else(|error| format!("{error:#}"), |today| breaks(released, &today));
+                let is_kept = finding.is_empty();
+                findings.insert(finding);
+                Ok(is_kept)
+            });
+            assert!(kept.is_ok(), "{}: `{probe}` differs from the release: {findings:#?}", self.name);
+        }
+    }
+
+    /// No fact is known yet that a probe could wait for, so the cluster gets a `pause` before each.
+    fn write(&self, pause: Duration, observe: impl Fn(&str) -> Result<Facts>) {
+        let mut text = String::new();
+        for (line, _) in &self.lines {
+            text += line;
+            if is_probe(line) {
+                std::thread::sleep(pause);
+                let mut width = LINE_WIDTH;
+                for fact in observe(line).unwrap() {
+                    if width + fact.len() >= LINE_WIDTH {
+                        text += "\n   ";
+                        width = 0;
+                    }
+                    text += &format!(" {fact}");
+                    width += fact.len() + 1;
+                }
+            }
+            text.push('\n');
+        }
+        std::fs::write(folder().join(self.name), text).unwrap();
+    }
+}
+
+fn is_probe(line: &str) -> bool {
+    !line.is_empty() && !line.starts_with('#')
+}
+
+/// What a user of the release would stumble over; empty if nothing.
+fn breaks(released: &Facts, today: &Facts) -> String {
+    let has_path = |path| today.iter().filter_map(|it| it.strip_prefix(path)).any(|it| it.starts_with([':', '.', '[']));
+    let gone = released.difference(today);
+    let gone = gone.filter(|fact| !fact.starts_with(NEEDS) && !fact.strip_suffix(ANY).is_some_and(has_path));
+    let demands = today.difference(released).filter(|fact| fact.starts_with(NEEDS)).cloned();
+    gone.map(|fact| format!("lacks {fact}")).chain(demands).collect::<Vec<_>>().join(", ")
+}
+
+/// Would break: the worth of a green comparison.
+#[test]
+fn additions_pass_and_losses_do_not() {
+    let facts = |words: &str| words.split(' ').map(str::to_owned).collect::<Facts>();
+    let released = facts(".a:int .b:any needs:--old");
+    assert_eq!(breaks(&released, &facts(".a:int .b.c:int .d:int")), "");
+    assert_eq!(breaks(&released, &facts(".a:string .bc:any needs:--new")), "lacks .a:int, lacks .b:any, needs:--new");
+}
