@@ -92,6 +92,12 @@ fn hold(seeds: Range<u64>) {
     }
 }
 
+/// A paused follower finds the appends of two leaders in one round.
+#[test]
+fn entries_that_were_replaced_before_their_write_are_not_acknowledged() {
+    run(2_002_558).unwrap();
+}
+
 /// A failing seed could not be looked at again.
 #[test]
 fn a_seed_runs_the_same_way_twice() {

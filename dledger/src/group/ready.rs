@@ -135,8 +135,13 @@ impl<S: Stamper> GroupCore<S> {
         };
         // A leadership that ended since its messages were made: the entries of its appends may have been replaced above.
         let leads = self.raft.raft.state == StateRole::Leader;
-        let persisted_messages =
-            persisted_messages.into_iter().filter(|it| leads || it.get_msg_type() != MessageType::MsgAppend);
+        let last_term = self.raft.store().tail().term;
+        let persisted_messages = persisted_messages.into_iter().filter(|it| match it.get_msg_type() {
+            MessageType::MsgAppend => leads,
+            // A newer leader may have replaced the acknowledged entries in this round, before they were ever written.
+            MessageType::MsgAppendResponse => it.term >= last_term,
+            _ => true,
+        });
         self.note_commit_told(&messages);
         self.note_snapshots_sent(&messages);
         for message in messages {
