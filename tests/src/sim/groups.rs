@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use ledgermq_broker::command::Command;
 use ledgermq_broker::tables::Tables;
+use ledgermq_protocol::message::properties::{self, name};
+use ledgermq_protocol::message::record::RecordRef;
+use ledgermq_protocol::names;
 
 /// The oracle's part for consumer groups.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +42,15 @@ impl OracleGroups {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A message that waits for a group's topic clears the mark, also when it is carried.
+    pub(super) fn stored(&mut self, record: &RecordRef<'_>) {
+        if names::is_waiting_topic(record.topic())
+            && let Some(group) = properties::get(record.properties(), name::REAL_TOPIC).and_then(names::topic_group)
+        {
+            self.mark(group, None);
+        }
     }
 
     fn mark(&mut self, group: &str, since_ms: Option<u64>) {

@@ -510,7 +510,7 @@ impl Host for BrokerHost {
         {
             return operation;
         }
-        if let Some(operation) = self.transient(node, now_ms) {
+        if let Some(operation) = self.transient(node) {
             return operation;
         }
         let topic = *TOPICS.choose(rng).expect("not empty");

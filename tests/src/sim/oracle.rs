@@ -312,6 +312,7 @@ impl Oracle {
         }
         let stored = Stored { id, physical_offset: at, size: record.len() as u32, store_ms: self.last_store_ms };
         messages.push(stored);
+        self.groups.stored(record);
         Ok((id, (record.topic().to_owned(), topic.incarnation, queue, offset)))
     }
 }

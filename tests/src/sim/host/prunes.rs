@@ -12,7 +12,7 @@ use crate::sim::operations::{self, GROUPS, POPPING, TRANSIENT};
 
 impl BrokerHost {
     /// Sometimes the next event in the life of [`TRANSIENT`].
-    pub(super) fn transient(&mut self, node: RaftId, now_ms: u64) -> Option<Operation<BrokerStamper<u64>>> {
+    pub(super) fn transient(&mut self, node: RaftId) -> Option<Operation<BrokerStamper<u64>>> {
         if !self.prune_rng.random_ratio(1, 20) {
             return None;
         }
@@ -31,7 +31,8 @@ impl BrokerHost {
                 operations::commit(TRANSIENT, &retry, topic.incarnation(), 0, topic.next_offset(0))
             }
             _ => {
-                let cutoff_ms = now_ms.saturating_sub(self.prune_rng.random_range(0..500));
+                // A fresh mark lies on either side of the cutoff.
+                let cutoff_ms = (tables.last_store_ms() + 400).saturating_sub(self.prune_rng.random_range(0..500));
                 Item::Command(Command::PruneGroups(PruneGroups { groups: vec![TRANSIENT.to_owned()], cutoff_ms }))
             }
         };
