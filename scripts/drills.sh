@@ -14,6 +14,7 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 . scripts/setup.sh
 . scripts/suite.sh
+. scripts/release.sh
 
 times=2 anew=no names=()
 while [ "$#" -gt 0 ]; do
@@ -43,7 +44,7 @@ digest_of_sources() {
 # The chosen drills that have not passed yet, each as executable and name.
 left() { grep -vxFf <(results passed "$log") "$work/chosen"; }
 
-unset LEDGERMQ_SIM_PLANT LEDGERMQ_SIM_SEEDS LEDGERMQ_SCENARIO
+unset LEDGERMQ_SIM_PLANT LEDGERMQ_SIM_SEEDS LEDGERMQ_SCENARIO LEDGERMQ_RELEASED_BIN
 make_work_folder
 use_fresh_seeds
 setup_tests
@@ -63,6 +64,8 @@ cargo nextest list "${everything[@]}" --run-ignored only --message-format onelin
 
 say "$(left | wc -l) of $(wc -l <"$work/chosen") drills are left; their output goes to $log"
 filter=$(left | awk '{ printf "%s(binary_id(=%s) & test(=%s))", (NR > 1 ? " | " : ""), $1, $2 }')
+# A drill would build the released program by itself, but within its own time limit.
+if [[ "$filter" == *rolling_upgrade::* ]]; then release_program "$RELEASED_COMMIT" >/dev/null || exit; fi
 if [ -n "$filter" ]; then
     nextest --profile drills --run-ignored only -E "$filter" 2>&1 | tee -i -a "$log" |
         (trap '' INT && grep --line-buffered -E '^[ A-Z0-9]{12} \[|^error')

@@ -114,6 +114,8 @@ struct ClusterFile {
 #[derive(Debug)]
 pub struct Cluster {
     dir: PathBuf,
+    /// The program of the supervisor.
+    program: PathBuf,
     dev: Child,
     namesrv: String,
     base_port: u16,
@@ -131,7 +133,12 @@ impl Cluster {
 
     /// The same with other options of `ledgermq dev`.
     pub fn start_with(options: &[&str]) -> Result<Cluster> {
-        Cluster::start_as(alone::share()?, options)
+        Cluster::start_of(&program::ledgermq()?, options)
+    }
+
+    /// The same with another `ledgermq`, such as that of an earlier release.
+    pub fn start_of(ledgermq: &Path, options: &[&str]) -> Result<Cluster> {
+        Cluster::start_as(alone::share()?, ledgermq, options)
     }
 
     /// The same once no other test runs a cluster: for what measures time.
@@ -141,12 +148,12 @@ impl Cluster {
 
     /// The same with other options of `ledgermq dev`.
     pub fn start_alone_with(options: &[&str]) -> Result<Cluster> {
-        Cluster::start_as(alone::hold()?, options)
+        Cluster::start_as(alone::hold()?, &program::ledgermq()?, options)
     }
 
-    fn start_as(alone: Alone, options: &[&str]) -> Result<Cluster> {
+    fn start_as(alone: Alone, ledgermq: &Path, options: &[&str]) -> Result<Cluster> {
         let folder = tempfile::Builder::new().prefix("ledgermq-test-").tempdir()?;
-        let mut cluster = Cluster::start_in_with(folder.path(), options)?;
+        let mut cluster = Cluster::spawn(ledgermq, folder.path(), options)?;
         cluster._folder = Some(folder);
         cluster._alone = Some(alone);
         Ok(cluster)
@@ -159,14 +166,15 @@ impl Cluster {
 
     /// The same with other options of `ledgermq dev`.
     pub fn start_in_with(dir: &Path, options: &[&str]) -> Result<Cluster> {
+        Cluster::spawn(&program::ledgermq()?, dir, options)
+    }
+
+    fn spawn(ledgermq: &Path, dir: &Path, options: &[&str]) -> Result<Cluster> {
         let (base_port, ports) = claim_ports()?;
-        program::require("setpriv", "util-linux")?;
         let log = File::options().create(true).append(true).open(dir.join("dev.log"))?;
         // A file left by an earlier run of this folder would be taken for the new cluster's.
         let _ = std::fs::remove_file(dir.join("cluster.json"));
-        let dev = Command::new("setpriv")
-            .args(["--pdeathsig", "KILL", "--"])
-            .arg(program::ledgermq()?)
+        let dev = program::tied(ledgermq)?
             // Next to each node's config: what a drill says of the machine's boot. Not there: the machine's own.
             .env("LEDGERMQ_BOOT_ID_FILE", "../boot-id")
             .args(["dev", "--base-port", &base_port.to_string()])
@@ -181,6 +189,7 @@ impl Cluster {
             .context("cannot start ledgermq dev")?;
         let mut cluster = Cluster {
             dir: dir.to_owned(),
+            program: ledgermq.to_owned(),
             dev,
             namesrv: String::new(),
             base_port,
@@ -217,15 +226,26 @@ impl Cluster {
 
     /// One figure of a node's health page.
     pub fn figure(&self, node: u64, name: &str) -> Result<u64> {
+        Ok(self.figures(node, name)?[0])
+    }
+
+    /// The sum of a figure over all groups of all nodes.
+    pub fn total(&self, name: &str) -> Result<u64> {
+        self.nodes()?.iter().map(|node| Ok(self.figures(node.id, name)?.iter().sum::<u64>())).sum()
+    }
+
+    /// The figures of a node whose lines begin with `name`; at least one.
+    fn figures(&self, node: u64, name: &str) -> Result<Vec<u64>> {
         let http = self.node(node)?.http;
         let mut stream = std::net::TcpStream::connect(&http)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         write!(stream, "GET /metrics HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n")?;
         let mut text = String::new();
         stream.read_to_string(&mut text)?;
-        let line = text.lines().find(|line| line.starts_with(name));
-        let value = line.and_then(|line| line.rsplit(' ').next()).and_then(|value| value.parse().ok());
-        value.with_context(|| format!("no {name} in {text}"))
+        let lines = text.lines().filter(|line| line.starts_with(name));
+        let values: Vec<u64> = lines.map_while(|line| line.rsplit(' ').next()?.parse().ok()).collect();
+        ensure!(!values.is_empty(), "no {name} in {text}");
+        Ok(values)
     }
 
     /// A bound on time, [stretched](Gauge::stretch) by the stalls of this machine since the cluster started.
@@ -317,7 +337,7 @@ impl Cluster {
 
     /// Starts a name server that does not run.
     pub fn restart_namesrv(&self, n: usize) -> Result<()> {
-        let mut command = Command::new(program::ledgermq()?);
+        let mut command = Command::new(&self.program);
         let command = command.args(["dev", "restart-namesrv", &n.to_string(), "--dir"]).arg(&self.dir);
         let output = program::output(command)?;
         ensure!(output.status.success(), "cannot restart name server {n}: {}", program::words(&output));
@@ -366,6 +386,13 @@ impl Cluster {
         self.await_end(&node)
     }
 
+    /// SIGTERM to a node, and waits until its process is gone.
+    pub fn terminate(&self, id: u64) -> Result<()> {
+        let node = self.node(id)?;
+        signal(node.pid, Signal::TERM)?;
+        self.await_end(&node)
+    }
+
     /// `kill -9` of the leader. Another one leads, and the dead node runs again, when this returns.
     pub fn fail_over(&self) -> Result<()> {
         let dead = self.await_leader(None)?;
@@ -389,7 +416,7 @@ impl Cluster {
 
     /// Tries to start a node that does not run, and says how that ended.
     pub fn restart_output(&self, id: u64) -> Result<Output> {
-        let mut command = Command::new(program::ledgermq()?);
+        let mut command = Command::new(&self.program);
         program::output(command.args(["dev", "restart-node", &id.to_string(), "--dir"]).arg(&self.dir))
     }
 
@@ -461,7 +488,7 @@ pub fn leader_address(namesrv: &str) -> Result<String> {
     leading_address(namesrv, GROUP)
 }
 
-fn leading_address(namesrv: &str, broker: &str) -> Result<String> {
+pub(crate) fn leading_address(namesrv: &str, broker: &str) -> Result<String> {
     let info = cluster_info(namesrv)?;
     let address = &info["brokerAddrTable"][broker]["brokerAddrs"]["0"];
     Ok(address.as_str().with_context(|| format!("{broker} has no broker 0 in {info}"))?.to_owned())

@@ -1,7 +1,7 @@
 //! The programs that tests run: the built `ledgermq`, and tools of the machine. A missing one fails the test with a
 //! sentence; nothing is skipped.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 
@@ -18,6 +18,24 @@ pub fn ledgermq() -> Result<PathBuf> {
 /// An executable with planted bugs: `LEDGERMQ_PLANTED_BIN`, where [`ledgermq`] has none.
 pub fn planted() -> Result<PathBuf> {
     std::env::var_os("LEDGERMQ_PLANTED_BIN").map_or_else(ledgermq, |path| Ok(path.into()))
+}
+
+/// The executable of an earlier release: `LEDGERMQ_RELEASED_BIN`, or that of the released commit, built first if it is missing.
+pub fn released() -> Result<PathBuf> {
+    const BUILD: &str = ". scripts/setup.sh && . scripts/release.sh && release_program $RELEASED_COMMIT";
+    if let Some(path) = std::env::var_os("LEDGERMQ_RELEASED_BIN") {
+        return Ok(path.into());
+    }
+    let built = run(Command::new("bash").args(["-c", BUILD]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")))?;
+    Ok(String::from_utf8(built.stdout)?.trim_end().into())
+}
+
+/// A command whose process dies with the thread that starts it.
+pub fn tied(program: &Path) -> Result<Command> {
+    require("setpriv", "util-linux")?;
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+    Ok(command)
 }
 
 fn build() -> Result<PathBuf> {

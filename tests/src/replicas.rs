@@ -1,6 +1,7 @@
 //! Whether the replicas of each group are one: the same state at the same applied position while they run, the same log bytes
 //! once they are stopped (by `ledgermq inspect compare`, and by a script of plain `cmp`).
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Instant;
@@ -26,19 +27,22 @@ pub fn await_same_state(cluster: &Cluster) -> Result<()> {
 
 fn await_same_state_of(cluster: &Cluster, group: &str) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
+    // Under load the nodes pass an index at different times. So the digests of earlier rounds count too.
+    let mut digests_by_index = BTreeMap::<u64, BTreeMap<u64, String>>::new();
     loop {
-        let mut states = Vec::new();
-        for node in cluster.nodes()? {
-            states.push(state(&node.groups[group]).with_context(|| format!("node {}", node.id)));
-        }
-        let known: Vec<(u64, String)> = states.iter().filter_map(|s| s.as_ref().ok().cloned()).collect();
-        if known.len() == states.len() && known.windows(2).all(|w| w[0].0 == w[1].0) {
-            let (applied, first) = &known[0];
-            ensure!(
-                known.iter().all(|(_, digest)| digest == first),
-                "{BROKEN_PROMISE}: digests differ at index {applied}: {known:?}"
-            );
-            return Ok(());
+        let (nodes, mut states) = (cluster.nodes()?, Vec::new());
+        for node in &nodes {
+            let state = state(&node.groups[group]).with_context(|| format!("node {}", node.id));
+            if let Ok((applied, digest)) = &state {
+                let digests = digests_by_index.entry(*applied).or_default();
+                digests.insert(node.id, digest.clone());
+                if digests.len() == nodes.len() {
+                    let are_equal = digests.values().all(|other| other == digest);
+                    ensure!(are_equal, "{BROKEN_PROMISE}: digests differ at index {applied}: {digests:?}");
+                    return Ok(());
+                }
+            }
+            states.push(state);
         }
         ensure!(Instant::now() < deadline, "the nodes do not reach one applied index: {states:?}");
         std::thread::sleep(POLL);

@@ -275,6 +275,8 @@ pub struct Record {
     pub physical_offset: u64,
     /// When the leader stored it, ms since 1970.
     pub store_ms: i64,
+    /// How often a consumer has had it before.
+    pub tries: u32,
     /// Topic.
     pub topic: String,
     /// Body as its producer's program gave it; the CRC of what is stored was checked.
@@ -304,7 +306,8 @@ pub fn records(mut bytes: &[u8]) -> Result<Vec<Record>> {
         at.skip(if sys_flag & 0x10 == 0 { 8 } else { 20 })?;
         let store_ms = at.u64()? as i64;
         at.skip(if sys_flag & 0x20 == 0 { 8 } else { 20 })?;
-        at.skip(4 + 8)?;
+        let tries = at.u32()?;
+        at.skip(8)?;
         let length = at.u32()? as usize;
         let stored = at.take(length)?;
         ensure!(crc32fast::hash(stored) & 0x7FFF_FFFF == crc, "the body at queue offset {queue_offset} has a bad CRC");
@@ -315,7 +318,17 @@ pub fn records(mut bytes: &[u8]) -> Result<Vec<Record>> {
         let length = u16::from_be_bytes(at.take(2)?.try_into()?) as usize;
         let properties = String::from_utf8(at.take(length)?.to_vec())?;
         ensure!(at.at == size, "a record of {size} bytes whose fields take {}", at.at);
-        records.push(Record { queue, queue_offset, physical_offset, store_ms, topic, body, packing, properties });
+        records.push(Record {
+            queue,
+            queue_offset,
+            physical_offset,
+            store_ms,
+            tries,
+            topic,
+            body,
+            packing,
+            properties,
+        });
         bytes = &bytes[size..];
     }
     Ok(records)

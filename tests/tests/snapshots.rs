@@ -11,7 +11,7 @@ use ledgermq_tests::{program, replicas};
 use serde_json::Value;
 
 /// Options of the cluster: a short log, and nobody is waited for.
-const OPTIONS: [&str; 14] = [
+pub(crate) const OPTIONS: [&str; 14] = [
     "--groups",
     "1",
     "--segment-mib",
@@ -46,7 +46,7 @@ fn end(node: &Node) -> Result<u64> {
 }
 
 /// Kills a follower and waits until the log of the others begins behind everything that it has.
-fn leave_behind(cluster: &mut Cluster, load: &Load) -> Result<Node> {
+pub(crate) fn leave_behind(cluster: &mut Cluster, load: &Load) -> Result<Node> {
     load.await_acked(200)?;
     let down = cluster.follower()?;
     cluster.kill(down.id)?;

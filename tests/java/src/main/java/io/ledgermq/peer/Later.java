@@ -31,7 +31,7 @@ import org.apache.rocketmq.common.message.MessageExt;
  * </pre>
  *
  * <p>The plan is a list of {@code kind=value*count}: level=1*5 sends five messages of delay level 1; sec, ms and at use the timer's
- * properties (at: a time so many ms ahead).
+ * properties (at: a time so many ms ahead). With pause-ms, so much time lies between two sends.
  *
  * <p>With work-ms a message takes so long when it comes for the first time; pop-ms is that of {@link Consume}. With ordered there is a
  * second group, whose name ends in "-ordered"; with dead, one for the dead letters. With trace, producer and consumers write
@@ -139,6 +139,7 @@ public final class Later {
             long value = Long.parseLong(words[1]);
             for (int n = 0; n < Integer.parseInt(words[2]) && !leash.cut(); n++) {
                 send(producer, process + "-" + number++, words[0], value);
+                leash.await(options.number("pause-ms", 0));
             }
         }
     }
