@@ -23,6 +23,7 @@ mod groups;
 mod growth;
 mod interfaces;
 mod java;
+mod level_data;
 mod main_paths;
 mod members;
 mod mqadmin;

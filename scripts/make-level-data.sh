@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# Has the program of a revision write tests/data/level-N, where N is that program's level. The same program must then find all of
+# it again. A folder that exists is never replaced. Runs as root.
+#
+#   scripts/make-level-data.sh [REVISION]   HEAD if absent
+#
+# More: tests/data/README.md.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/setup.sh
+. scripts/suite.sh
+. scripts/release.sh
+
+case "${1:-}" in
+    -h | --help)
+        usage scripts/make-level-data.sh
+        exit 0
+        ;;
+    -*) fail "unknown option $1 (see --help)" ;;
+esac
+[ "$#" -le 1 ] || fail "name one revision at most (see --help)"
+revision=$(release_commit "${1:-HEAD}")
+[ "$(id -u)" -eq 0 ] || fail "the cluster gets namespaces of its own: run this script as root"
+
+make_work_folder
+setup_tests
+program=$(release_program "$revision")
+# RocksDB writes the host's name into its tables.
+LEDGERMQ_BIN=$program LEDGERMQ_DATA_INTO=$work LEDGERMQ_DATA_REVISION=$revision \
+    unshare --uts sh -c 'hostname localhost && exec "$@"' sh \
+    cargo nextest run "${everything[@]}" --run-ignored only level_data::a_program_writes_the_data_of_its_level
+
+name=$(basename "$work"/level-*)
+[ ! -e "tests/data/$name" ] || fail "tests/data/$name exists and stays as it is: remove it first to have it written anew"
+mv "$work/$name" tests/data/
+say "tests/data/$name is written: commit it"

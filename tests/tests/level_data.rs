@@ -1,0 +1,168 @@
+//! Today's program on the data folders that released programs wrote (`tests/data`), and the step up from their level.
+
+mod expected;
+mod folders;
+mod revived;
+mod states;
+mod writer;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use ledgermq_dledger::log::meta::LEVEL;
+use ledgermq_tests::cluster::{PATIENCE, await_that, report};
+use ledgermq_tests::program;
+
+use self::expected::When;
+use self::revived::Revived;
+
+const FINISH: [&str; 2] = ["upgrade", "finish"];
+const PRUNE: [&str; 4] = ["subscription", "prune", "--unused-for", "30d"];
+
+fn folder_of(level: u32) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/level-{level}"))
+}
+
+/// Starts the cluster of a folder, and demands all that was stored.
+fn open(folder: &Path, bug: Option<&str>) -> Result<Revived> {
+    let mut cluster = Revived::unpack(folder, bug)?;
+    cluster.start_all(When::AtOnce)?;
+    cluster.check_stored_digests()?;
+    cluster.check_answers(When::AtOnce)?;
+    ensure!(cluster.is_at(cluster.head().level)?, "the level has changed without a step");
+    Ok(cluster)
+}
+
+/// Kills and starts all nodes, at once and ten days later.
+fn outlive_kills(cluster: &mut Revived) -> Result<()> {
+    for when in [When::AtOnce, When::TenDaysLater] {
+        cluster.start_all(when)?;
+        cluster.check_answers(when)?;
+    }
+    Ok(())
+}
+
+fn step_up(cluster: &Revived) -> Result<()> {
+    // A node that has just started may not be connected yet.
+    cluster.retry(|| {
+        let output = cluster.admin(&FINISH)?;
+        ensure!(output.status.success(), "{}", program::words(&output));
+        Ok(())
+    })?;
+    await_that("both slots of every meta file have the new level", PATIENCE, || cluster.is_at(LEVEL)).map(drop)
+}
+
+fn assert_refused(cluster: &Revived, command: &[&str], words: &str) {
+    let output = cluster.admin(command).unwrap();
+    let said = program::words(&output);
+    assert!(output.status.code() == Some(1) && said.contains(words), "{command:?}: {}: {said}", output.status);
+}
+
+/// A node with this meta file must name the level, and leave all its files as they are. It gets its own meta file back.
+fn assert_start_refused(cluster: &mut Revived, node: u64, group: &str, meta: &[u8], level: u32) {
+    let path = cluster.meta(node, group);
+    let own = std::fs::read(&path).unwrap();
+    std::fs::write(&path, meta).unwrap();
+    let case = format!("{group} with slots of the levels {:?}", folders::levels(&path).unwrap());
+    let before = folders::contents(&cluster.data_dir(node)).unwrap();
+    let said = cluster.refusal(node).expect(&case);
+    report(&format!("{case}: {said}"));
+    assert!(said.contains(&format!("level {level}")), "{case}: {said}");
+    let after = folders::contents(&cluster.data_dir(node)).unwrap();
+    let changed: BTreeSet<_> =
+        before.keys().chain(after.keys()).filter(|it| before.get(*it) != after.get(*it)).collect();
+    assert!(changed.is_empty(), "{case}: the refused start has changed {changed:?}");
+    std::fs::write(&path, own).unwrap();
+}
+
+/// Would break: the data of everybody who runs a release. Only today's level may lack its folder.
+#[test]
+fn the_data_of_every_level_is_found_before_and_after_the_step() {
+    for level in (1..=LEVEL).filter(|level| *level < LEVEL || folder_of(*level).is_dir()) {
+        report(&format!("level {level}"));
+        let mut cluster = open(&folder_of(level), None).unwrap();
+        assert_eq!(cluster.head().level, level);
+        step_up(&cluster).unwrap();
+        outlive_kills(&mut cluster).unwrap();
+    }
+}
+
+/// Would break: replicas of two releases that apply one log. Today's program makes of the old commands what their release made.
+#[test]
+fn the_log_of_every_older_level_alone_gives_its_stored_digest() {
+    for level in 1..LEVEL {
+        let mut cluster = Revived::unpack(&folder_of(level), None).unwrap();
+        for node in cluster.nodes() {
+            std::fs::remove_dir_all(cluster.data_dir(node).join(writer::WHOLE).join("gen-0")).unwrap();
+        }
+        cluster.start_all(When::AtOnce).unwrap();
+        cluster.check_stored_digests().unwrap();
+    }
+}
+
+/// Would break: the way back before the step, and folders that a wrong start spoils.
+#[test]
+fn an_early_step_and_folders_of_other_levels_are_refused() {
+    let mut cluster = open(&folder_of(1), None).unwrap();
+    let (node, groups) = (cluster.nodes()[0], cluster.groups());
+    assert_refused(&cluster, &PRUNE, "needs level 2");
+    cluster.stop(node).unwrap();
+    assert_refused(&cluster, &FINISH, "is not connected");
+    let metas = |cluster: &Revived| -> Vec<_> {
+        groups.iter().map(|group| (group, std::fs::read(cluster.meta(node, group)).unwrap())).collect()
+    };
+    let old_metas = metas(&cluster);
+    cluster.start(node).unwrap();
+    cluster.check_replicas().unwrap();
+    assert!(cluster.is_at(1).unwrap(), "a refused step has changed a level");
+
+    step_up(&cluster).unwrap();
+    let pruned = cluster.admin(&PRUNE).unwrap();
+    assert!(pruned.status.success(), "{}", program::words(&pruned));
+    cluster.check_replicas().unwrap();
+    cluster.stop(node).unwrap();
+    let newer = LEVEL + 1;
+    for (group, meta) in metas(&cluster) {
+        for (levels, named) in [([newer; 2], newer), ([newer, LEVEL], newer), ([LEVEL, newer], newer), ([1; 2], LEVEL)]
+        {
+            assert_start_refused(&mut cluster, node, group, &folders::with_levels(&meta, levels).unwrap(), named);
+        }
+    }
+    for (group, meta) in old_metas {
+        assert_start_refused(&mut cluster, node, group, &meta, LEVEL);
+    }
+
+    // A crash between the two writes of a step leaves such slots.
+    for levels in [[LEVEL - 1, LEVEL], [LEVEL, LEVEL - 1]] {
+        for (group, meta) in metas(&cluster) {
+            std::fs::write(cluster.meta(node, group), folders::with_levels(&meta, levels).unwrap()).unwrap();
+        }
+        cluster.start(node).unwrap();
+        cluster.check_replicas().unwrap();
+        assert!(cluster.is_at(LEVEL).unwrap(), "slots of the levels {levels:?} are not healed");
+        cluster.stop(node).unwrap();
+    }
+}
+
+/// Would break: the trust in the tests above.
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn a_broken_reader_of_level_1_is_found() {
+    let error = open(&folder_of(1), Some("old-slot-misread")).err().expect("the planted bug is not found");
+    let said = format!("{error:#}");
+    // A program that does not know the bug ends too.
+    assert!(said.contains("runs with a planted bug") && said.contains("broker-a"), "{said}");
+    report(said.lines().last().unwrap());
+}
+
+/// The writer of `scripts/make-level-data.sh`, which names the program and a folder for the result. As a drill it shows that the data
+/// of today's level can be made.
+#[test]
+#[ignore = "drill: a tool's own test"]
+fn a_program_writes_the_data_of_its_level_and_finds_it() {
+    let scratch = tempfile::tempdir().unwrap();
+    let parent = std::env::var_os("LEDGERMQ_DATA_INTO").map_or_else(|| scratch.path().to_owned(), PathBuf::from);
+    let folder = writer::write(&parent, std::env::var("LEDGERMQ_DATA_REVISION").unwrap_or_default()).unwrap();
+    outlive_kills(&mut open(&folder, None).unwrap()).unwrap();
+}

@@ -1,0 +1,190 @@
+//! `expected.jsonl`: what a program must find in the data of a level. The first line is the [`Head`], each other a [`Question`].
+//!
+//! Questions are data, so a later level adds its own and leaves those of earlier levels alone.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use ledgermq_protocol::extension::code::LEDGER_STATE_DIGEST;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_tests::checker::BROKEN_PROMISE;
+use ledgermq_tests::cluster::{PATIENCE, POLL};
+use ledgermq_tests::wire::{self, Connection, Record};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const FILE_NAME: &str = "expected.jsonl";
+
+/// A longer body is shown by its length and checksum.
+const BODY_SHOWN_MAX: usize = 64;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Head {
+    pub(super) level: u32,
+    /// The commit whose program wrote the data.
+    pub(super) revision: String,
+    /// The end of the writing, in seconds since 1970.
+    pub(super) written_s: i64,
+    pub(super) namesrv: String,
+    /// Clients' addresses, by node and broker name.
+    pub(super) nodes: BTreeMap<u64, BTreeMap<String, String>>,
+    /// The last report of the writing program, by broker name.
+    pub(super) states: BTreeMap<String, State>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct State {
+    pub(super) applied: u64,
+    pub(super) digest: String,
+}
+
+impl State {
+    pub(super) fn at(address: &str) -> Result<State> {
+        let answer = Connection::open(address)?.call(LEDGER_STATE_DIGEST, &[], &[])?.success("the digest")?;
+        Ok(serde_json::from_slice(&answer.body)?)
+    }
+}
+
+/// The time on the nodes' clocks.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum When {
+    /// The end of the writing. These questions can be repeated.
+    AtOnce,
+    /// Leases have ended and timers are due. These questions change the state, and their order counts.
+    TenDaysLater,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) code: i32,
+    pub(super) fields: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) body: String,
+}
+
+impl Request {
+    pub(super) fn new(code: i32, fields: Value) -> Request {
+        Request { code, fields: BTreeMap::new(), body: String::new() }.with(fields)
+    }
+
+    pub(super) fn of_body(code: i32, body: impl ToString) -> Request {
+        Request { code, fields: BTreeMap::new(), body: body.to_string() }
+    }
+
+    /// Sets these header fields.
+    pub(super) fn with(mut self, fields: Value) -> Request {
+        for (name, value) in fields.as_object().into_iter().flatten() {
+            self.fields.insert(name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        }
+        self
+    }
+
+    /// Sends the header with `body`. The answer has `code`, `remark`, `fields`, and `json` or `messages` with their `crc`.
+    pub(super) fn call(&self, connection: &mut Connection, body: &[u8]) -> Result<Value> {
+        let fields: Vec<_> = self.fields.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
+        let answer = connection.call(self.code, &fields, body)?;
+        let mut shown = json!({"code": answer.code, "remark": answer.remark, "fields": answer.fields});
+        if answer.body.starts_with(b"{") {
+            shown["json"] = serde_json::from_slice(&answer.body)?;
+        } else if !answer.body.is_empty() {
+            shown["messages"] = wire::records(&answer.body)?.iter().map(show).collect();
+            shown["crc"] = crc32fast::hash(&answer.body).into();
+        }
+        Ok(shown)
+    }
+}
+
+fn show(record: &Record) -> Value {
+    let body = show_body(&record.body);
+    json!({"body": body, "offset": record.queue_offset, "position": record.physical_offset, "tries": record.tries})
+}
+
+pub(super) fn show_body(body: &[u8]) -> String {
+    match std::str::from_utf8(body) {
+        Ok(text) if text.len() <= BODY_SHOWN_MAX => text.to_owned(),
+        _ => format!("{} bytes, CRC {:08x}", body.len(), crc32fast::hash(body)),
+    }
+}
+
+/// A client's request to the leader of a group, and what the answer must hold.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Question {
+    pub(super) group: String,
+    pub(super) when: When,
+    pub(super) what: String,
+    pub(super) answer: Value,
+    pub(super) request: Request,
+    /// Whether the answer waits for a timer or a route. Others get no second try: a wrong pop hides its messages from the next.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) eventually: bool,
+}
+
+impl Question {
+    /// Demands the expected answer, and returns all of it.
+    pub(super) fn ask(&self, mut leader: impl FnMut() -> Result<String>) -> Result<Value> {
+        let Question { group, what, answer, request, .. } = self;
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let found = request.call(&mut Connection::open(&leader()?)?, request.body.as_bytes());
+            let found = found.with_context(|| format!("{group}: {what}"))?;
+            if holds(&found, answer) {
+                return Ok(found);
+            }
+            let not_now = [ResponseCode::SERVICE_NOT_AVAILABLE, ResponseCode::SYSTEM_BUSY];
+            let may_come = self.eventually || not_now.iter().any(|code| found["code"] == *code);
+            ensure!(
+                may_come && Instant::now() < deadline,
+                "{BROKEN_PROMISE}: {group}: {what}: expected {answer}, found {found}"
+            );
+            std::thread::sleep(POLL);
+        }
+    }
+}
+
+/// Equality, but an object may have more members than expected: later releases add some. `null` demands that a member is absent.
+fn holds(found: &Value, expected: &Value) -> bool {
+    match (found, expected) {
+        (Value::Object(_), Value::Object(members)) => members.iter().all(|(name, it)| holds(&found[name], it)),
+        (Value::Array(found), Value::Array(expected)) => {
+            found.len() == expected.len() && found.iter().zip(expected).all(|(found, it)| holds(found, it))
+        }
+        _ => found == expected,
+    }
+}
+
+pub(super) struct Expected {
+    pub(super) head: Head,
+    pub(super) questions: Vec<Question>,
+}
+
+impl Expected {
+    pub(super) fn read(folder: &Path) -> Result<Expected> {
+        let path = folder.join(FILE_NAME);
+        let text = std::fs::read_to_string(&path)
+            .with_context(|| format!("cannot read {}: scripts/make-level-data.sh makes it", path.display()))?;
+        let (head, questions) = text.split_once('\n').context("no questions")?;
+        let questions = questions.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+        Ok(Expected { head: serde_json::from_str(head)?, questions })
+    }
+
+    pub(super) fn write(&self, folder: &Path) -> Result<()> {
+        let mut lines = vec![serde_json::to_string(&self.head)?];
+        for question in &self.questions {
+            lines.push(serde_json::to_string(question)?);
+        }
+        Ok(std::fs::write(folder.join(FILE_NAME), lines.join("\n") + "\n")?)
+    }
+}
+
+/// Would break: every question, by passing whatever the answer is.
+#[test]
+fn an_answer_may_have_more_fields_but_no_other_values() {
+    let found = json!({"code": 0, "list": [{"a": 1, "b": 2}]});
+    assert!(holds(&found, &json!({"list": [{"a": 1}], "absent": null})));
+    for wrong in [json!({"code": null}), json!({"list": []}), json!({"list": [{"a": 2}]}), json!({"absent": {}})] {
+        assert!(!holds(&found, &wrong), "{wrong}");
+    }
+}

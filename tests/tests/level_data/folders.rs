@@ -1,0 +1,56 @@
+//! The files of stopped nodes: their archive, their bytes, and the levels in their meta files.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use ledgermq_dledger::log::meta::{Meta, SLOT_LEN};
+use ledgermq_tests::program;
+
+const ARCHIVE: &str = "nodes.tar.gz";
+
+/// Offset of the level in a slot (docs/formats.md).
+const LEVEL_AT: usize = 80;
+
+/// Packs these members of `dir` into the folder of a level.
+pub(super) fn pack(dir: &Path, members: &[String], folder: &Path) -> Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(folder.join(ARCHIVE));
+    program::run(tar.arg("-C").arg(dir).args(members)).map(drop)
+}
+
+pub(super) fn unpack(folder: &Path, dir: &Path) -> Result<()> {
+    program::run(Command::new("tar").arg("-xzf").arg(folder.join(ARCHIVE)).arg("-C").arg(dir)).map(drop)
+}
+
+/// The bytes of every file below `dir`.
+pub(super) fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.append(&mut contents(&path)?);
+        } else {
+            files.insert(path.clone(), std::fs::read(path)?);
+        }
+    }
+    Ok(files)
+}
+
+/// The level in each slot of a meta file.
+pub(super) fn levels(meta: &Path) -> Result<[u32; 2]> {
+    let bytes = std::fs::read(meta)?;
+    Ok([0, SLOT_LEN].map(|slot| u32::from_le_bytes(std::array::from_fn(|n| bytes[slot + LEVEL_AT + n]))))
+}
+
+/// A meta file with these levels in its slots, and valid checksums.
+pub(super) fn with_levels(meta: &[u8], levels: [u32; 2]) -> Result<Vec<u8>> {
+    let mut changed = Vec::new();
+    for (slot, level) in meta.chunks(SLOT_LEN).zip(levels) {
+        let (seq, mut meta) = Meta::decode(slot).context("a slot is not valid")?;
+        meta.format.level = level;
+        changed.extend(meta.encode(seq));
+    }
+    Ok(changed)
+}

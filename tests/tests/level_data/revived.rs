@@ -1,0 +1,242 @@
+//! The cluster of an archive, running again at its stored addresses and at the time of its writing.
+//!
+//! A network namespace keeps the addresses free. The nodes start without `ledgermq dev`, which would rewrite their stored configs.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::Mutex;
+use std::time::{Instant, UNIX_EPOCH};
+
+use anyhow::{Context, Result, bail, ensure};
+use ledgermq_protocol::extension::code::LEDGER_RAFT_STATUS;
+use ledgermq_tests::alone::{self, Alone};
+use ledgermq_tests::checker::BROKEN_PROMISE;
+use ledgermq_tests::cluster::{PATIENCE, POLL, alive, await_that, signal};
+use ledgermq_tests::network::Network;
+use ledgermq_tests::program;
+use ledgermq_tests::wire::{Connection, code};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::expected::{Expected, Head, Request, State, When};
+use super::folders;
+
+/// A process that is killed when this is dropped.
+struct Process(Child);
+
+impl Process {
+    /// Runs `words` in `dir`, with the output in a new file there.
+    fn start(dir: &Path, words: &[String]) -> Result<Process> {
+        let log = File::create(dir.join("output"))?;
+        let mut command = program::tied(Path::new(&words[0]))?;
+        command.args(&words[1..]).current_dir(dir);
+        Ok(Process(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub(super) struct Revived {
+    expected: Expected,
+    /// The command line of a node.
+    broker: Vec<String>,
+    running: BTreeMap<u64, Process>,
+    _namesrv: Process,
+    dir: tempfile::TempDir,
+    _alone: Alone,
+}
+
+impl Revived {
+    /// Unpacks the data of a level, and moves this thread into a network of its own. No node runs yet.
+    pub(super) fn unpack(folder: &Path, bug: Option<&str>) -> Result<Revived> {
+        let (expected, alone) = (Expected::read(folder)?, alone::share()?);
+        let ledgermq = if bug.is_some() { program::planted()? } else { program::ledgermq()? };
+        let ledgermq = ledgermq.canonicalize()?.display().to_string();
+        let dir = tempfile::Builder::new().prefix("ledgermq-test-").tempdir()?;
+        folders::unpack(folder, dir.path())?;
+        let mut compiler = Command::new("cc");
+        compiler.args(["-Wall", "-Wextra", "-Werror", "-fPIC", "-shared", "-o"]).arg(dir.path().join("clock.so"));
+        program::run(compiler.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/level_data/clock.c")))?;
+        enter_own_network()?;
+        let namesrv = [ledgermq.as_str(), "namesrv", "--listen", &expected.head.namesrv].map(str::to_owned);
+        let namesrv = Process::start(dir.path(), &namesrv)?;
+        let broker = ["env", "LD_PRELOAD=../clock.so", "CLOCK_FILE=../clock", &ledgermq, "broker", "-c", "broker.toml"];
+        let plant = bug.into_iter().flat_map(|bug| ["--plant", bug]);
+        let broker = broker.into_iter().chain(plant).map(str::to_owned).collect();
+        Ok(Revived { expected, broker, running: BTreeMap::new(), _namesrv: namesrv, dir, _alone: alone })
+    }
+
+    pub(super) fn head(&self) -> &Head {
+        &self.expected.head
+    }
+
+    pub(super) fn nodes(&self) -> Vec<u64> {
+        self.head().nodes.keys().copied().collect()
+    }
+
+    pub(super) fn groups(&self) -> Vec<String> {
+        self.head().states.keys().cloned().collect()
+    }
+
+    fn node_dir(&self, node: u64) -> PathBuf {
+        self.dir.path().join(format!("node-{node}"))
+    }
+
+    pub(super) fn data_dir(&self, node: u64) -> PathBuf {
+        self.node_dir(node).join("data")
+    }
+
+    pub(super) fn meta(&self, node: u64, group: &str) -> PathBuf {
+        self.data_dir(node).join(group).join("meta")
+    }
+
+    /// Whether both slots of every meta file have this level.
+    pub(super) fn is_at(&self, level: u32) -> Result<bool> {
+        for node in self.nodes() {
+            for group in self.groups() {
+                if folders::levels(&self.meta(node, &group))? != [level; 2] {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Kills the nodes that run, sets the clock, and starts all nodes.
+    pub(super) fn start_all(&mut self, when: When) -> Result<()> {
+        self.running.clear();
+        let later_s = if when == When::TenDaysLater { 10 * 86_400 } else { 0 };
+        let off_s = self.head().written_s + later_s - UNIX_EPOCH.elapsed()?.as_secs() as i64;
+        std::fs::write(self.dir.path().join("clock"), off_s.to_string())?;
+        self.nodes().into_iter().try_for_each(|node| self.start(node))
+    }
+
+    pub(super) fn start(&mut self, node: u64) -> Result<()> {
+        self.running.insert(node, Process::start(&self.node_dir(node), &self.broker)?);
+        Ok(())
+    }
+
+    /// Stops a node in order: its store holds all that it has applied.
+    pub(super) fn stop(&mut self, node: u64) -> Result<()> {
+        signal(self.running[&node].0.id(), Signal::INT)?;
+        let code = self.await_end(node)?;
+        ensure!(code == Some(0), "node {node} stopped with {code:?}: {}", self.output(node)?);
+        Ok(())
+    }
+
+    /// Starts a node that must refuse to run, and returns its last line.
+    pub(super) fn refusal(&mut self, node: u64) -> Result<String> {
+        self.start(node)?;
+        let (code, output) = (self.await_end(node)?, self.output(node)?);
+        ensure!(code == Some(1), "node {node} ended with {code:?}: {output}");
+        Ok(output.lines().last().unwrap_or_default().to_owned())
+    }
+
+    fn await_end(&mut self, node: u64) -> Result<Option<i32>> {
+        let mut process = self.running.remove(&node).context("the node does not run")?;
+        await_that(&format!("node {node} ends"), PATIENCE, || Ok(process.0.try_wait()?.is_some()))?;
+        Ok(process.0.wait()?.code())
+    }
+
+    fn output(&self, node: u64) -> Result<String> {
+        Ok(std::fs::read_to_string(self.node_dir(node).join("output"))?)
+    }
+
+    /// Tries until `attempt` succeeds. A node that ends meanwhile is an error at once.
+    pub(super) fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            for (node, process) in &self.running {
+                ensure!(alive(process.0.id())?, "{BROKEN_PROMISE}: node {node} has ended: {}", self.output(*node)?);
+            }
+            match attempt() {
+                Err(_) if Instant::now() < deadline => std::thread::sleep(POLL),
+                result => return result,
+            }
+        }
+    }
+
+    /// The address of a group's leader. The nodes are asked: the route may still be that of their last run.
+    fn await_leader(&self, group: &str) -> Result<String> {
+        self.retry(|| {
+            for node in self.running.keys() {
+                let address = &self.head().nodes[node][group];
+                let status = ask(address, LEDGER_RAFT_STATUS)?;
+                let mut replicas = status["groups"].as_array().into_iter().flatten();
+                if replicas.any(|it| it["brokerName"] == group && it["role"] == "leader") {
+                    return Ok(address.clone());
+                }
+            }
+            bail!("{group} has no leader")
+        })
+    }
+
+    /// Runs `ledgermq admin`, once the name server knows every leader.
+    pub(super) fn admin(&self, words: &[&str]) -> Result<Output> {
+        let namesrv = &self.head().namesrv;
+        for group in self.groups() {
+            self.retry(|| {
+                let info = ask(namesrv, code::CLUSTER_INFO)?;
+                let routed = &info["brokerAddrTable"][&group]["brokerAddrs"]["0"];
+                ensure!(*routed == self.await_leader(&group)?, "the route lacks the leader of {group}: {info}");
+                Ok(())
+            })?;
+        }
+        program::output(Command::new(program::ledgermq()?).args(["admin", "--yes", "--namesrv", namesrv]).args(words))
+    }
+
+    /// Waits until all replicas of a group have applied the stored log and stand at one index. Returns their common digest.
+    fn await_digest(&self, group: &str) -> Result<String> {
+        let stored = self.head().states[group].applied;
+        let states = self.retry(|| {
+            let states = self.head().nodes.values().map(|node| State::at(&node[group])).collect::<Result<Vec<_>>>()?;
+            let index = states[0].applied.max(stored);
+            ensure!(states.iter().all(|it| it.applied == index), "{group} does not reach {index}: {states:?}");
+            Ok(states)
+        })?;
+        ensure!(states.iter().all(|it| *it == states[0]), "{BROKEN_PROMISE}: {group}: digests differ: {states:?}");
+        Ok(states[0].digest.clone())
+    }
+
+    /// Demands of every replica the digest that the writing program has reported.
+    pub(super) fn check_stored_digests(&self) -> Result<()> {
+        for (group, State { digest, .. }) in &self.head().states {
+            let found = self.await_digest(group)?;
+            ensure!(found == *digest, "{BROKEN_PROMISE}: {group} was written with digest {digest}, and has {found}");
+        }
+        Ok(())
+    }
+
+    /// Asks the leaders the questions of this time, and demands their state of the other replicas.
+    pub(super) fn check_answers(&self, when: When) -> Result<()> {
+        let questions: Vec<_> = self.expected.questions.iter().filter(|it| it.when == when).collect();
+        ensure!(!questions.is_empty(), "there is nothing to ask");
+        for question in questions {
+            question.ask(|| self.await_leader(&question.group))?;
+        }
+        self.check_replicas()
+    }
+
+    /// Demands one state of all replicas of each group.
+    pub(super) fn check_replicas(&self) -> Result<()> {
+        self.groups().iter().try_for_each(|group| self.await_digest(group).map(drop))
+    }
+}
+
+fn ask(address: &str, code: i32) -> Result<Value> {
+    Ok(Request::of_body(code, "").call(&mut Connection::open(address)?, &[])?["json"].take())
+}
+
+fn enter_own_network() -> Result<()> {
+    // A process has one name for a namespace. The thread stays inside when the name is given back.
+    static NAME: Mutex<()> = Mutex::new(());
+    let _name = NAME.lock();
+    Network::new(0).map(drop)
+}

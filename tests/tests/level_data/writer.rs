@@ -1,0 +1,137 @@
+//! The life of the cluster whose folders become the data of a level. `tests/data/README.md` describes the result.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::UNIX_EPOCH;
+
+use anyhow::{Context, Result, ensure};
+use ledgermq_tests::cluster::{Cluster, Node, PATIENCE, await_that};
+use ledgermq_tests::{program, replicas};
+
+use super::expected::{Expected, Head, Question, State, When};
+use super::folders;
+use super::states::Author;
+
+/// The group whose log begins later.
+const TRUNCATED: &str = "broker-a";
+
+/// The group that keeps its whole log. It answers before its syncs.
+pub(super) const WHOLE: &str = "broker-b";
+
+const GROUPS: [&str; 2] = [TRUNCATED, WHOLE];
+
+/// The nodes once node 4 has replaced node 3.
+const MEMBERS: [u64; 3] = [1, 2, 4];
+
+const OPTIONS: &str = "--groups 2 --segment-mib 1 --set retention_forced=false --set transaction_timeout_ms=100 \
+                       --set transaction_check_interval_ms=100 --set transaction_check_max=2";
+
+/// Has the tests' program write the folder of its level into `parent`, and returns that folder.
+pub(super) fn write(parent: &Path, revision: String) -> Result<PathBuf> {
+    let mut cluster = Cluster::start_with(&OPTIONS.split_whitespace().collect::<Vec<_>>())?;
+    let [level, _] = folders::levels(&cluster.node(1)?.data_dir.join(WHOLE).join("meta"))?;
+    let folder = parent.join(format!("level-{level}"));
+    std::fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+
+    let mut questions = fill(&cluster)?;
+    let written_s = UNIX_EPOCH.elapsed()?.as_secs() as i64 + 1;
+    for question in questions.iter_mut().filter(|it| it.when == When::AtOnce) {
+        let found = question.ask(|| cluster.await_leading(&question.group))?;
+        // The checksum pins every byte of the records.
+        for part in ["messages", "crc"].into_iter().filter(|part| !found[part].is_null()) {
+            question.answer[part] = found[part].clone();
+        }
+    }
+    let mut states = BTreeMap::new();
+    for group in GROUPS {
+        states.insert(group.to_owned(), State::at(&cluster.await_leading(group)?)?);
+    }
+    let nodes = cluster.nodes()?;
+    cluster.stop()?;
+    nodes.iter().try_for_each(|node| remove_paths(&cluster, node))?;
+    let members = MEMBERS.map(|node| [format!("node-{node}/broker.toml"), format!("node-{node}/data")]);
+    folders::pack(cluster.dir(), members.as_flattened(), &folder)?;
+    let nodes = nodes.into_iter().map(|node| (node.id, node.groups)).collect();
+    let head = Head { level, revision, written_s, namesrv: cluster.namesrv().to_owned(), nodes, states };
+    Expected { head, questions }.write(&folder)?;
+    Ok(folder)
+}
+
+fn fill(cluster: &Cluster) -> Result<Vec<Question>> {
+    let mut questions = Vec::new();
+    cluster.await_led(&[(1, 1), (2, 1)])?;
+    for group in GROUPS {
+        let mut author = Author::of(cluster, group, &mut questions)?;
+        author.settings()?;
+        author.delayed_messages()?;
+        author.half_messages()?;
+    }
+    Author::of(cluster, TRUNCATED, &mut questions)?.later_begin()?;
+    for node in cluster.nodes()? {
+        let first = node.data_dir.join(format!("{TRUNCATED}/log/{:020}", 0));
+        await_that("the first segment goes", PATIENCE, || Ok(!first.try_exists()?))?;
+    }
+    replace_node_3(cluster)?;
+    restart_with_async_flush(cluster)?;
+    for group in GROUPS {
+        let mut author = Author::of(cluster, group, &mut questions)?;
+        author.membership(&MEMBERS);
+        author.ended_waits()?;
+        author.plain_messages()?;
+        author.dedup()?;
+        author.deletions()?;
+    }
+    // The reader of this node's folder replays the tail of its log, and gets the rest from the others.
+    let follower = cluster.led()?.into_iter().find(|(_, led)| led.is_empty()).context("every node leads")?;
+    cluster.kill(follower.0)?;
+    for group in GROUPS {
+        let mut author = Author::of(cluster, group, &mut questions)?;
+        author.offsets()?;
+        author.failed_messages()?;
+        author.popped_messages()?;
+        author.locks()?;
+    }
+    Ok(questions)
+}
+
+fn replace_node_3(cluster: &Cluster) -> Result<()> {
+    let ledgermq = || program::ledgermq().map(Command::new);
+    program::run(ledgermq()?.args(["dev", "add-node", "--dir"]).arg(cluster.dir()))?;
+    for (group, address) in cluster.node(4)?.groups {
+        let replace = ["raft", "replace", "3", &address, "--group", &group];
+        program::run(ledgermq()?.args(["admin", "--yes", "--namesrv", cluster.namesrv()]).args(replace))?;
+    }
+    program::run(ledgermq()?.args(["dev", "remove-node", "3", "--dir"]).arg(cluster.dir()))?;
+    replicas::await_same_state(cluster)
+}
+
+fn restart_with_async_flush(cluster: &Cluster) -> Result<()> {
+    // A preferred leader would take over in the midst of the questions.
+    for node in [1, 2] {
+        cluster.configure(node, "preferred_leader = 1\n", "")?;
+        cluster.configure(node, "preferred_leader = 2\n", "")?;
+    }
+    let name = format!("name = \"{WHOLE}\"\n");
+    for node in MEMBERS {
+        cluster.configure(node, &name, &format!("{name}flush = \"async\"\n"))?;
+        cluster.kill(node)?;
+    }
+    MEMBERS.into_iter().try_for_each(|node| cluster.restart(node).map(drop))?;
+    GROUPS.into_iter().try_for_each(|group| cluster.await_leading(group).map(drop))?;
+    replicas::await_same_state(cluster)
+}
+
+/// Takes the paths of this machine out of a node's files: RocksDB's info logs go, and the config names its data folder relatively.
+fn remove_paths(cluster: &Cluster, node: &Node) -> Result<()> {
+    cluster.configure(node.id, &node.data_dir.to_string_lossy(), "data")?;
+    let dir = cluster.dir().to_string_lossy();
+    for (path, bytes) in folders::contents(&node.data_dir)? {
+        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("LOG")) {
+            std::fs::remove_file(path)?;
+        } else {
+            ensure!(!String::from_utf8_lossy(&bytes).contains(&*dir), "{} names {dir}", path.display());
+        }
+    }
+    Ok(())
+}
