@@ -21,8 +21,8 @@ struct Scene {
 }
 
 impl Scene {
-    fn start() -> Result<Scene> {
-        let cluster = Cluster::start_with(&["--groups", "1", "--segment-mib", "1"])?;
+    fn start(options: &[&str]) -> Result<Scene> {
+        let cluster = Cluster::start_with(&[&["--groups", "1", "--segment-mib", "1"], options].concat())?;
         let folder = tempfile::tempdir()?;
         let load =
             Load::start(cluster.namesrv(), folder.path(), &Plan { topic: TOPIC.into(), producers: 6, size: 2_048 })?;
@@ -92,7 +92,8 @@ fn files(dir: &Path, prefix: &str, suffix: &str) -> Vec<PathBuf> {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn a_flipped_bit_in_any_file_is_mended_or_named() {
-    let mut scene = Scene::start().unwrap();
+    // Only the scrubber reads the blank at the end of a segment.
+    let mut scene = Scene::start(&["--set", "limits={scrub_pause_ms=1000}"]).unwrap();
     let leader = scene.cluster.await_leader(None).unwrap().id;
     let id = leader % NODES + 1;
     let group = scene.cluster.node(id).unwrap().data_dir.join("broker-a");
@@ -127,7 +128,11 @@ fn a_flipped_bit_in_any_file_is_mended_or_named() {
             } else {
                 [0, len / 3, len / 2, len - 1][place]
             };
+            let whole = std::fs::read(path).unwrap();
             let outcome = scene.flip(&node, path, offset).unwrap_or_else(|error| panic!("{kind}: {error:#}"));
+            if kind == "sealed segment" {
+                await_that("the segment is mended", PATIENCE, || Ok(std::fs::read(path)? == whole)).unwrap();
+            }
             told.push(outcome);
             flips += 1;
         }
@@ -145,7 +150,7 @@ fn a_flipped_bit_in_any_file_is_mended_or_named() {
 /// Would break: a node that must be made anew by hand because entries that its queues need again have gone bad.
 #[test]
 fn damage_in_entries_that_a_start_replays_is_mended() {
-    let mut scene = Scene::start().unwrap();
+    let mut scene = Scene::start(&[]).unwrap();
     let id = scene.cluster.follower().unwrap().id;
     let node = scene.cluster.node(id).unwrap();
     // So little was never written out: the next start makes the queues of all entries again.
@@ -171,7 +176,7 @@ fn damage_in_entries_that_a_start_replays_is_mended() {
 /// Would break: a queue that leads a consumer to another message, or to none, because of its file's damage.
 #[test]
 fn a_flipped_bit_in_a_queue_file_is_mended_from_the_log() {
-    let mut scene = Scene::start().unwrap();
+    let mut scene = Scene::start(&[]).unwrap();
     let leader = scene.cluster.await_leader(None).unwrap().id;
     let node = scene.cluster.node(leader % NODES + 1).unwrap();
     scene.stop_node(&node).unwrap();
