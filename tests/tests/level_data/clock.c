@@ -4,9 +4,16 @@
 
 #include <pthread.h>
 
+// The wall clock passed this second in 2001. The monotonic clock counts from the boot, and stays below it.
+#define WALL_SECONDS_MIN 1000000000
+
 // The kernel compares a deadline with the true time. RocksDB's timer would find each of its deadlines passed, and spin.
 int pthread_cond_timedwait(pthread_cond_t *restrict condition, pthread_mutex_t *restrict mutex,
                            const struct timespec *restrict deadline) {
+    // jemalloc's threads wait by the monotonic clock. No call tells the clock of a condition, so the deadline must.
+    if (deadline->tv_sec < WALL_SECONDS_MIN) {
+        return pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, deadline);
+    }
     struct timespec true_deadline = {deadline->tv_sec - seconds_off(), deadline->tv_nsec};
     return pthread_cond_clockwait(condition, mutex, CLOCK_REALTIME, &true_deadline);
 }
