@@ -96,8 +96,8 @@ pub mod field {
     pub const GROUP: &str = "ledgermq_group";
     /// In a registration or heartbeat: the Raft term in which its sender speaks, decimal. Beside [`LEADER`]: that leader's term.
     pub const TERM: &str = "ledgermq_term";
-    /// In GET_ALL_SUBSCRIPTIONGROUP_CONFIG: asks for one page of groups, those whose names sort behind the value; empty for the
-    /// first page. In its answer: the value for the next page; absent on the last one.
+    /// In GET_ALL_SUBSCRIPTIONGROUP_CONFIG and GET_BROKER_CONSUME_STATS: asks for one page of groups, those whose names sort
+    /// behind the value; empty for the first page. In its answer: the value for the next page; absent on the last one.
     pub const AFTER: &str = "ledgermq_after";
     /// In a request that another member forwards to the leader: see [`super::Forwarded`].
     pub const FORWARDED: &str = "ledgermq_forwarded";

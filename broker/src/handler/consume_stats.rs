@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::{self, TopicAndGroup};
@@ -13,6 +14,7 @@ use ledgermq_protocol::stats::{
     AllConsumerOffsets, ConsumeStats, ConsumeStatsList, ConsumeTimeSpans, OffsetWrapper, QueueOffsets, QueueTimeSpan,
 };
 use ledgermq_protocol::topic::DataVersion;
+use tokio::sync::Semaphore;
 
 use super::offset::unsettled;
 use super::queue_ends::{NO_MESSAGE_MS, store_time};
@@ -22,6 +24,18 @@ use crate::replica::{Replica, wall_clock_ms};
 use crate::server::outbox::Responder;
 use crate::stamp::Refusal;
 use crate::tables::{GroupQueue, Tables, Topic, TopicKey};
+
+/// Most groups of one page.
+const PAGE_GROUPS_MAX: usize = 1_024;
+
+/// Queues from which on a page takes no further group.
+const PAGE_QUEUES: usize = 4_096;
+
+/// No frame holds more queues: each takes over 120 bytes of JSON.
+const FRAME_QUEUES_MAX: usize = 140_000;
+
+/// An answer about all groups can take 200 MB while it is built. So a process builds one at a time.
+static WHOLE_TABLE: Semaphore = Semaphore::const_new(1);
 
 /// Answers with the queues of a group: of the topics that are asked for, else of all for which it has committed.
 pub async fn consume_stats(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
@@ -66,23 +80,36 @@ fn add_topic(replica: &Replica, group: &str, topic: &Topic, stats: &mut ConsumeS
     Ok(())
 }
 
-/// Answers with the queues of all groups. What was committed one-way a moment ago may still be missing.
+/// Answers with the queues of all groups, or with one page for [`field::AFTER`]. What was committed one-way a moment ago may still be missing.
 pub async fn of_broker(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     if let Err(error) = replica.read_barrier().await {
         let answer = no_barrier(responder.command(ResponseCode::SUCCESS), &error, replica.identity());
         return responder.send(answer);
     }
-    answer_from_disk(responder, move |answer| {
+    let _turn = if request.ext.get(field::AFTER).is_none() { WHOLE_TABLE.acquire().await.ok() } else { None };
+    answer_from_disk(responder, move |mut answer| {
         let asked: admin::BrokerConsumeStats = header(&request)?;
-        Ok(answer.with_body(stats_of_all(&replica, asked.is_order == Some(true))?.to_json()))
+        let after = request.ext.get(field::AFTER);
+        let stats = stats_of_all(&replica, asked.is_order == Some(true), after)?;
+        if let Some(last) = stats.consume_stats_list.last().and_then(|group| group.keys().next())
+            && after.is_some()
+            && !replica.tables().groups_after(last, 1).is_empty()
+        {
+            answer = answer.with_ext(field::AFTER, last);
+        }
+        Ok(answer.with_body(stats.to_json()))
     })
     .await;
 }
 
-fn stats_of_all(replica: &Replica, only_ordered: bool) -> Result<ConsumeStatsList, Refusal> {
+fn stats_of_all(replica: &Replica, only_ordered: bool, after: Option<&str>) -> Result<ConsumeStatsList, Refusal> {
     let broker_addr = replica.identity().advertised.clone();
     let mut all = ConsumeStatsList { broker_addr, ..ConsumeStatsList::default() };
-    for (group, _) in replica.tables().groups() {
+    let (tables, mut queues) = (replica.tables(), 0);
+    for (group, _) in after.map_or_else(|| tables.groups(), |after| tables.groups_after(after, PAGE_GROUPS_MAX)) {
+        if after.is_some() && queues >= PAGE_QUEUES {
+            break;
+        }
         let mut topics = Vec::new();
         for topic in committed_topics(replica.tables(), &group) {
             if only_ordered && !topic.settings().order {
@@ -90,6 +117,11 @@ fn stats_of_all(replica: &Replica, only_ordered: bool) -> Result<ConsumeStatsLis
             }
             let mut stats = ConsumeStats::default();
             add_topic(replica, &group, &topic, &mut stats)?;
+            queues += stats.offset_table.len();
+            if queues > FRAME_QUEUES_MAX {
+                let remark = "the offsets do not fit one answer: ask for one group and topic, or use `ledgermq admin offset show`";
+                return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
+            }
             let missing = |offsets: &OffsetWrapper| offsets.broker_offset - offsets.consumer_offset;
             all.total_diff += stats.offset_table.values().map(missing).sum::<i64>();
             topics.push(stats);
@@ -159,6 +191,7 @@ pub async fn all_offsets(replica: Arc<Replica>, responder: Responder) {
         let answer = no_barrier(responder.command(ResponseCode::SUCCESS), &error, replica.identity());
         return responder.send(answer);
     }
+    let _turn = WHOLE_TABLE.acquire().await;
     answer_from_disk(responder, move |answer| Ok(answer.with_body(offsets_of(replica.tables()).to_json()))).await;
 }
 

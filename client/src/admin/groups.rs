@@ -28,14 +28,18 @@ impl Admin {
         &self,
         broker_name: &str,
     ) -> Result<BTreeMap<String, SubscriptionGroupConfig>, CallError> {
-        let (mut groups, mut after) = (BTreeMap::new(), String::new());
-        // A broker that knows no pages answers with everything and names no next page.
+        let request = RemotingCommand::request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, 0);
+        let pages: Vec<SubscriptionGroupWrapper> = self.pages(broker_name, request).await?;
+        Ok(pages.into_iter().flat_map(|page| page.subscription_group_table).collect())
+    }
+
+    /// All pages of an answer about groups. A broker that knows no pages answers with everything and names no next page.
+    async fn pages<T: Body>(&self, broker_name: &str, request: RemotingCommand) -> Result<Vec<T>, CallError> {
+        let (mut pages, mut after) = (Vec::new(), String::new());
         loop {
-            let request = RemotingCommand::request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, 0);
-            let (addr, answer) = self.question(broker_name, &request.with_ext(field::AFTER, &after)).await?;
-            let page: SubscriptionGroupWrapper = read(addr.clone(), &answer)?;
-            groups.extend(page.subscription_group_table);
-            let Some(next) = answer.ext.get(field::AFTER) else { return Ok(groups) };
+            let (addr, answer) = self.question(broker_name, &request.clone().with_ext(field::AFTER, &after)).await?;
+            pages.push(read(addr.clone(), &answer)?);
+            let Some(next) = answer.ext.get(field::AFTER) else { return Ok(pages) };
             if next <= after.as_str() || names::check_group(next).is_err() {
                 let why = format!("the page of groups behind {after:?} names no later group to go on from");
                 return Err(CallError::Malformed { addr, why });
@@ -159,7 +163,14 @@ impl Admin {
     pub async fn progress_of_all(&self, broker_name: &str) -> Result<ConsumeStatsList, CallError> {
         let header = headers::BrokerConsumeStats { is_order: None };
         let request = RemotingCommand::request(RequestCode::GET_BROKER_CONSUME_STATS, 0).with_header(&header);
-        self.told(broker_name, &request).await
+        let mut all = ConsumeStatsList::default();
+        for page in self.pages::<ConsumeStatsList>(broker_name, request).await? {
+            all.broker_addr = page.broker_addr;
+            all.consume_stats_list.extend(page.consume_stats_list);
+            all.total_diff = all.total_diff.saturating_add(page.total_diff);
+            all.total_inflight_diff = all.total_inflight_diff.saturating_add(page.total_inflight_diff);
+        }
+        Ok(all)
     }
 }
 

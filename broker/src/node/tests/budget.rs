@@ -8,6 +8,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, FLAG_SUSPEND};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::stats::ConsumeStatsList;
 use ledgermq_protocol::subscription_group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 
 use super::deletion::delete_group;
@@ -84,5 +85,20 @@ async fn groups_come_in_pages() {
         assert_eq!(client.ask(delete_group("pod-1", true)).await.code, 0);
     }
     assert_eq!(pages, [1_024, 1_024, 452]);
+    cluster.stop().await;
+}
+
+/// One answer about all groups would take hundreds of megabytes, or not fit a frame.
+#[tokio::test]
+async fn the_progress_of_all_groups_comes_in_pages() {
+    let cluster = Cluster::start(1).await;
+    fill(&cluster.nodes[0].replicas[0], 1_030).await;
+    let mut client = cluster.leader_client().await;
+    let request = || RemotingCommand::request(RequestCode::GET_BROKER_CONSUME_STATS, 0);
+    let groups = |answer: &RemotingCommand| ConsumeStatsList::from_json(&answer.body).unwrap().consume_stats_list;
+    let first = client.ask(request().with_ext(AFTER, "")).await;
+    let last = client.ask(request().with_ext(AFTER, first.ext.get(AFTER).unwrap())).await;
+    assert_eq!((groups(&last).len(), last.ext.get(AFTER)), (6, None));
+    assert_eq!([groups(&first), groups(&last)].concat(), groups(&client.ask(request()).await));
     cluster.stop().await;
 }
