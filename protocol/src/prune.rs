@@ -20,6 +20,9 @@ pub struct PruneRequest {
     /// The page begins behind this name.
     #[serde(default)]
     pub after: String,
+    /// Asks any replica for a page of the groups that were used there within that time, and for nothing else.
+    #[serde(default)]
+    pub used_here: bool,
     /// The groups to delete, if they are still unused. A request without any lists a page and changes nothing.
     #[serde(default, deserialize_with = "bounded_vec::<_, _, MAX_DELETED_GROUPS>")]
     pub delete: Vec<String>,

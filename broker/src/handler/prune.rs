@@ -2,7 +2,7 @@
 //!
 //! This handler checks what the stamper cannot see: members, recent requests, and retries that wait for their time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use ledgermq_protocol::prune::{MAX_LISTED_GROUPS, PruneAnswer, PruneRequest};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::{body, from_disk, no_barrier};
+use super::{answer_from_disk, body, from_disk, no_barrier};
 use crate::command::{Command, GROUP_USE_LEVEL, PruneGroups, TimerRef};
 use crate::delay::Delay;
 use crate::delay::moves::Waiting;
@@ -28,23 +28,47 @@ use crate::store::KvError;
 /// Most delayed messages that one request reads.
 const TIMERS_READ_MAX: usize = 16_384;
 
-/// Answers on a confirmed leader.
+/// Answers on a confirmed leader. Any replica tells its own uses.
 pub async fn prune(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     let answer = responder.command(ResponseCode::SUCCESS);
+    let request: PruneRequest = match body(&request) {
+        Ok(request) => request,
+        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+    };
+    if request.used_here {
+        return answer_from_disk(
+            responder,
+            move |answer| Ok(answer.with_body(used_here(&replica, &request).to_json())),
+        )
+        .await;
+    }
     if let Err(error) = replica.read_barrier().await {
         return responder.send(no_barrier(answer, &error, replica.identity()));
     }
-    responder.send(match list_or_delete(&replica, &request).await {
+    responder.send(match list_or_delete(&replica, request).await {
         Ok(groups) => answer.with_body(groups.to_json()),
         Err(failure) => failed(answer, failure, replica.identity()),
     });
 }
 
-async fn list_or_delete(replica: &Arc<Replica>, request: &RemotingCommand) -> Result<PruneAnswer, Outcome<Answer>> {
+fn used_here(replica: &Replica, request: &PruneRequest) -> PruneAnswer {
+    let (cutoff_ms, polling) = (replica.time_ms().saturating_sub(request.unused_for_ms), replica.polling_groups());
+    let groups = replica.tables().groups_after(&request.after, usize::MAX).into_iter();
+    let used = groups.filter(|(group, _)| is_used(replica, &polling, group, cutoff_ms));
+    PruneAnswer { groups: used.take(MAX_LISTED_GROUPS).map(|(group, _)| (group.to_string(), None)).collect() }
+}
+
+fn is_used(replica: &Replica, polling: &HashSet<String>, group: &str, since_ms: u64) -> bool {
+    replica.consumers.consumption(group).is_some()
+        || polling.contains(group)
+        || replica.last_uses.is_used_since(group, since_ms)
+}
+
+async fn list_or_delete(replica: &Arc<Replica>, request: PruneRequest) -> Result<PruneAnswer, Outcome<Answer>> {
     let refused = |refusal| Outcome::Answered(Answer::Refused(refusal));
     let tables = replica.tables();
     check_level(tables, GROUP_USE_LEVEL).map_err(refused)?;
-    let PruneRequest { unused_for_ms, after, delete } = body(request).map_err(refused)?;
+    let PruneRequest { unused_for_ms, after, delete, .. } = request;
     let cutoff_ms = replica.time_ms().saturating_sub(unused_for_ms);
     let groups = if delete.is_empty() {
         let page: Vec<_> =
@@ -76,10 +100,9 @@ async fn prunable(
         let (tables, polling) = (replica.tables(), replica.polling_groups());
         let judge = |group: String| {
             let since_ms = tables.unused_since_ms(&group)?;
-            let is_used = replica.consumers.consumption(&group).is_some()
-                || polling.contains(&group)
-                || replica.last_uses.is_used_since(&group, since_ms);
-            let goes = !is_used && !retries.may_wait_for(&group, since_ms) && tables.is_prunable(&group, cutoff_ms);
+            let goes = !is_used(&replica, &polling, &group, since_ms)
+                && !retries.may_wait_for(&group, since_ms)
+                && tables.is_prunable(&group, cutoff_ms);
             goes.then_some((group, since_ms))
         };
         Ok(groups.into_iter().filter_map(judge).collect())

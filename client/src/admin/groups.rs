@@ -82,9 +82,32 @@ impl Admin {
         broker_name: &str,
         unused_for: Duration,
     ) -> Result<BTreeMap<String, Option<u64>>, CallError> {
+        let mut groups = self.prune_pages(broker_name, None, unused_for).await?;
+        // A consumer may pull from a follower alone, and the leader does not see that.
+        let broker = self.cluster().await?.broker_addr_table.remove(broker_name);
+        for member in broker.iter().flat_map(|broker| broker.broker_addrs.values()) {
+            groups.extend(self.prune_pages(broker_name, Some(member), unused_for).await?);
+        }
+        Ok(groups)
+    }
+
+    /// The leader's list of all groups, or the groups that were used at the address `member`.
+    async fn prune_pages(
+        &self,
+        broker_name: &str,
+        member: Option<&str>,
+        unused_for: Duration,
+    ) -> Result<BTreeMap<String, Option<u64>>, CallError> {
         let (mut groups, mut after) = (BTreeMap::new(), String::new());
         loop {
-            let (addr, answer) = self.question(broker_name, &prune_request(unused_for, &after, &[])).await?;
+            let request = prune_request(
+                unused_for,
+                PruneRequest { after: after.clone(), used_here: member.is_some(), ..PruneRequest::default() },
+            );
+            let (addr, answer) = match member {
+                Some(member) => self.ask(member, &request).await?,
+                None => self.question(broker_name, &request).await?,
+            };
             let page: PruneAnswer = read(addr.clone(), &answer)?;
             let Some((last, _)) = page.groups.last_key_value() else { return Ok(groups) };
             if *last <= after {
@@ -97,7 +120,7 @@ impl Admin {
     }
 
     /// Deletes those of `groups` that are unused on a broker name, with their offsets and their two topics. Returns the groups that
-    /// it has spared. Other broker names are not asked. LedgerMQ only.
+    /// it has spared. Other broker names and followers are not asked. LedgerMQ only.
     ///
     /// # Errors
     /// [`CallError::Refused`] below level 2. Some groups may be gone after another error.
@@ -109,7 +132,8 @@ impl Admin {
     ) -> Result<Vec<String>, CallError> {
         let mut spared = Vec::new();
         for batch in groups.chunks(MAX_DELETED_GROUPS) {
-            let (addr, answer) = self.settled(broker_name, &prune_request(unused_for, "", batch)).await?;
+            let request = prune_request(unused_for, PruneRequest { delete: batch.to_vec(), ..PruneRequest::default() });
+            let (addr, answer) = self.settled(broker_name, &request).await?;
             spared.extend(read::<PruneAnswer>(addr, &answer)?.groups.into_keys());
         }
         Ok(spared)
@@ -174,8 +198,8 @@ impl Admin {
     }
 }
 
-fn prune_request(unused_for: Duration, after: &str, delete: &[String]) -> RemotingCommand {
+fn prune_request(unused_for: Duration, body: PruneRequest) -> RemotingCommand {
     let unused_for_ms = u64::try_from(unused_for.as_millis()).unwrap_or(u64::MAX);
-    let body = PruneRequest { unused_for_ms, after: after.to_owned(), delete: delete.to_vec() };
+    let body = PruneRequest { unused_for_ms, ..body };
     RemotingCommand::request(code::LEDGER_PRUNE_GROUPS, 0).with_body(body.to_json())
 }

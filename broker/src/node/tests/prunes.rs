@@ -23,7 +23,7 @@ async fn ask(client: &mut Client, body: PruneRequest) -> PruneAnswer {
 async fn unused(client: &mut Client, unused_for_ms: u64) -> Vec<String> {
     let (mut unused, mut after) = (Vec::new(), String::new());
     loop {
-        let page = ask(client, PruneRequest { unused_for_ms, after, delete: Vec::new() }).await.groups;
+        let page = ask(client, PruneRequest { unused_for_ms, after, ..PruneRequest::default() }).await.groups;
         let Some((last, _)) = page.last_key_value() else { return unused };
         after = last.clone();
         unused.extend(page.into_iter().filter_map(|(group, since_ms)| since_ms.map(|_| group)));
@@ -84,6 +84,9 @@ async fn a_new_leader_keeps_the_marks_but_for_the_uses_that_it_saw() {
     await_that("both are marked", || marks().iter().all(|mark| mark.is_some_and(|ms| ms < next.time_ms()))).await;
     let [idle, used] = marks();
     assert_eq!(bodies(&cluster.client(follower).await.ask(pull("used")).await), ["m"]);
+    let unused_for_ms = 3_600_000;
+    let asked = PruneRequest { unused_for_ms, used_here: true, ..PruneRequest::default() };
+    assert_eq!(ask(&mut cluster.client(follower).await, asked).await.groups, [("used".to_owned(), None)].into());
     assert!(cluster.nodes[leader].replicas[0].handle.transfer_leader(next.identity().raft_id));
     await_that("the use is recorded", || marks()[1] != used).await;
     assert_eq!(marks()[0], idle);
