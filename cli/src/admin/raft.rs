@@ -89,6 +89,10 @@ pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
         ],
         &rows,
     );
+    for replica in replicas.iter().filter(|replica| replica["unfit"].is_string()) {
+        let [group, id, reason] = ["brokerName", "raftId", "unfit"].map(|key| cell(&replica[key]));
+        say(format_args!("{group}: member {id} is unfit to lead: {reason}"));
+    }
     let measured: Vec<Vec<String>> = replicas.iter().filter_map(measures_row).collect();
     if !measured.is_empty() {
         say("");
