@@ -40,7 +40,8 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool) -> Result<()> {
          without confirming, and go on with that one only. What may be lost: everything that was acknowledged and is not in its\n\
          log, that is what only the lost members had. What may come up: entries behind {} that were never acknowledged.\n\
          All entries of this log count as committed afterwards; every other member is removed; the group gets a new id, so that\n\
-         a member that comes back is no part of it. Members are added anew later.\n",
+         a member that comes back is no part of it. Members are added anew later.\n\
+         A survivor that has lost both its state and the start of its log is refused after the confirmation: take the next one then.\n",
         group.name,
         found.raft_id,
         found.dir.display(),
