@@ -144,7 +144,7 @@ pub enum StartError {
         wanted: RaftId,
     },
     /// The state and the meta file come from different sides of a step.
-    #[error("{path} is at level {state_level}, but the meta file beside it is at level {meta_level}: the files come from different copies; put the group's whole folder back from one copy, or replace this replica with `ledgermq admin raft replace`", path = .path.display())]
+    #[error("{path} is at level {state_level}, but the meta file beside it is at level {meta_level}: the files come from different copies; put this replica's newest files back, or replace this replica with `ledgermq admin raft replace`", path = .path.display())]
     MixedLevels {
         /// Folder of the state.
         path: PathBuf,

@@ -155,6 +155,17 @@ fn show(groups: &[Group]) {
         ]
     });
     show_table(&["GROUP", "RAFT ID", "LEVEL", "PROGRAM LEVEL", "RELEASE", "ADDRESS"], &rows.collect::<Vec<_>>());
+    for group in groups {
+        for member in group.members.iter().filter(|it| it.program_level.is_some() && it.program_level < group.level) {
+            say(format_args!(
+                "{}: member {} cannot follow the group's level: install the new release",
+                group.group, member.raft_id
+            ));
+        }
+        if groups.iter().any(|other| other.level.is_some() && other.level < group.level) {
+            say(format_args!("{} has stepped up already: its nodes cannot return to the old release", group.group));
+        }
+    }
     let holds = holds(groups);
     match groups.iter().filter_map(|group| group.next_level).max() {
         None => say(format_args!("\nAt the newest level, {}: {}.", number(groups[0].level), names(groups))),
