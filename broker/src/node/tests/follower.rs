@@ -237,3 +237,33 @@ async fn a_full_header_is_refused_with_its_cause() {
     }
     cluster.stop().await;
 }
+
+/// Would break: an operator who looks for a lost leader, while only the connection to a sound one broke.
+#[tokio::test]
+async fn a_broken_link_is_not_called_a_lost_leader() {
+    // Members find each other's client ports at these addresses, which hang up after the first byte.
+    let mut addresses = Vec::new();
+    for _ in 0..3 {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        addresses.push(listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let _ = socket.peek(&mut [0]).await;
+            }
+        });
+    }
+    let cluster = Cluster::start_with(3, |config| {
+        let group = &mut config.groups[0];
+        group.advertise = Some(addresses[group.raft_id as usize - 1].to_string());
+        for (member, address) in group.members.iter_mut().zip(&addresses) {
+            member.broker = address.to_string();
+        }
+    })
+    .await;
+    let mut client = cluster.client(cluster.follower().await).await;
+    let answer = client.ask(send_request("T", 0, b"m", "")).await;
+    assert_eq!(answer.code, ResponseCode::SYSTEM_ERROR, "{answer:?}");
+    let remark = answer.remark.unwrap();
+    assert!(remark.contains("no answer came: the outcome is unknown"), "{remark}");
+    cluster.stop().await;
+}
