@@ -273,6 +273,24 @@ mod tests {
         assert_eq!(pulls.take_all(), ["bait"]);
     }
 
+    /// Would break: a broadcast, where each woken pull costs a walk over the others of its queue.
+    #[test]
+    fn pulls_of_one_queue_wake_as_fast_as_pulls_of_many() {
+        const PULLS: usize = 20_000;
+        let waking_time = |queues: usize| {
+            let queue = |n: usize| QueueKey { queue_id: (n % queues) as i32, ..QUEUE };
+            let pulls = ParkedPulls::new(PULLS);
+            for n in 0..PULLS {
+                pulls.park(queue(n), Instant::now(), n as u64, n).unwrap();
+            }
+            let began = Instant::now();
+            assert_eq!((0..queues).map(|n| pulls.wake(queue(n), |_| true).len()).sum::<usize>(), PULLS);
+            began.elapsed()
+        };
+        // A busy machine may spoil some tries. A quadratic cost spoils all.
+        assert!((0..5).any(|_| waking_time(1) < 4 * waking_time(1_000)));
+    }
+
     /// A pull must be answered when its time is over, in the order of deadlines, and the table must end up empty.
     #[test]
     fn expires_in_order_and_leaves_nothing_behind() {
