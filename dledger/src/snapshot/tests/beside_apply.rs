@@ -86,3 +86,31 @@ fn rounds_go_on_while_a_checkpoint_is_made() {
     assert!(applying.join().unwrap().is_ok());
     assert!(!bed.fs.try_exists(giver.folder()).unwrap());
 }
+
+/// Removing those files would stop the apply thread too. Here the removal has to wait for a job that still links.
+#[test]
+fn rounds_go_on_before_a_checkpoint_is_removed() {
+    let mut bed = bed(1, 200);
+    let (giver, manifest) = giver(&mut bed);
+    let giver = Arc::new(giver);
+    let ((begun, has_begun), (end, may_end)) = (bounded(1), bounded(1));
+    let applier = Applier::new(GROUP, Slow { at: manifest.tail, begun, may_end });
+    let ((requests, requested), (report, reports)) = (queue(), unbounded());
+    let applying =
+        std::thread::spawn(move || apply::run(&requested, vec![applier], |_, at, _| report.send(at).unwrap()));
+    let ask = |request| assert!(requests.send(request).is_ok());
+
+    ask(ApplyRequest::Checkpoint(0, Arc::clone(&giver), manifest.first, Box::new(|_| ())));
+    has_begun.recv_timeout(PATIENCE).unwrap();
+    ask(ApplyRequest::DropCheckpoint(0, Arc::clone(&giver)));
+    let next = FramePos { index: manifest.tail.index + 1, ..manifest.tail };
+    let frame = Frame { at: next, kind: FrameKind::Noop, records: 0, payload: bytes::Bytes::new() };
+    ask(ApplyRequest::Apply(0, ApplyTask { frames: vec![(frame, None)], restore: None }));
+    while reports.recv_timeout(PATIENCE).expect("the round is applied") != next {}
+    assert!(bed.fs.try_exists(giver.folder()).unwrap(), "the apply thread has removed the folder");
+
+    end.send(()).unwrap();
+    ask(ApplyRequest::Stop);
+    assert!(applying.join().unwrap().is_ok());
+    assert!(!bed.fs.try_exists(giver.folder()).unwrap());
+}
