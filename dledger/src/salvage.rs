@@ -218,6 +218,11 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
     meta.commit_hint = tail.index;
     meta.doubts = Doubts::NONE;
     opened.writer.close(&meta).map_err(io)?;
+    if plant::on(Bug::RecoveryKeepsIdentity) {
+        let mut meta = MetaFile::peek(fs, dir)?;
+        meta.identity.group = new_group;
+        MetaFile::replace(fs, dir, &meta)?;
+    }
     Ok(Recovered { group: new_group, removed, term: meta.term, last: tail })
 }
 

@@ -47,3 +47,11 @@ fn a_recovery_that_was_killed_can_be_repeated() {
     }
     assert!(with_old > 5 && with_new > 5, "{with_old} times the old group, {with_new} times the new one");
 }
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn a_recovery_that_keeps_its_identity_is_found() {
+    use ledgermq_dledger::plant::{self, Bug};
+    let run = || std::panic::catch_unwind(a_recovery_that_was_killed_can_be_repeated);
+    assert!(plant::with(Bug::RecoveryKeepsIdentity, run).is_err());
+}
