@@ -84,6 +84,8 @@ fn second_tries_are_reported_and_forgive_no_broken_promise() {
         #[test] fn flaky() { assert!(!is_first(), "the first words"); }
         #[test] fn lossy() { assert!(!is_first(), "PROMISE"); }
         #[test] fn disorderly() { assert!(!is_first(), "verdict   RED: out of order"); }
+        #[test] fn anomalous() { assert!(!is_first(), "{}", "{\"anomalies\":{\"lost\":3},\"green\":false}"); }
+        #[test] fn incomplete() { assert!(!is_first(), "{}", "{\"anomalies\":{},\"green\":false}"); }
         #[test] fn red() { std::process::abort(); }
     "#;
     let dir = tempfile::tempdir().unwrap();
@@ -102,6 +104,7 @@ fn second_tries_are_reported_and_forgive_no_broken_promise() {
     assert!(is_green && words.contains("sample flaky") && words.contains("the first words"), "{words}");
     assert!(!words.contains("steady"), "{words}");
     assert!(!results("second-tries", "lossy").0 && !results("second-tries", "disorderly").0);
+    assert!(!results("second-tries", "anomalous").0 && results("second-tries", "incomplete").0);
     assert_eq!(results("passed", "flaky red").1, "sample flaky");
     let (is_green, words) = results("table", "steady red");
     assert!(!is_green && words.contains("7 faults") && words.contains("1 passed, 1 failed"), "{words}");
