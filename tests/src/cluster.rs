@@ -447,14 +447,19 @@ impl Drop for Cluster {
         // SIGKILL: a test that did not stop its cluster has failed, and the nodes die with `dev`.
         let _ = self.dev.kill();
         let _ = self.dev.wait();
+        let nodes = (1..).map(|id| self.dir.join(format!("node-{id}/broker.log"))).take_while(|log| log.is_file());
+        let logs: Vec<PathBuf> = std::iter::once(self.dir.join("dev.log")).chain(nodes).collect();
+        let panic_in =
+            |log: &PathBuf| Some(tail(log, usize::MAX).lines().find(|it| it.contains("panicked"))?.to_owned());
+        if let Some(line) = logs.iter().find_map(panic_in) {
+            // The other nodes may have hidden the panic from the test. A second panic of the test would abort it.
+            assert!(std::thread::panicking(), "{BROKEN_PROMISE}: {line}");
+            report(&format!("{BROKEN_PROMISE}: {line}"));
+        }
         if std::thread::panicking() {
             report(&format!("the longest stall of this machine was {:?}", self.gauge.worst_stall()));
-            let nodes = (1..=NODES).map(|id| self.dir.join(format!("node-{id}/broker.log")));
-            for log in std::iter::once(self.dir.join("dev.log")).chain(nodes) {
-                report(&format!("--- {}\n{}", log.display(), tail(&log, 30)));
-                if let Some(line) = tail(&log, usize::MAX).lines().find(|line| line.contains("panicked")) {
-                    report(&format!("{BROKEN_PROMISE}: {line}"));
-                }
+            for log in &logs {
+                report(&format!("--- {}\n{}", log.display(), tail(log, 30)));
             }
             if std::env::var_os("LEDGERMQ_TEST_KEEP").is_some()
                 && let Some(folder) = self._folder.take()

@@ -199,7 +199,10 @@ fn prune(cluster: &Cluster) -> Result<()> {
     let prune = ["subscription", "prune", "--yes", "--unused-for", &format!("{}s", unused_for.as_secs())];
     let is_pruned = || {
         let words = program::words(&program::run(&mut admin(cluster, &prune)?)?);
-        ensure!(!CONSUMER_GROUPS.iter().any(|group| words.contains(group)), "a group in use is pruned: {words}");
+        ensure!(
+            !CONSUMER_GROUPS.iter().any(|group| words.contains(group)),
+            "{BROKEN_PROMISE}: a group in use is pruned: {words}"
+        );
         Ok(!is_listed()?)
     };
     await_that("the abandoned group is pruned", unused_for + PATIENCE, is_pruned).map(drop)

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ledgermq_tests::checker::BROKEN_PROMISE;
-use ledgermq_tests::cluster::{self, report};
+use ledgermq_tests::cluster::{self, Cluster, report};
 use ledgermq_tests::{alone, program};
 
 fn path(script: &str) -> PathBuf {
@@ -108,4 +108,13 @@ fn second_tries_are_reported_and_forgive_no_broken_promise() {
     assert_eq!(results("passed", "flaky red").1, "sample flaky");
     let (is_green, words) = results("table", "steady red");
     assert!(!is_green && words.contains("7 faults") && words.contains("1 passed, 1 failed"), "{words}");
+}
+
+/// Would break: the red run after a panic of a node that the test did not notice.
+#[test]
+#[should_panic = "BROKEN PROMISE: thread 'apply' panicked"]
+fn the_panic_of_a_node_fails_its_test() {
+    let mut cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    cluster.stop().unwrap();
+    std::fs::write(cluster.dir().join("node-1/broker.log"), "thread 'apply' panicked").unwrap();
 }
