@@ -39,7 +39,9 @@ impl<S: Stamper> GroupCore<S> {
         let mut takes_snapshot = false;
         for (_, follower) in raft.prs().iter().filter(|(id, _)| **id != self.raft_id) {
             matched += follower.matched;
-            takes_snapshot |= follower.state == ProgressState::Snapshot;
+            // A new term would move a request for a state beyond the checkpoint that is being made for it.
+            let awaits_checkpoint = follower.pending_request_snapshot != 0 && self.snapshots.makes_checkpoint();
+            takes_snapshot |= awaits_checkpoint || follower.state == ProgressState::Snapshot;
         }
         let has_nothing_to_do = raft.state != StateRole::Leader || commit == raft.raft_log.last_index();
         let mut voters = self.membership.voters.iter().chain(&self.membership.voters_outgoing);

@@ -90,6 +90,11 @@ impl Snapshots {
         self.replaced
     }
 
+    /// Whether a checkpoint is being made.
+    pub(super) fn makes_checkpoint(&self) -> bool {
+        self.asked
+    }
+
     /// Whether something goes on only when apply does.
     pub(super) fn waits(&self) -> bool {
         self.installing.is_some() || self.restoring

@@ -53,3 +53,16 @@ fn a_request_for_a_state_ends_with_its_term() {
     pass(&mut all, &[leader], 4, &[leader, follower]);
     assert!(matches!(all[place(leader)].checkpoints[..], [CheckpointOrder::Make(_)]));
 }
+
+/// The leader would step down for want of commits. The request of each new term would lie beyond the checkpoint of the last one.
+#[test]
+fn a_leadership_outlasts_a_slow_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, leader, follower) = asking(&dir);
+    let (pair, term) = ([leader, follower], all[place(leader)].term());
+    pass(&mut all, &[leader], 4, &pair);
+    all[place(leader)].propose(9, b"waits for the state");
+    pass(&mut all, &pair, 3 * GroupTuning::default().commit_stall_ticks, &pair);
+    assert!(all[place(leader)].leads());
+    assert_eq!(all[place(leader)].term(), term);
+}
