@@ -134,12 +134,11 @@ impl<S: Stamper> GroupCore<S> {
             bytes: 0,
         };
         // A leadership that ended since its messages were made: the entries of its appends may have been replaced above.
-        let leads = self.raft.raft.state == StateRole::Leader;
-        let last_term = self.raft.store().tail().term;
+        let (leads, term) = (self.raft.raft.state == StateRole::Leader, self.raft.raft.term);
         let persisted_messages = persisted_messages.into_iter().filter(|it| match it.get_msg_type() {
             MessageType::MsgAppend => leads,
             // A newer leader may have replaced the acknowledged entries in this round, before they were ever written.
-            MessageType::MsgAppendResponse => it.term >= last_term,
+            MessageType::MsgAppendResponse => it.term == term,
             _ => true,
         });
         self.note_commit_told(&messages);
