@@ -481,11 +481,15 @@ impl Responder {
 
     /// Queues an answer, or a refusal when the node has no room for its body. A request with a large answer can be repeated.
     fn queue(self, answer: Outgoing) {
-        let account = &self.connection.answers;
-        if account.admits(answer.body_memory_bytes()) {
+        if self.connection.answers.admits(answer.body_memory_bytes()) {
             return self.connection.send(answer);
         }
-        account.node.refused.fetch_add(1, Ordering::Relaxed);
+        self.refuse_for_lack_of_room();
+    }
+
+    /// Refuses a request whose answer has no room in the node's budget.
+    pub(super) fn refuse_for_lack_of_room(self) {
+        self.connection.answers.node.refused.fetch_add(1, Ordering::Relaxed);
         self.refuse(ResponseCode::SYSTEM_BUSY, NO_ROOM_FOR_ANSWER);
     }
 

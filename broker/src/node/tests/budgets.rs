@@ -79,6 +79,26 @@ async fn stalled_pops_stay_within_the_budget() {
     stall_readers(RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop)).await;
 }
 
+/// Would break: a full follower that has the leader hand messages out and drops them, until they are dead letters.
+#[tokio::test]
+async fn a_full_follower_forwards_no_pop() {
+    let cluster = Cluster::start(3).await;
+    let mut producer = cluster.leader_client().await;
+    producer.produce("T", 0, "m", "").await;
+    producer.beat("p", "g", "T", "*", 1).await;
+    producer.group_exists(&cluster, "g").await;
+    let follower = cluster.follower().await;
+    let mut client = cluster.client(follower).await;
+    client.beat("c", "g", "T", "*", 1).await;
+    let (_, connection) = cluster.nodes[follower].replicas[0].consumers.members("g").remove(0);
+    let pop = RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop_header(1, 600_000, HELD_MS));
+    let all_room = connection.answers.charge(cluster.configs[follower].limits.answer_bytes_max);
+    assert_eq!(client.ask(pop.clone()).await.code, ResponseCode::SYSTEM_BUSY);
+    drop(all_room);
+    assert_eq!(bodies(&client.ask(pop).await), ["m"]);
+    cluster.stop().await;
+}
+
 /// Would break: tools that read a queue to its end. They stop at the first empty answer, and report success.
 #[tokio::test]
 async fn a_pull_that_waited_in_vain_does_not_look_like_the_end() {

@@ -275,6 +275,9 @@ impl Forwarder {
                     Some(refusal) => return responder.relay(refusal),
                     None => return self.refuse(responder, role),
                 },
+                Leader::There(..) if is_pop_without_room(&request, &responder) => {
+                    return responder.refuse_for_lack_of_room();
+                }
                 Leader::There(leader, term) => match self.pass_on(&request, &responder, leader, term, deadline).await {
                     // It took nothing: not the leader any more, or without room. Its words are the answer if nobody else's are.
                     Ok(answer) if answer.code == ResponseCode::SERVICE_NOT_AVAILABLE => {
@@ -380,6 +383,12 @@ impl Forwarder {
         let answer = responder.command(ResponseCode::SUCCESS);
         responder.send(self.replica.identity().not_leader(answer, role.leader, role.term));
     }
+}
+
+/// Whether a pop must stay away from the leader. A relayed answer is a copy, like one with old messages. Its refusal afterwards would
+/// cost each message a try.
+fn is_pop_without_room(request: &RemotingCommand, responder: &Responder) -> bool {
+    request.code == RequestCode::POP_MESSAGE && !responder.connection().answers.has_backlog_room()
 }
 
 /// The answer to a request whose own fields leave no room for the mark of a forwarded request.
