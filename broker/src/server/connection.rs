@@ -266,6 +266,8 @@ impl Reader<'_> {
     /// Waits until the client has read enough of its answers. A large body holds the node's room meanwhile, so its wait ends when
     /// the node is busy.
     async fn wait_for_client(&self, body_bytes: usize) {
+        // The requests behind this one wait in memory too. A client that reads nothing loses that room with its connection.
+        let _behind = self.connection.answers.charge(self.buffer.len());
         let mut room = std::pin::pin!(self.connection.room());
         while tokio::time::timeout(PACE_TIME, &mut room).await.is_err() {
             if body_bytes > ALLOWANCE_BYTES && self.settings.requests.is_busy() {

@@ -119,6 +119,21 @@ async fn a_pull_that_waited_in_vain_does_not_look_like_the_end() {
     cluster.stop().await;
 }
 
+/// Would break: thousands of clients that read nothing, each with a buffer of requests that no budget counts.
+#[tokio::test]
+async fn requests_that_wait_for_their_client_are_counted() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    client.produce("T", 0, &"x".repeat(3 * MIB), "").await;
+    client.beat("c", "g", "T", "*", 1).await;
+    client.group_exists(&cluster, "g").await;
+    let last = client.send_together(vec![pull(0).with_ext("padding", &"x".repeat(3_000)); 16]).await;
+    await_metric(&cluster, "answer_bytes", |bytes| bytes > 30_000).await;
+    assert_eq!(records(&client.answer(last).await).len(), 1);
+    await_metric(&cluster, "answer_bytes", |bytes| bytes == 0).await;
+    cluster.stop().await;
+}
+
 /// Would break: new messages that count as copies, and stored sends that keep their room while their client does not read.
 #[tokio::test]
 async fn a_stalled_reader_of_new_messages_holds_no_room() {

@@ -227,11 +227,18 @@ impl Client {
     }
 
     /// Sends without waiting; returns the request's id.
-    pub(super) async fn send(&mut self, mut request: RemotingCommand) -> i32 {
-        self.opaque += 1;
-        request.opaque = self.opaque;
+    pub(super) async fn send(&mut self, request: RemotingCommand) -> i32 {
+        self.send_together(vec![request]).await
+    }
+
+    /// Sends in one write; returns the last request's id.
+    pub(super) async fn send_together(&mut self, requests: Vec<RemotingCommand>) -> i32 {
         let mut bytes = BytesMut::new();
-        frame::encode(&request, &mut bytes).unwrap();
+        for mut request in requests {
+            self.opaque += 1;
+            request.opaque = self.opaque;
+            frame::encode(&request, &mut bytes).unwrap();
+        }
         self.socket.write_all(&bytes).await.unwrap();
         self.opaque
     }
