@@ -11,7 +11,7 @@ use ledgermq_protocol::names;
 
 use super::from_disk;
 use super::offset::is_young;
-use super::read_lane::Lane;
+use super::read_lane::pop_turn;
 use super::read_queue::{Read, Reads, Wanted, read};
 use crate::command::{MESSAGE_TYPE, PoppedQueue};
 use crate::filter::Filter;
@@ -232,7 +232,7 @@ pub(super) async fn look(
     }
     // A pop does not wait for room here, because it holds its group's turn at the queue. It waits between two looks.
     let has_room = || asked.account.as_ref().is_none_or(|account| account.has_backlog_room());
-    let disk_turn = if has_room() { Some(Lane::Backlog.turn().await) } else { None };
+    let disk_turn = if has_room() { Some(pop_turn().await) } else { None };
     // The reads in front of this one may have taken the room.
     let Some(_disk_turn) = disk_turn.filter(|_| has_room()) else {
         return Ok(Found { lacks_room: true, ..Found::nothing(0) });

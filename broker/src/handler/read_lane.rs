@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
 use ledgermq_dledger::log::view::WARM_WINDOW;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 use super::from_disk;
 use crate::replica::Replica;
@@ -19,6 +19,15 @@ static TURNS: LazyLock<[Semaphore; 3]> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     std::array::from_fn(|_| Semaphore::new((processors / 2).clamp(*READS.start(), *READS.end())))
 });
+
+/// Pops enter the backlog's lane one by one, as pulls do. A crowd of pops would otherwise stand in front of each pull.
+static POP_LINE: Mutex<()> = Mutex::const_new(());
+
+/// Waits for a pop's turn in [`Lane::Backlog`].
+pub(super) async fn pop_turn() -> SemaphorePermit<'static> {
+    let _head_of_line = POP_LINE.lock().await;
+    Lane::Backlog.turn().await
+}
 
 /// A kind of read. It waits only for reads of its own kind.
 #[derive(Debug, Clone, Copy)]
@@ -57,5 +66,28 @@ impl Lane {
     #[cfg(test)]
     pub(crate) fn block(self) -> Vec<SemaphorePermit<'static>> {
         std::iter::from_fn(|| TURNS[self as usize].try_acquire().ok()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Would break: pulls of old messages that wait in vain beside many pops.
+    #[tokio::test(start_paused = true)]
+    async fn a_pull_waits_behind_one_pop() {
+        let mut blocked = Lane::Backlog.block();
+        for _ in 0..100 {
+            tokio::spawn(async {
+                let _turn = pop_turn().await;
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            });
+        }
+        // The paused clock moves only when every pop waits.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        blocked.pop();
+        assert!(tokio::time::timeout(Duration::from_secs(3), Lane::Backlog.turn()).await.is_ok());
     }
 }
