@@ -174,6 +174,7 @@ impl Cluster {
         let log = File::options().create(true).append(true).open(dir.join("dev.log"))?;
         // A file left by an earlier run of this folder would be taken for the new cluster's.
         let _ = std::fs::remove_file(dir.join("cluster.json"));
+        let is_new = !dir.join("node-1/broker.toml").try_exists()?;
         let dev = program::tied(ledgermq)?
             // Next to each node's config: what a drill says of the machine's boot. Not there: the machine's own.
             .env("LEDGERMQ_BOOT_ID_FILE", "../boot-id")
@@ -207,6 +208,10 @@ impl Cluster {
             std::thread::sleep(POLL);
         }
         cluster.namesrv = cluster.file()?.namesrv;
+        if is_new {
+            // Another node can win the first election on a busy machine. Its hand-over would come in the middle of the test.
+            await_that("the preferred node leads", PATIENCE, || Ok(cluster.leader().is_ok_and(|node| node.id == 1)))?;
+        }
         Ok(cluster)
     }
 

@@ -87,7 +87,8 @@ fn live_through(name: &str, crowd: impl FnOnce(&Scene<'_>) -> Result<()> + Send)
             std::thread::sleep(POLL);
         }
         crowd.join().expect("the crowd does not panic")
-    })?;
+    })
+    .expect("a panic here makes the cluster print its logs");
     report(&format!(
         "drill: {name} for {length:?}, own memory up to {peak_mib} MiB; a calm producer: {acked} acknowledged, {failed} failed, longest gap {} ms",
         silence.as_millis()
