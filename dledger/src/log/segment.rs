@@ -322,7 +322,8 @@ fn is_unused(segment: Arc<Segment>) -> bool {
         return true;
     }
     let Ok(Segment { file, mapping, .. }) = Arc::try_unwrap(segment) else { return false };
-    Arc::strong_count(&file) == 1 && Arc::strong_count(&mapping) == 1
+    // A snapshot that is being taken may have linked the file.
+    Arc::strong_count(&file) == 1 && Arc::strong_count(&mapping) == 1 && file.links().is_ok_and(|links| links == 1)
 }
 
 /// Keeps the filling from taking the disk away from the log.

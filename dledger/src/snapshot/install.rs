@@ -34,6 +34,7 @@ pub(crate) fn move_in(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> io::Result<(
     let taken_log = taken.join(LOG_DIR);
     if fs.try_exists(&taken_log)? {
         for name in fs.list(&taken_log)?.into_iter().filter(|name| parse_segment_name(name).is_some()) {
+            // Two links to one file both stay. The folder's removal below ends the second one.
             fs.rename(&taken_log.join(&name), &log.join(&name))?;
         }
     }

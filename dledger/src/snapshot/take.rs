@@ -5,7 +5,7 @@
 //! ```
 //! The manifest comes first. Files grow from front to back, so that a pull goes on where an earlier one, of this process or the one
 //! before, has ended. What lies there is only believed once [`Pull::finish`] has checked it: files by their checksums, segments by
-//! the chain of their frames. What turns out wrong is removed and pulled again.
+//! the chain of their frames. What turns out wrong is removed and pulled again. Segments that the own log has are linked, not pulled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -197,7 +197,7 @@ impl Pull {
     /// Checks everything and makes it durable.
     ///
     /// # Errors
-    /// [`PullError::Damaged`]: the pull must go on ([`Pull::next`] has more). [`PullError::Io`] is final.
+    /// [`PullError::Damaged`]: the pull must go on ([`Pull::next`] has more). Other errors are final.
     pub fn finish(&mut self) -> Result<Staged, PullError> {
         self.files.as_mut().expect("a pull is finished when nothing is missing").finish()
     }
@@ -222,6 +222,7 @@ impl Files {
             fs.create_dir_all(folder).map_err(io_error(folder))?;
         }
         store_manifest(fs, &take, &manifest)?;
+        link_own_segments(fs, dir, &take, &manifest)?;
         let total = manifest.bytes();
         let mut files = Files {
             fs: fs.clone(),
@@ -237,12 +238,13 @@ impl Files {
             missing: 0,
         };
         files.look()?;
-        let free = fs.free_bytes(&files.dir).map_err(io_error(&files.dir))?;
-        let needed = files.missing + files.missing_zeros()? + FREE_BYTES_MIN;
-        if free < needed {
-            return Err(PullError::NoRoom { path: files.dir, needed, free });
-        }
         Ok(files)
+    }
+
+    fn check_room(&self) -> Result<(), PullError> {
+        let free = self.fs.free_bytes(&self.dir).map_err(io_error(&self.dir))?;
+        let needed = self.missing + self.missing_zeros()? + FREE_BYTES_MIN;
+        if free < needed { Err(PullError::NoRoom { path: self.dir.clone(), needed, free }) } else { Ok(()) }
     }
 
     fn next(&self, bytes_max: u64) -> Option<Vec<FileRange>> {
@@ -294,7 +296,7 @@ impl Files {
         self.skip_whole()
     }
 
-    /// Looks at everything that is there.
+    /// Looks at everything that is there, and at the room for the rest. A linked segment that was wrong has freed no room.
     fn look(&mut self) -> Result<(), PullError> {
         self.open = None;
         self.missing = 0;
@@ -304,7 +306,8 @@ impl Files {
         }
         self.at = 0;
         self.offset = if self.items.is_empty() { 0 } else { self.there(0)? };
-        self.skip_whole()
+        self.skip_whole()?;
+        self.check_room()
     }
 
     /// Goes to the first file that is not whole.
@@ -501,8 +504,37 @@ fn keep_useful(fs: &Arc<dyn Fs>, take: &Path, manifest: &Manifest) -> Result<(),
     Ok(())
 }
 
+/// Links the full segments of the own log that the snapshot has too. A disk that is over half full has no room for copies.
+///
+/// The pull writes only to short files and to the snapshot's last segment. So it never changes the own log through a link.
+fn link_own_segments(fs: &Arc<dyn Fs>, dir: &Path, take: &Path, manifest: &Manifest) -> Result<(), PullError> {
+    let exists = |path: &Path| fs.try_exists(path).map_err(io_error(path));
+    let open = |path: &Path| fs.open(path, OpenMode::Read);
+    let segment_size = manifest.format.segment_size;
+    let last = manifest.segments().last();
+    for base in manifest.segments() {
+        let (own, taken) = (segment_path(dir, base), segment_path(take, base));
+        if Some(base) == last {
+            // A longer snapshot may have linked this segment.
+            if open(&taken).and_then(|file| file.links()).is_ok_and(|links| links > 1) {
+                fs.remove_file(&taken).map_err(io_error(&taken))?;
+            }
+        } else if !exists(&taken)?
+            && exists(&segment_path(dir, base + segment_size))?
+            && open(&own).and_then(|file| file.len()).is_ok_and(|len| len == segment_size)
+        {
+            fs.hard_link(&own, &taken).map_err(io_error(&own))?;
+        }
+    }
+    Ok(())
+}
+
 fn cut_to(fs: &Arc<dyn Fs>, path: &Path, len: u64) -> Result<(), PullError> {
     let file = fs.open(path, OpenMode::ReadWrite).map_err(io_error(path))?;
+    // A crash can bring the manifest of a shorter snapshot back beside a link to the own log.
+    if file.links().map_err(io_error(path))? > 1 {
+        return fs.remove_file(path).map_err(io_error(path));
+    }
     if file.len().map_err(io_error(path))? > len { file.set_len(len).map_err(io_error(path)) } else { Ok(()) }
 }
 

@@ -172,6 +172,32 @@ fn a_snapshot_arrives() {
     assert_eq!((again.tail(), again.meta().generation), (from.writer.tail(), 1));
 }
 
+/// A member that has lost only its state would need room for a second log.
+#[test]
+fn own_segments_are_linked_and_checked_like_pulled_ones() {
+    let mut from = bed(1, 200);
+    let (giver, manifest) = giver(&mut from);
+    let mut to = bed(2, 200);
+    let segments: Vec<_> = manifest.segments().collect();
+    let mut taking = begin(&to, &manifest);
+    assert!(!pull(&mut taking, &giver, 1), "only the manifest is here");
+    let own_bytes = (segments.len() as u64 - 1) * FORMAT.segment_size;
+    let (total, missing) = taking.progress();
+    assert_eq!(missing, total - own_bytes);
+
+    to.disk.flip_bit(&segment_path(Path::new(DIR), segments[1]), 8_000, 4);
+    assert!(pull(&mut taking, &giver, usize::MAX));
+    assert!(matches!(taking.finish(), Err(PullError::Damaged(_))));
+    assert!(pull(&mut taking, &giver, usize::MAX));
+    let staged = taking.finish().unwrap();
+    // A segment that the own log gives up meanwhile must not become a spare.
+    to.writer.remove_before(to.writer.view().segment_starts()[2]).unwrap();
+    to.writer.write(&WriteJob { install: Some(Arc::new(staged)), ..WriteJob::default() }).unwrap();
+    write(&mut from.writer, 200);
+    write(&mut to.writer, 200);
+    check_installed(&to.disk, &from.disk, &manifest);
+}
+
 /// The next append would end the node on a full disk, and again after each start.
 #[test]
 fn the_last_segment_has_its_room_on_the_disk() {
