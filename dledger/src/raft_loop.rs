@@ -25,7 +25,7 @@ use crate::log::scrub::Run;
 use crate::log_io::IoRequest;
 use crate::queue::QueueSender;
 use crate::seam::{Completions, Membership, Proposal, Stamper};
-use crate::snapshot::work::SnapshotWork;
+use crate::snapshot::work::{PullFailure, SnapshotWork};
 use crate::snapshot::{Checkpoint, Giver, Manifest, SnapshotId, Staged};
 use crate::transport::{Handover, Links};
 use crate::types::{FramePos, GroupId, LogPos, RaftId};
@@ -140,7 +140,7 @@ pub(crate) enum LoopEvent {
     Pulled {
         slot: usize,
         id: SnapshotId,
-        staged: Option<Box<Staged>>,
+        staged: Result<Box<Staged>, PullFailure>,
     },
     Stop,
 }
@@ -375,7 +375,11 @@ impl<S: Stamper> RaftLoop<S> {
                     }
                 }
                 LoopEvent::Pulled { slot, id, staged } => {
-                    self.slots[slot].core.pulled(id, staged.map(|staged| *staged));
+                    let core = &mut self.slots[slot].core;
+                    if matches!(staged, Err(PullFailure::NoRoom)) {
+                        core.make_room_for(id);
+                    }
+                    core.pulled(id, staged.ok().map(|staged| *staged));
                 }
                 LoopEvent::Stop => self.stopping = true,
             }

@@ -149,6 +149,10 @@ fn record_of(replica: &Replica, wanted: &Wanted<'_>, offset: u64, unit: &Unit) -
     match replica.handle.reader().read(LogPos(unit.physical_offset), unit.size as usize) {
         Ok(record) if unit.leads_to(&record, wanted.queue, offset) => Ok(Record::Here(record)),
         _ if offset < wanted.topic.min_offset(wanted.queue) => Ok(Record::Gone),
+        // The log has made room for a snapshot, and the state has not come yet. The unit is not damaged.
+        Err(error @ ViewError::Gone { .. }) if replica.handle.reader().first().1.0 > replica.tables().kept().pos => {
+            Err(unreadable(&error))
+        }
         Ok(_) | Err(ViewError::Gone { .. } | ViewError::OutOfRange { .. }) => Ok(Record::Elsewhere),
         Err(error) => Err(unreadable(&error)),
     }

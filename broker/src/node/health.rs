@@ -54,20 +54,24 @@ impl Readiness for Health {
         let mut text = String::new();
         for replica in &self.replicas {
             let role = replica.role();
-            let lag = replica.handle.commit_index().saturating_sub(replica.tables().applied_index());
+            // A follower hears of commits only as far as its own log reaches.
+            let (applied_index, snapshot_index) = (replica.tables().applied_index(), replica.handle.snapshots().index);
+            let lag = replica.handle.commit_index().max(snapshot_index).saturating_sub(applied_index);
+            let needs_snapshot = applied_index < snapshot_index;
             let serves = match role.role {
                 Role::Leader { ready } => ready,
                 Role::Follower => role.leader.is_some(),
                 Role::Candidate => false,
             };
             // Before the genesis is applied a replica knows no topic at all.
-            let applied = lag <= READY_LAG_MAX && replica.tables().genesis().is_some();
+            let applied = lag <= READY_LAG_MAX && !needs_snapshot && replica.tables().genesis().is_some();
             ready &= serves && applied && !replica.is_draining();
             let leader = role.leader.map_or("none".to_owned(), |leader| leader.to_string());
             let name = &replica.identity().broker_name;
             let role_name = role_name(role.role);
+            let snapshot = if needs_snapshot { ", waits for a snapshot" } else { "" };
             text.push_str(&format!(
-                "{name}: {role_name}, leader {leader}, term {}, {lag} entries to apply\n",
+                "{name}: {role_name}, leader {leader}, term {}, {lag} entries to apply{snapshot}\n",
                 role.term
             ));
         }

@@ -45,6 +45,8 @@ pub struct PullOrder {
 struct Incoming {
     message: Message,
     id: SnapshotId,
+    /// Where its log begins.
+    first: FirstFrame,
 }
 
 /// See the module.
@@ -188,6 +190,16 @@ impl<S: Stamper> GroupCore<S> {
         }
     }
 
+    /// An ordered snapshot does not fit on the disk. The applied segments in front of it go, since the group has given them up.
+    ///
+    /// This is the one exception to R7. A start that finds its state behind its log goes on without a state, and needs the same
+    /// snapshot. The replica cannot be elected meanwhile: it lacks the committed entry that gave those segments up.
+    pub fn make_room_for(&mut self, id: SnapshotId) {
+        if let Some(incoming) = self.snapshots.incoming.as_ref().filter(|incoming| incoming.id == id) {
+            self.keep_log_from(incoming.first.pos.min(self.applied.pos));
+        }
+    }
+
     /// The files of an ordered snapshot are here, or will not come. Does nothing when it is of no use any more; returns whether it
     /// was used.
     pub fn pulled(&mut self, id: SnapshotId, staged: Option<Staged>) -> bool {
@@ -247,12 +259,12 @@ impl<S: Stamper> GroupCore<S> {
             // The one before is not on the disk yet. The leader sends again.
             return;
         }
-        let id = manifest.id();
+        let (id, first) = (manifest.id(), manifest.first);
         if self.snapshots.incoming.as_ref().is_none_or(|incoming| incoming.id != id || incoming.message.from != from) {
             tracing::info!(group = %self.group, peer = from, snapshot = ?id, "a snapshot is needed");
             self.snapshots.order = Some(PullOrder { from, manifest });
         }
-        self.snapshots.incoming = Some(Incoming { message, id });
+        self.snapshots.incoming = Some(Incoming { message, id, first });
     }
 
     /// The connection to a member broke, or a message to it was dropped: a snapshot may have been the one.

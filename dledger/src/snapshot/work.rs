@@ -47,6 +47,8 @@ pub(crate) struct Progress {
     pub(crate) taken: AtomicU64,
     /// Bytes pulled since the start.
     pub(crate) bytes: AtomicU64,
+    /// Last entry of the snapshot that was ordered last.
+    pub(crate) index: AtomicU64,
 }
 
 impl Progress {
@@ -58,6 +60,7 @@ impl Progress {
             missing: if total == 0 { 0 } else { load(&self.missing) },
             taken: load(&self.taken),
             bytes: load(&self.bytes),
+            index: load(&self.index),
         }
     }
 }
@@ -73,6 +76,8 @@ pub struct SnapshotProgress {
     pub taken: u64,
     /// Bytes that were pulled since then.
     pub bytes: u64,
+    /// Last entry of the latest snapshot that this replica has needed; 0 when it has needed none.
+    pub index: u64,
 }
 
 /// The pulls of a node: one at a time.
@@ -167,6 +172,7 @@ impl SnapshotWork {
         self.cancel_pull();
         let cancelled = Arc::new(AtomicBool::new(false));
         self.running = Some(Arc::clone(&cancelled));
+        self.progress.index.store(order.manifest.tail.index, Ordering::Relaxed);
         let task = Task {
             fs: Arc::clone(&self.fs),
             dir: self.dir.clone(),
@@ -194,8 +200,22 @@ impl SnapshotWork {
         });
         if let Err(error) = spawned {
             tracing::error!(%error, "cannot start a thread for a snapshot");
-            failed(None);
+            failed(Err(PullFailure::Other));
         }
+    }
+}
+
+/// Why a pull was given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PullFailure {
+    /// The snapshot does not fit on the disk.
+    NoRoom,
+    Other,
+}
+
+impl From<&PullError> for PullFailure {
+    fn from(error: &PullError) -> PullFailure {
+        if matches!(error, PullError::NoRoom { .. }) { PullFailure::NoRoom } else { PullFailure::Other }
     }
 }
 
@@ -215,7 +235,16 @@ enum End {
     /// Try another one.
     Again(String),
     /// The leader must send another snapshot.
-    GiveUp(String),
+    GiveUp(PullFailure, String),
+}
+
+impl From<PullError> for End {
+    fn from(error: PullError) -> End {
+        match error {
+            PullError::Damaged(_) => End::Again(error.to_string()),
+            _ => End::GiveUp(PullFailure::from(&error), error.to_string()),
+        }
+    }
 }
 
 impl Task {
@@ -244,14 +273,14 @@ impl Task {
         }
     }
 
-    fn run(&self, order: PullOrder) -> Option<Staged> {
+    fn run(&self, order: PullOrder) -> Result<Staged, PullFailure> {
         let PullOrder { from, manifest } = order;
         let (group, id) = (self.meta.identity.group, manifest.id());
         let mut pull = match Pull::begin(&self.fs, &self.dir, &self.meta, manifest) {
             Ok(pull) => pull,
             Err(error) => {
                 tracing::error!(%group, snapshot = ?id, %error, "cannot take a snapshot");
-                return None;
+                return Err(PullFailure::from(&error));
             }
         };
         self.show(&pull);
@@ -263,21 +292,21 @@ impl Task {
                     let (total, _) = pull.progress();
                     tracing::info!(%group, peer = from, snapshot = ?id, total, "a snapshot is here");
                     self.progress.taken.fetch_add(1, Ordering::Relaxed);
-                    return Some(staged);
+                    return Ok(staged);
                 }
                 Err(End::Again(reason)) => {
                     let (_, left) = pull.progress();
                     tracing::info!(%group, peer = from, snapshot = ?id, %reason, left, was = before, "a pull is interrupted");
                 }
-                Err(End::GiveUp(reason)) => {
+                Err(End::GiveUp(failure, reason)) => {
                     tracing::warn!(%group, peer = from, snapshot = ?id, %reason, "a pull is given up");
-                    return None;
+                    return Err(failure);
                 }
             }
             std::thread::sleep(PAUSE);
         }
         tracing::warn!(%group, peer = from, snapshot = ?id, "a pull is given up: the connection breaks each time");
-        None
+        Err(PullFailure::Other)
     }
 
     /// Shows how far it is.
@@ -292,22 +321,19 @@ impl Task {
         let mut stream = self.dial(SILENCE_MAX).map_err(again)?;
         loop {
             if self.cancelled.load(Ordering::Relaxed) {
-                return Err(End::GiveUp("it is not needed any more".into()));
+                return Err(End::GiveUp(PullFailure::Other, "it is not needed any more".into()));
             }
             let Some(ranges) = pull.next(REQUEST_BYTES_MAX) else {
                 let still_here = self.request(pull.id(), Vec::new());
-                return finish(pull, &mut stream, &still_here).map_err(|error| match error {
-                    PullError::Damaged(_) => End::Again(error.to_string()),
-                    error => End::GiveUp(error.to_string()),
-                });
+                return finish(pull, &mut stream, &still_here).map_err(End::from);
             };
             let request = self.request(pull.id(), ranges);
             request.write(&mut stream).map_err(again)?;
             let bytes = match Answer::read(&mut stream).map_err(again)? {
                 Answer::Bytes(bytes) => bytes,
-                Answer::Gone(reason) | Answer::Failed(reason) => return Err(End::GiveUp(reason)),
+                Answer::Gone(reason) | Answer::Failed(reason) => return Err(End::GiveUp(PullFailure::Other, reason)),
             };
-            pull.take(&request.ranges, &bytes).map_err(|error| End::GiveUp(error.to_string()))?;
+            pull.take(&request.ranges, &bytes)?;
             self.progress.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             self.show(pull);
         }
