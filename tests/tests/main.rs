@@ -18,6 +18,7 @@ mod durability;
 mod examples;
 mod failed_syncs;
 mod failover;
+mod full_disks;
 mod go;
 mod groups;
 mod growth;

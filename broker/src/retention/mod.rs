@@ -112,6 +112,7 @@ impl Planner {
 
     /// Takes the place of a look while the replica does not lead. A jump of the time is noticed all the same.
     pub fn follow(&mut self, conditions: &Conditions) {
+        self.waiting.log.set_short_of_room(conditions.missing_bytes > 0);
         self.steady_ms(conditions);
         self.pursued = None;
     }
@@ -121,6 +122,7 @@ impl Planner {
     /// # Errors
     /// [`KvError`] when the store fails.
     pub fn look(&mut self, conditions: &Conditions) -> Result<(), KvError> {
+        self.waiting.log.set_short_of_room(conditions.missing_bytes > 0);
         let now_ms = self.steady_ms(conditions);
         self.starts.clear();
         self.is_stuck = false;

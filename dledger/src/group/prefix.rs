@@ -66,6 +66,10 @@ impl<S: Stamper> GroupCore<S> {
         let progress: Vec<(RaftId, u64)> =
             self.raft.raft.prs().iter().map(|(id, progress)| (*id, progress.matched)).collect();
         self.prefix.marks.retain(|id, _| progress.iter().any(|(member, _)| member == id));
+        let lag_hold = match self.raft.store().view().is_short_of_room() {
+            true => self.tuning.lag_hold.min(self.tuning.lag_hold_when_short),
+            false => self.tuning.lag_hold,
+        };
         let mut spared = commit.min(self.durable.index);
         for (id, matched) in progress.into_iter().filter(|(id, _)| *id != self.raft_id) {
             let (mark, up_to_date) = self.prefix.marks.entry(id).or_insert((Mark { commit, taken: now, end }, now));
@@ -79,7 +83,7 @@ impl<S: Stamper> GroupCore<S> {
                 _ => self.raft.store().view().near(matched).map_or(LogPos(0), |at| at.pos),
             };
             let behind = end.0.saturating_sub(there.0);
-            let lost = behind > self.tuning.lag_hold_bytes || now - *up_to_date > self.tuning.lag_hold;
+            let lost = behind > self.tuning.lag_hold_bytes || now - *up_to_date > lag_hold;
             if !lost {
                 spared = spared.min(matched);
             }
@@ -91,7 +95,14 @@ impl<S: Stamper> GroupCore<S> {
     pub(super) fn remove_prefix(&mut self, out: &mut Outputs<S>) {
         let layout = self.raft.store().layout();
         let base = layout.base_of(self.prefix.keep_from);
-        if base <= layout.base_of(self.raft.store().start().pos) || self.snapshot_holds_prefix() {
+        if base <= layout.base_of(self.raft.store().start().pos) {
+            return;
+        }
+        if self.raft.store().view().is_short_of_room() {
+            // The checkpoint is offered no more. A taker reads the oldest segments first, and goes on while it stays ahead.
+            self.raft.mut_store().give(None);
+        }
+        if self.snapshot_holds_prefix() {
             return;
         }
         // Behind the last segment with a frame there is nothing to begin with.

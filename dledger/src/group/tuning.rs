@@ -74,6 +74,8 @@ pub struct GroupTuning {
     pub lag_hold_bytes: u64,
     /// The same in time.
     pub lag_hold: Duration,
+    /// The same while the disks are short of room, if it is shorter. A minority must not make the majority refuse sends.
+    pub lag_hold_when_short: Duration,
     /// A member that reads nothing of a snapshot that was sent to it for this long gets it sent once more.
     pub snapshot_patience: Duration,
     /// A checkpoint that no member has needed for this long is dropped; no second one is made sooner after the first.
@@ -113,6 +115,7 @@ impl Default for GroupTuning {
             clock_off_max: Duration::from_secs(2),
             lag_hold_bytes: 20 << 30,
             lag_hold: Duration::from_secs(3_600),
+            lag_hold_when_short: Duration::from_secs(3),
             snapshot_patience: Duration::from_secs(10),
             snapshot_linger: Duration::from_secs(30),
             queue_max: 65_536,

@@ -12,7 +12,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -120,6 +120,8 @@ struct Shared {
     published: AtomicU64,
     /// See [`LogView::spared`].
     spared: AtomicU64,
+    /// See [`LogView::set_short_of_room`].
+    is_short_of_room: AtomicBool,
     /// See [`LogView::level`].
     level: AtomicU32,
     spares: Arc<Spares>,
@@ -160,6 +162,7 @@ impl LogView {
                 level: AtomicU32::new(meta.format.level),
                 published: AtomicU64::new(published.0),
                 spared: AtomicU64::new(0),
+                is_short_of_room: AtomicBool::new(false),
                 spares,
                 inner,
                 cold: Mutex::default(),
@@ -292,6 +295,15 @@ impl LogView {
     /// up to here; more would cut a member off.
     pub fn spared(&self) -> u64 {
         self.shared.spared.load(Ordering::Acquire)
+    }
+
+    /// Tells the group whether the log must shrink before sends are refused. Members that lag then hold its beginning no longer.
+    pub fn set_short_of_room(&self, is_short: bool) {
+        self.shared.is_short_of_room.store(is_short, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_short_of_room(&self) -> bool {
+        self.shared.is_short_of_room.load(Ordering::Relaxed)
     }
 
     /// For the group, which knows how far its members are.

@@ -93,7 +93,12 @@ impl Plan {
             segment_size: 64 << 10,
             level: LEVEL,
             // Nobody is left behind, unless a plan says so.
-            tuning: GroupTuning { lag_hold_bytes: u64::MAX, lag_hold: Duration::MAX, ..GroupTuning::default() },
+            tuning: GroupTuning {
+                lag_hold_bytes: u64::MAX,
+                lag_hold: Duration::MAX,
+                lag_hold_when_short: Duration::MAX,
+                ..GroupTuning::default()
+            },
             buggify: false,
             duration: Duration::from_secs(5),
             operation_gap: Duration::from_millis(20),
@@ -204,6 +209,7 @@ impl Plan {
             plan.retention = true;
             plan.tuning.lag_hold_bytes = apart.random_range(0..segment_size);
             plan.tuning.lag_hold = Duration::from_millis(apart.random_range(50..1_500));
+            plan.tuning.lag_hold_when_short = plan.tuning.lag_hold / 4;
             plan.tuning.snapshot_patience = Duration::from_millis(apart.random_range(200..3_000));
             plan.tuning.snapshot_linger = Duration::from_millis(apart.random_range(100..3_000));
         }

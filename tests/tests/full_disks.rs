@@ -1,0 +1,69 @@
+//! Forced retention keeps the disks nearly full, while members go and come back.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, report};
+use ledgermq_tests::fault::{Disks, FileSystem};
+use ledgermq_tests::wire::{self, Connection, code};
+use ledgermq_tests::{alone, replicas};
+
+const DISK_MIB: usize = 600;
+
+/// Retention begins at 180 MiB of free room, so the log takes over half of a disk.
+const OPTIONS: [&str; 8] =
+    ["--groups", "1", "--segment-mib", "8", "--set", "disk_keep_bytes=125829120", "--set", "snapshot_linger_ms=5000"];
+
+/// Sends so many messages of a MiB to node 1, which forwards them when it does not lead. Returns the number of refusals.
+fn send(cluster: &Cluster, count: usize) -> Result<usize> {
+    let mut connection = Connection::open(cluster.node(1)?.address())?;
+    let (fields, body) = (wire::send_fields("tests", "full", 0, ""), vec![7; 1 << 20]);
+    let mut refused = 0;
+    for _ in 0..count {
+        await_that("a send is acknowledged", PATIENCE, || {
+            let is_acked = connection.call(code::SEND_V2, &fields, &body)?.code == 0;
+            refused += usize::from(!is_acked);
+            Ok(is_acked)
+        })?;
+        // Retention measures the disks twice a second, and must keep up.
+        std::thread::sleep(Duration::from_millis(25));
+    }
+    Ok(refused)
+}
+
+/// Restarts a node, and sends until it has installed a snapshot. Returns the number of refusals.
+fn come_back(cluster: &Cluster, id: u64, sends_per_look: usize) -> Result<usize> {
+    cluster.restart(id)?;
+    let mut refused = 0;
+    await_that("the member has its snapshot", 3 * PATIENCE, || {
+        refused += send(cluster, sends_per_look)?;
+        Ok(cluster.figure(id, "ledgermq_snapshots_total")? > 0)
+    })?;
+    Ok(refused)
+}
+
+/// Would break: a majority that refuses sends for the sake of a dead member, and members without room for their snapshots.
+#[test]
+#[ignore = "drill: writes several disks full"]
+fn members_go_and_come_back_on_disks_that_retention_keeps_full() {
+    let _turn = alone::share().unwrap();
+    let disks = Disks::sized(FileSystem::Ext4, (DISK_MIB as u64) << 20).unwrap();
+    let mut cluster = Cluster::start_in_with(disks.dir(), &OPTIONS).unwrap();
+    send(&cluster, DISK_MIB).unwrap();
+
+    cluster.kill(3).unwrap();
+    let refused = send(&cluster, DISK_MIB).unwrap() + come_back(&cluster, 3, 1).unwrap();
+    send(&cluster, DISK_MIB / 2).unwrap();
+    replicas::await_same_state(&cluster).unwrap();
+
+    cluster.kill(3).unwrap();
+    cluster.kill(2).unwrap();
+    let node = cluster.node(2).unwrap();
+    std::fs::remove_dir_all(node.data_dir.join(format!("broker-a/gen-{}", node.generation().unwrap()))).unwrap();
+    come_back(&cluster, 2, 0).unwrap();
+    send(&cluster, 20).unwrap();
+
+    cluster.restart(3).unwrap();
+    replicas::judge(&mut cluster).unwrap();
+    report(&format!("drill: a member went and came back on full disks, {refused} sends refused; one lost its state"));
+}
