@@ -173,7 +173,7 @@ impl<M: StateMachine> Applier<M> {
         Ok(self.applied)
     }
 
-    fn begin_due_flush(&mut self) -> Result<(), ApplyError> {
+    pub(crate) fn begin_due_flush(&mut self) -> Result<(), ApplyError> {
         if !self.machine.flush_due() {
             return Ok(());
         }
@@ -292,6 +292,13 @@ pub(crate) fn run<M: StateMachine>(
     let mut rounds: Vec<ApplyTask> = appliers.iter().map(|_| ApplyTask { frames: Vec::new(), restore: None }).collect();
     let mut checkpoints: Vec<Checkpoints> = appliers.iter().map(|_| Checkpoints::default()).collect();
     loop {
+        // A flush can fall due while another one runs. A quiet group has no next round that would begin it.
+        for (slot, applier) in appliers.iter_mut().enumerate() {
+            if !applier.is_flushing() && applier.machine.flush_due() {
+                applier.begin_flush().map_err(|error| (applier.group, error))?;
+                report(slot, applier.applied, applier.machine.keep_from());
+            }
+        }
         let waits = appliers.iter().any(Applier::is_flushing) || checkpoints.iter().any(Checkpoints::is_ordered);
         let request = match requests.recv(Some(if waits { FLUSH_LOOK } else { IDLE_FLUSH })) {
             Ok(first) => gather(first, requests, &mut rounds),
@@ -333,11 +340,7 @@ pub(crate) fn run<M: StateMachine>(
                 // The asker may have gone away.
                 let _ = answer.send(digest.map_err(|error| error.to_string()));
             }
-            Err(Nothing::Late) => {
-                for applier in &mut appliers {
-                    applier.begin_due_flush().map_err(|error| (applier.group, error))?;
-                }
-            }
+            Err(Nothing::Late) => {}
             Ok(ApplyRequest::Stop) | Err(Nothing::Ended) => {
                 checkpoints.iter_mut().for_each(Checkpoints::give_up);
                 return Ok(appliers);

@@ -293,17 +293,23 @@ impl<H: Host> World<H> {
         let live = self.live(id);
         live.core.applied(at);
         live.core.keep_log_from(live.applier.machine().keep_from());
+        self.schedule_flushed(id);
+        self.trace("applied", at.index, u64::from(at.chain));
+        self.check_machine(id, false)?;
+        self.keep_busy(id);
+        self.ring(id);
+        Ok(())
+    }
+
+    /// Plans the end of a flush that has just begun.
+    fn schedule_flushed(&mut self, id: RaftId) {
+        let live = self.live(id);
         if live.applier.is_flushing() && !live.state_flush {
             live.state_flush = true;
             let run = self.node(id).run;
             let at = self.disk_time(id, 0..50 * MS);
             self.schedule_at(at, Event::Flushed { node: id, run });
         }
-        self.trace("applied", at.index, u64::from(at.chain));
-        self.check_machine(id, false)?;
-        self.keep_busy(id);
-        self.ring(id);
-        Ok(())
     }
 
     /// Apply may end for the disk's sake, and for nothing else.
@@ -320,12 +326,13 @@ impl<H: Host> World<H> {
         let faults_before = self.node(id).disk.counters().faults;
         let live = self.live(id);
         live.state_flush = false;
-        let ended = live.applier.end_flush();
+        let ended = live.applier.end_flush().and_then(|()| live.applier.begin_due_flush());
         if let Err(error) = ended {
             return self.apply_failed(id, faults_before, &error);
         }
         let live = self.live(id);
         live.core.keep_log_from(live.applier.machine().keep_from());
+        self.schedule_flushed(id);
         self.ring(id);
         Ok(())
     }

@@ -19,6 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A machine whose checkpoint tells of its begin, and then takes as long as the test likes.
 struct Slow {
     at: FramePos,
+    is_flush_due: bool,
     begun: Sender<()>,
     may_end: Receiver<()>,
 }
@@ -38,10 +39,11 @@ impl StateMachine for Slow {
         Ok(())
     }
     fn flush(&mut self) -> Result<(), ApplyError> {
+        self.is_flush_due = false;
         Ok(())
     }
     fn flush_due(&self) -> bool {
-        false
+        self.is_flush_due
     }
     fn digest(&self) -> Result<u64, ApplyError> {
         Ok(0)
@@ -63,7 +65,7 @@ fn rounds_go_on_while_a_checkpoint_is_made() {
     let (giver, manifest) = giver(&mut bed);
     let giver = Arc::new(giver);
     let ((begun, has_begun), (end, may_end)) = (bounded(1), bounded(1));
-    let mut applier = Applier::new(GROUP, Slow { at: manifest.tail, begun, may_end });
+    let mut applier = Applier::new(GROUP, Slow { at: manifest.tail, is_flush_due: false, begun, may_end });
     applier.flush_by(FlushBy::Thread, Flush::Sync);
     let ((requests, requested), (report, reports), (done, made)) = (queue(), unbounded(), unbounded());
     let applying =
@@ -94,7 +96,7 @@ fn rounds_go_on_before_a_checkpoint_is_removed() {
     let (giver, manifest) = giver(&mut bed);
     let giver = Arc::new(giver);
     let ((begun, has_begun), (end, may_end)) = (bounded(1), bounded(1));
-    let applier = Applier::new(GROUP, Slow { at: manifest.tail, begun, may_end });
+    let applier = Applier::new(GROUP, Slow { at: manifest.tail, is_flush_due: false, begun, may_end });
     let ((requests, requested), (report, reports)) = (queue(), unbounded());
     let applying =
         std::thread::spawn(move || apply::run(&requested, vec![applier], |_, at, _| report.send(at).unwrap()));
@@ -113,4 +115,15 @@ fn rounds_go_on_before_a_checkpoint_is_removed() {
     ask(ApplyRequest::Stop);
     assert!(applying.join().unwrap().is_ok());
     assert!(!bed.fs.try_exists(giver.folder()).unwrap());
+}
+
+/// A quiet group would keep its old segments for as long as other groups keep the apply thread busy.
+#[test]
+fn a_due_flush_waits_for_no_round_and_no_idle_thread() {
+    let ((begun, _), (_, may_end)) = (bounded(1), bounded(1));
+    let machine = Slow { at: bed(1, 1).writer.tail(), is_flush_due: true, begun, may_end };
+    let (requests, requested) = queue();
+    assert!(requests.send(ApplyRequest::Stop).is_ok());
+    let appliers = apply::run(&requested, vec![Applier::new(GROUP, machine)], |_, _, _| ()).unwrap();
+    assert!(!appliers[0].machine().flush_due());
 }
