@@ -98,6 +98,12 @@ fn the_log_stands_still_five_seconds_after_the_last_client() {
     assert!(failures.is_empty(), "{} seeds failed, the first: {}", failures.len(), failures[0]);
 }
 
+/// No write follows this seed's first truncation, and the next one waits for its removal.
+#[test]
+fn a_quiet_log_loses_its_prefix() {
+    run(298_008_188_048).unwrap();
+}
+
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn a_leader_that_carries_its_own_copies_again_is_found() {

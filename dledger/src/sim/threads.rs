@@ -121,7 +121,10 @@ impl<H: Host> World<H> {
         for (ticket, reached) in out.reads.drain(..) {
             host.read(id, ticket, reached, live.applier.machine())?;
         }
-        self.carry_snapshots(id, out)
+        self.carry_snapshots(id, out)?;
+        // An idle log-io removes a prefix at once. A quiet group has no next write.
+        let is_idle = self.node(id).live.as_ref().is_some_and(|live| !live.disk_busy && live.waiting.is_empty());
+        if is_idle { self.remove_before(id) } else { Ok(()) }
     }
 
     pub(super) fn acknowledged(&mut self, id: RaftId, index: u64) -> Result<(), Violation> {
