@@ -156,11 +156,14 @@ fn show(groups: &[Group]) {
     });
     show_table(&["GROUP", "RAFT ID", "LEVEL", "PROGRAM LEVEL", "RELEASE", "ADDRESS"], &rows.collect::<Vec<_>>());
     for group in groups {
-        for member in group.members.iter().filter(|it| it.program_level.is_some() && it.program_level < group.level) {
-            say(format_args!(
-                "{}: member {} cannot follow the group's level: install the new release",
-                group.group, member.raft_id
-            ));
+        let is_below = |level: Option<u32>| level.is_some() && level < group.level;
+        for member in &group.members {
+            let (name, id) = (&group.group, member.raft_id);
+            if is_below(member.program_level) {
+                say(format_args!("{name}: member {id} cannot follow the group's level: install the new release"));
+            } else if is_below(member.level) {
+                say(format_args!("{name}: member {id} has not applied the step: see `ledgermq admin raft status`"));
+            }
         }
         if groups.iter().any(|other| other.level.is_some() && other.level < group.level) {
             say(format_args!("{} has stepped up already: its nodes cannot return to the old release", group.group));
