@@ -44,7 +44,7 @@ pub enum PullError {
     #[error("{path} is not what the snapshot's manifest says: it is fetched again", path = .0.display())]
     Damaged(PathBuf),
     /// The snapshot does not fit on the disk.
-    #[error("the snapshot needs {needed} bytes in {path}, where {free} are free: make room", path = .path.display())]
+    #[error("the snapshot needs {needed} bytes in {path}, where {free} are free: make room if this repeats", path = .path.display())]
     NoRoom {
         /// The folder.
         path: PathBuf,
