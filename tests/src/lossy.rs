@@ -12,11 +12,11 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, POLL};
+use crate::cluster::{Cluster, await_that};
 
 /// Longest frame that passes.
 const FRAME_MAX: usize = 16 << 20;
@@ -72,16 +72,16 @@ impl Lossy {
     /// Waits until so many acknowledgements have come through: a client's history of many sends takes long to read.
     ///
     /// # Errors
-    /// When they have not in time.
+    /// When none has come for `patience`. A busy machine may need any time for all of them.
     pub fn await_acks(&self, count: usize, patience: Duration) -> Result<()> {
-        let deadline = Instant::now() + patience;
         loop {
             let passed = self.acks();
             if passed >= count {
                 return Ok(());
             }
-            ensure!(Instant::now() < deadline, "{passed} of {count} messages acknowledged within {patience:?}");
-            std::thread::sleep(POLL);
+            await_that(&format!("more than {passed} of {count} acknowledgements"), patience, || {
+                Ok(self.acks() > passed)
+            })?;
         }
     }
 

@@ -92,9 +92,9 @@ fn each_message_is_stored_once_though_answers_are_lost_and_leaders_die() {
         files.push(other.stop().unwrap());
     }
     // The others had their share of what the kills waited for.
-    peer.await_mark("done", PATIENCE * kills as u32).unwrap();
     let count = count + History::read(&files).unwrap().acked();
     lossy.await_acks(count, PATIENCE).unwrap();
+    peer.await_mark("done", PATIENCE).unwrap();
     beside.stop().unwrap();
 
     files.push(peer.stop().unwrap());

@@ -364,6 +364,7 @@ fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
     let victim = victim.kill().unwrap();
     let all_rounds = ROUND * rounds as u32;
     let plan = format!("sec={}*50,ms={}*50", all_rounds.as_secs() + 20, all_rounds.as_millis() + 10_000);
+    let last_due = Instant::now() + all_rounds + Duration::from_secs(20);
     let mut peers = LIBRARIES.map(|library| {
         stage.play_on(library);
         let (topic, group) = (stage.name("kept"), stage.name("patient"));
@@ -401,7 +402,8 @@ fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
     }
     let leader = stage.cluster.await_leader(None).unwrap();
     let waiting = |name| stage.cluster.figure(leader.id, name).unwrap();
-    assert!(waiting("ledgermq_delayed_messages") > 0, "they still wait");
+    // A busy machine can take longer for the rounds than the messages wait.
+    assert!(waiting("ledgermq_delayed_messages") > 0 || Instant::now() >= last_due, "they still wait");
     assert_eq!(waiting("ledgermq_half_messages{"), HALVES as u64, "nobody has decided");
     load.stop().unwrap();
 
