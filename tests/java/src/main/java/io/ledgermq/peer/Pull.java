@@ -69,11 +69,15 @@ public final class Pull {
         consumer.pause(queues);
         String since = options.text("since", "");
         for (MessageQueue queue : queues) {
-            // None committed is -1.
-            long begin = since.isEmpty()
-                ? Math.max(consumer.committed(queue), 0)
-                : consumer.offsetForTimestamp(queue, Long.parseLong(since));
-            consumer.seek(queue, begin);
+            // A seek can meet a connection that was just closed. The client does not repeat it.
+            Options.firstCall(() -> {
+                // None committed is -1.
+                long begin = since.isEmpty()
+                    ? Math.max(consumer.committed(queue), 0)
+                    : consumer.offsetForTimestamp(queue, Long.parseLong(since));
+                consumer.seek(queue, begin);
+                return begin;
+            });
         }
         consumer.resume(queues);
         poll(consumer);
