@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ledgermq_tests::checker::{BROKEN_PROMISE, Expect, check};
-use ledgermq_tests::cluster::{Cluster, PATIENCE, report};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, report};
 use ledgermq_tests::drill;
 use ledgermq_tests::history::{Event, History, monotonic_ns};
 use ledgermq_tests::load::{self, Load, Plan};
@@ -29,7 +29,13 @@ const TOPIC: &str = "once";
 /// its broker name.
 fn create(mqadmin: &mut Mqadmin) -> String {
     let everywhere = ["updateTopic", "-c", "DefaultCluster", "-t", TOPIC, "-r", "4", "-w", "4"];
-    let printed = mqadmin.print(&[&everywhere[..], &["-a", "+dedup=true"]].concat()).unwrap();
+    let mut printed = String::new();
+    // A name server that has just started does not tell yet that a topic is unknown.
+    await_that("the name server is ready", PATIENCE, || {
+        printed = mqadmin.print(&[&everywhere[..], &["-a", "+dedup=true"]].concat())?;
+        Ok(!printed.contains("no name server tells"))
+    })
+    .unwrap();
     assert_eq!(printed.matches("success").count(), 1, "{printed}");
     assert!(printed.contains("it may lie in one broker group only, and broker-"), "{printed}");
     // What a tool does that knows nothing of it.
