@@ -7,37 +7,34 @@
 #
 # Clients on this host use the name server 127.0.0.1:9876. Clients in the compose network use
 # namesrv:9876. The listener `external` gives clients on the host broker addresses that they can
-# reach. docker/cluster.toml has the settings, and explains further drills.
+# reach. docker/node.toml has the settings, and explains further drills.
 #
 # gRPC clients on this host use the endpoints 127.0.0.1:8081;127.0.0.1:8082;127.0.0.1:8083. Those in
 # the compose network use broker-1:8081, or any other broker.
 #
 # This cluster has no users, and serves only this host. docker/public.yml has the two lines that
-# make it serve other machines, with users and TLS.
+# make it serve other machines, with users and TLS. More: docs/containers.md.
 
 x-ledgermq: &ledgermq
-  image: ledgermq
+  # `docker compose up` builds only a missing image. Change the tag, also in docker/public.yml,
+  # when this file no longer works with an older program.
+  image: ledgermq:seeds
   build: .
-  # The program writes only to its volume, and needs no privileges.
+  # The program writes only to its volumes, and needs no privileges.
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
 x-broker: &broker
   <<: *ledgermq
+  command: broker --insecure --config /node.toml
   restart: unless-stopped
   # On SIGTERM a broker hands its leaderships over, and forwards requests for up to 35 s.
   stop_grace_period: 45s
   # Caches and requests take up to about 500 MiB. The rest serves as page cache for the log.
   mem_limit: 1g
-  # Routes on this port repeat the client's own endpoints, so they work from outside the network.
-  environment:
-    LEDGERMQ_GRPC_EXTERNAL_LISTEN: 0.0.0.0:18081
-  depends_on:
-    birth:
-      condition: service_completed_successfully
   healthcheck:
-    # A node is healthy once its groups have leaders. The first node therefore needs the second.
+    # A node is healthy once its groups have leaders. The first start needs all three nodes.
     test: ["CMD", "ledgermq", "admin", "health", "127.0.0.1:5557"]
     interval: 2s
     timeout: 3s
@@ -58,49 +55,52 @@ services:
       timeout: 3s
       start_period: 30s
 
-  # Runs before the brokers, with all their volumes, and exits. It creates a cluster only if all
-  # volumes are empty. A broker that lost its volume has forgotten its votes and acknowledgements,
-  # and must not rejoin under its old identity. That broker does not start, and this service's log
-  # says how to replace it.
-  birth:
-    <<: *ledgermq
-    command: admin birth /cluster.toml
-    volumes:
-      - ./docker/cluster.toml:/cluster.toml:ro
-      - node-1:/nodes/1
-      - node-2:/nodes/2
-      - node-3:/nodes/3
-
-  # Ports from 20911 on are the listener `external` of the three groups. Java clients up to 4.5.0 and the dashboard connect two ports
-  # below. If this host needs one of those VIP ports, remove its line, and start such clients with
-  # -Dcom.rocketmq.sendMessageWithVIPChannel=false (the dashboard: rocketmq.config.isVIPChannel=false).
+  # Ports from 20911 on are the listener `external` of the three groups. Java clients up to 4.5.0
+  # and the dashboard connect two ports below. If this host needs one of those VIP ports, remove its
+  # line, and start such clients with -Dcom.rocketmq.sendMessageWithVIPChannel=false (the dashboard:
+  # rocketmq.config.isVIPChannel=false).
+  #
+  # LEDGERMQ_ADOPT takes over a volume that `ledgermq admin birth` has created. New volumes lack
+  # that file.
   broker-1:
     <<: *broker
-    command: broker --insecure --config /nodes/1/broker.toml
+    environment:
+      LEDGERMQ_NAME: broker-1
+      LEDGERMQ_DATA_DIR: /nodes/1/data
+      LEDGERMQ_ADOPT: /nodes/1/broker.toml
+      LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE: 127.0.0.1:10911
     ports: [
       "127.0.0.1:10911:20911", "127.0.0.1:10921:20921", "127.0.0.1:10931:20931",
       "127.0.0.1:10909:20909", "127.0.0.1:10919:20919", "127.0.0.1:10929:20929", # VIP
       "127.0.0.1:8081:18081", # gRPC
     ]
-    volumes: ["node-1:/nodes/1"]
+    volumes: ["node-1:/nodes/1", "mark-1:/nodes/mark", "./docker/node.toml:/node.toml:ro"]
   broker-2:
     <<: *broker
-    command: broker --insecure --config /nodes/2/broker.toml
+    environment:
+      LEDGERMQ_NAME: broker-2
+      LEDGERMQ_DATA_DIR: /nodes/2/data
+      LEDGERMQ_ADOPT: /nodes/2/broker.toml
+      LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE: 127.0.0.1:11911
     ports: [
       "127.0.0.1:11911:20911", "127.0.0.1:11921:20921", "127.0.0.1:11931:20931",
       "127.0.0.1:11909:20909", "127.0.0.1:11919:20919", "127.0.0.1:11929:20929", # VIP
       "127.0.0.1:8082:18081", # gRPC
     ]
-    volumes: ["node-2:/nodes/2"]
+    volumes: ["node-2:/nodes/2", "mark-2:/nodes/mark", "./docker/node.toml:/node.toml:ro"]
   broker-3:
     <<: *broker
-    command: broker --insecure --config /nodes/3/broker.toml
+    environment:
+      LEDGERMQ_NAME: broker-3
+      LEDGERMQ_DATA_DIR: /nodes/3/data
+      LEDGERMQ_ADOPT: /nodes/3/broker.toml
+      LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE: 127.0.0.1:12911
     ports: [
       "127.0.0.1:12911:20911", "127.0.0.1:12921:20921", "127.0.0.1:12931:20931",
       "127.0.0.1:12909:20909", "127.0.0.1:12919:20919", "127.0.0.1:12929:20929", # VIP
       "127.0.0.1:8083:18081", # gRPC
     ]
-    volumes: ["node-3:/nodes/3"]
+    volumes: ["node-3:/nodes/3", "mark-3:/nodes/mark", "./docker/node.toml:/node.toml:ro"]
 
   # Only for `docker compose run`. The drill is an ordinary client, and cannot kill other
   # containers. It therefore hands leaderships over, and leaves a kill to you.
@@ -119,4 +119,7 @@ volumes:
   node-1:
   node-2:
   node-3:
+  mark-1:
+  mark-2:
+  mark-3:
   drills:

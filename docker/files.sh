@@ -18,6 +18,6 @@ done
 echo 'hosts: files dns' >"$files/etc/nsswitch.conf"
 
 # An empty volume inherits the owner of its mount point.
-for name in 1 2 3 drills secrets; do
+for name in 1 2 3 mark drills secrets; do
     mkdir -p "$volumes/$name"
 done

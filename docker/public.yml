@@ -7,49 +7,82 @@
 #   docker compose up                          the first start draws the password of the user admin
 #   docker compose run --rm admin user list    runs `ledgermq admin …` as that user
 #
-# Every client then needs a user, also on this host. More: docs/security.md.
-
-x-secrets: &secrets
-  volumes: ["secrets:/nodes/secrets:ro"]
+# Every client then needs a user, also on this host. More: docs/containers.md.
 
 x-tool: &tool
-  <<: *secrets
+  volumes: ["secrets:/nodes/secrets:ro"]
   environment:
     LEDGERMQ_CREDENTIALS: /nodes/secrets/credentials.toml
 
+x-server: &server
+  volumes: ["secrets:/nodes/secrets:ro"]
+  depends_on:
+    secrets:
+      condition: service_completed_successfully
+
+x-broker-variables: &broker-variables
+  LEDGERMQ_CLUSTER_SECRET_FILE: /nodes/secrets/cluster-secret
+  LEDGERMQ_ACL_FIRST_PASSWORD_FILE: /nodes/secrets/credentials.toml
+  LEDGERMQ_BROKER_TLS_CERT: /nodes/secrets/tls/server.pem
+  LEDGERMQ_BROKER_TLS_KEY: /nodes/secrets/tls/server.key
+
+x-one-off: &one-off
+  image: ledgermq:seeds
+  build: .
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
 services:
-  birth:
-    command: admin birth /cluster.toml --secrets /nodes/secrets --public-host ${LEDGERMQ_HOST:?set it in .env}
-    volumes: ["secrets:/nodes/secrets"]
+  # Runs before the servers, and exits. Its first run draws the secrets. Each run writes a
+  # certificate for these hosts.
+  secrets:
+    <<: *one-off
+    command: >-
+      admin secrets /nodes/secrets --mark-file /nodes/mark/drawn
+      --hosts namesrv,broker-1,broker-2,broker-3,${LEDGERMQ_HOST:?set it in .env}
+    volumes: ["secrets:/nodes/secrets", "mark-secrets:/nodes/mark"]
 
   namesrv:
-    # The health check is a tool, and needs a user.
-    <<: *tool
-    command: namesrv --config /nodes/secrets/namesrv.toml --listen 0.0.0.0:9876 --listener external=0.0.0.0:19876
+    <<: *server
+    command: namesrv --listen 0.0.0.0:9876 --listener external=0.0.0.0:19876
+    environment:
+      LEDGERMQ_NAMESRV_CLUSTER_SECRET_FILE: /nodes/secrets/cluster-secret
+      LEDGERMQ_NAMESRV_ACL_SECURED: "true"
+      LEDGERMQ_NAMESRV_TLS_CERT: /nodes/secrets/tls/server.pem
+      LEDGERMQ_NAMESRV_TLS_KEY: /nodes/secrets/tls/server.key
+      # The health check is a tool, and needs a user.
+      LEDGERMQ_CREDENTIALS: /nodes/secrets/credentials.toml
     ports: ["${LEDGERMQ_HOST}:9876:19876"]
-    depends_on:
-      birth:
-        condition: service_completed_successfully
 
   broker-1:
-    <<: *secrets
-    command: broker --config /nodes/1/broker.toml
+    <<: *server
+    command: broker --config /node.toml
+    environment:
+      <<: *broker-variables
+      LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE: ${LEDGERMQ_HOST}:10911
     ports: [
       "${LEDGERMQ_HOST}:10911:20911", "${LEDGERMQ_HOST}:10921:20921", "${LEDGERMQ_HOST}:10931:20931",
       "${LEDGERMQ_HOST}:10909:20909", "${LEDGERMQ_HOST}:10919:20919", "${LEDGERMQ_HOST}:10929:20929", # VIP
       "${LEDGERMQ_HOST}:8081:18081", # gRPC
     ]
   broker-2:
-    <<: *secrets
-    command: broker --config /nodes/2/broker.toml
+    <<: *server
+    command: broker --config /node.toml
+    environment:
+      <<: *broker-variables
+      LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE: ${LEDGERMQ_HOST}:11911
     ports: [
       "${LEDGERMQ_HOST}:11911:20911", "${LEDGERMQ_HOST}:11921:20921", "${LEDGERMQ_HOST}:11931:20931",
       "${LEDGERMQ_HOST}:11909:20909", "${LEDGERMQ_HOST}:11919:20919", "${LEDGERMQ_HOST}:11929:20929", # VIP
       "${LEDGERMQ_HOST}:8082:18081", # gRPC
     ]
   broker-3:
-    <<: *secrets
-    command: broker --config /nodes/3/broker.toml
+    <<: *server
+    command: broker --config /node.toml
+    environment:
+      <<: *broker-variables
+      LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE: ${LEDGERMQ_HOST}:12911
     ports: [
       "${LEDGERMQ_HOST}:12911:20911", "${LEDGERMQ_HOST}:12921:20921", "${LEDGERMQ_HOST}:12931:20931",
       "${LEDGERMQ_HOST}:12909:20909", "${LEDGERMQ_HOST}:12919:20919", "${LEDGERMQ_HOST}:12929:20929", # VIP
@@ -60,13 +93,10 @@ services:
 
   # Only for `docker compose run`.
   admin:
-    <<: *tool
-    image: ledgermq
+    <<: [*one-off, *tool]
     profiles: [admin]
     entrypoint: [ledgermq, admin, --namesrv, "namesrv:9876"]
-    read_only: true
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
 
 volumes:
   secrets:
+  mark-secrets:

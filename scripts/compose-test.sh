@@ -1,41 +1,24 @@
 #!/usr/bin/env bash
 # Tests docker-compose.yml on a real container engine. The official Java client sends from the host
-# and reads from inside the network. Meanwhile the script kills a leader's container, stops another
-# broker and deletes its volume. At the end, docker/public.yml opens the cluster to other machines.
-# Exit status 0 only if no acknowledged message is lost, and only users are served at the end.
+# and reads from inside the network. Meanwhile the script kills a leader's container. It then deletes
+# another broker's volume, lets that broker join again, and opens the cluster to other machines with
+# docker/public.yml. At the end, it upgrades clusters that `ledgermq admin birth` has created.
+# Exit status 0 only if no acknowledged message is lost, and a public cluster serves only users.
 #
 #   scripts/compose-test.sh
 #
 # The engine runs in private namespaces and ends with the script. No container, firewall rule or
 # port of this machine is touched. No image is pulled: the program comes from LEDGERMQ_BIN, or is
-# built on the host.
+# built on the host. The clusters of `admin birth` run the program LEDGERMQ_OLD_BIN, if that is set.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
-
-# Timeout of every wait, in seconds.
-patience=120
-
-# Waits until a command succeeds: until WHAT COMMAND...
-until_done() {
-    local what=$1 deadline=$((SECONDS + patience))
-    shift
-    until "$@"; do
-        [ "$SECONDS" -lt "$deadline" ] || fail "timed out after $patience s waiting for $what"
-        sleep 0.2
-    done
-}
+. scripts/containers.sh
 
 ### Outside the namespaces: install, build, and create the namespaces.
 
 if [ $# -eq 0 ]; then
-    setup_build
     setup_compose
-    program="${LEDGERMQ_BIN:-}"
-    if [ -z "$program" ]; then
-        cargo build --locked --workspace --bin ledgermq
-        program="$CARGO_TARGET_DIR/debug/ledgermq"
-    fi
+    find_program
     # Use the same build as tests/src/java.rs, so that the peers are built only once.
     peers="$CARGO_TARGET_DIR/debug/java-peers-5.4.0"
     # Under nextest the peers are built already, and other tests may be using them.
@@ -43,26 +26,14 @@ if [ $# -eq 0 ]; then
         say "building the Java client's programs"
         mvn --batch-mode --quiet --file tests/java/pom.xml -Dclient.version=5.4.0 "-Dpeers.build=$peers" process-classes
     fi
-    mkdir -p "$CARGO_TARGET_DIR/tmp"
-    work=$(mktemp -d "$CARGO_TARGET_DIR/tmp/compose.XXXXXX")
-    inside=""
-    # All processes of a PID namespace end with its first process.
-    trap '[ -z "$inside" ] || kill -KILL "$inside" 2>/dev/null || true; wait; rm -rf "$work"' EXIT
-    trap 'exit 130' INT
-    trap 'exit 143' TERM
-    status=0
-    unshare --net --mount --pid --fork --kill-child --mount-proc "$0" "$work" "$program" "$peers" &
-    inside=$!
-    wait "$inside" || status=$?
-    inside=""
-    exit "$status"
+    run_inside "$peers"
 fi
 
 ### Inside the namespaces, as their first process.
 
 work=$1 program=$2 peers=$3
 # COMPOSE_FILE overrides a `.env` that may lie in this folder.
-export COMPOSE_FILE=docker-compose.yml COMPOSE_PROJECT_NAME=ledgermq DOCKER_HOST="unix://$work/engine.sock" DOCKER_BUILDKIT=0
+export COMPOSE_FILE=docker-compose.yml COMPOSE_PROJECT_NAME=ledgermq
 
 finish() {
     local status=$?
@@ -72,7 +43,7 @@ finish() {
         compose logs --tail 15 >&2 || true
         tail -n 5 "$work/engine.log" >&2 || true
     fi
-    compose --profile drill down --volumes --timeout 0 >/dev/null 2>&1 || true
+    delete_cluster || true
     kill "$engine" 2>/dev/null || true
     wait "$engine" || true
     exit "$status"
@@ -81,6 +52,8 @@ finish() {
 compose() {
     if docker compose version >/dev/null 2>&1; then docker compose "$@"; else docker-compose "$@"; fi
 }
+up() { compose up --detach --no-build "$@" >"$work/up.log" 2>&1 || { cat "$work/up.log"; fail "compose up failed"; }; }
+delete_cluster() { quietly compose --profile drill down --volumes --remove-orphans --timeout 0; }
 container() { compose ps --quiet "$1"; }
 is_healthy() { [ "$(docker inspect --format '{{.State.Health.Status}}' "$(container "$1")")" = healthy ]; }
 healthy() {
@@ -90,28 +63,21 @@ healthy() {
 # Prints the leaders, as clients outside the network see them.
 leaders() { "$program" admin cluster --namesrv 127.0.0.1:9876 | awk '$4 == "leader" { print $2, $5 }'; }
 
-ip link set lo up
-dockerd --data-root "$work/engine" --exec-root "$work/run" --pidfile "$work/engine.pid" --host "$DOCKER_HOST" \
-    >"$work/engine.log" 2>&1 &
-engine=$!
+start_docker --iptables=true
 trap finish EXIT
-runs() { docker version >/dev/null 2>&1; }
-until_done "the engine" runs
-
-docker/files.sh "$program" "$work/image"
-docker build --quiet --target given --tag ledgermq --file Dockerfile "$work/image" >"$work/build.log" 2>&1 ||
-    { cat "$work/build.log"; fail "the image cannot be built"; }
-size=$(docker image inspect --format '{{.Size}}' ledgermq)
+build_image "$program" ledgermq:seeds
+size=$(docker image inspect --format '{{.Size}}' ledgermq:seeds)
 say "image: $((size / 1000000)) MB"
 
 started=$(date +%s%N)
-compose up --detach --no-build 2>&1 | grep -iE 'error|warn' || true
+up
 healthy namesrv broker-1 broker-2 broker-3
 say "up and healthy after $((($(date +%s%N) - started) / 1000000)) ms"
 # Another node may lead for some seconds, until the preferred leader has caught up.
 spread() { [ "$(leaders | awk '{ print $2 }' | tr '\n' ' ')" = "127.0.0.1:10911 127.0.0.1:11921 127.0.0.1:12931 " ]; }
 until_done "each broker to lead one group, at an address for this host" spread
 leaders
+sends_by_grpc 127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083 ByGrpc --namesrv 127.0.0.1:9876
 
 # Runs the official client on the host until its standard input ends. It sends to the VIP ports, as
 # clients up to 4.5.0 do.
@@ -152,12 +118,17 @@ compose stop "$stopped" 2>/dev/null
 say "$stopped stopped after $((SECONDS - from)) s; the leaders are now:"
 leaders
 [ "$(leaders | wc -l)" -eq 3 ] || fail "a group has no leader after a planned stop"
-compose rm --force birth "$stopped" >/dev/null 2>&1
+quietly compose rm --force "$stopped"
 docker volume rm "ledgermq_node-${stopped#broker-}" >/dev/null
-compose up --detach --no-build >/dev/null 2>&1 || true
-noticed() { compose logs birth 2>&1 | grep -q "$stopped has lost its folder"; }
-until_done "a word on the lost volume" noticed
-is_healthy "$stopped" && fail "$stopped has rejoined although its volume is empty"
+replace_lost() {
+    until_done "a word on the lost volume" says "admin join" compose logs "$1"
+    if is_healthy "$1"; then fail "$1 has rejoined although its volume is empty"; fi
+    compose exec -T "$1" ledgermq admin join replace --config /node.toml
+    healthy "$1"
+    compose exec -T "$1" ledgermq admin health --all-members --wait 2m --namesrv namesrv:9876
+}
+up
+replace_lost "$stopped"
 
 # The official client inside the network, on the host's Java.
 mounts=(--volume "$peers:$peers:ro")
@@ -165,7 +136,7 @@ for folder in /usr /lib /lib64 "$java" /etc/java-*; do
     [ ! -e "$folder" ] || mounts+=(--volume "$folder:$folder:ro")
 done
 docker run --rm --interactive --name reader --network ledgermq_default --tmpfs /tmp "${mounts[@]}" --entrypoint "$java/bin/java" \
-    ledgermq "${java_options[@]}" io.ledgermq.peer.Consume --process inside --namesrv namesrv:9876 --topic Orders --group office \
+    ledgermq:seeds "${java_options[@]}" io.ledgermq.peer.Consume --process inside --namesrv namesrv:9876 --topic Orders --group office \
     <>"$work/leash" >"$work/read.jsonl" 2>"$work/read.err" &
 cat >"$work/missing.py" <<'END'
 """Prints how many messages were acknowledged, and how many of those were not read."""
@@ -194,18 +165,57 @@ say "opening the cluster to other machines"
 export COMPOSE_FILE=docker-compose.yml:docker/public.yml LEDGERMQ_HOST=192.0.2.7
 ip address add "$LEDGERMQ_HOST/32" dev lo
 compose config --quiet
-compose up --detach --no-build >/dev/null 2>&1 || true
-for broker in broker-1 broker-2 broker-3; do
-    [ "$broker" = "$stopped" ] || healthy "$broker"
-done
+up
+healthy namesrv broker-1 broker-2 broker-3
 admin() { compose run --rm -T admin "$@"; }
-healthy namesrv
-echo password-of-shop | admin user create shop --new-password-file /dev/stdin
-admin acl allow shop Pub Topic:Orders
-docker cp "$(container namesrv):/nodes/secrets/tls/ca.pem" "$work/ca.pem"
-"$program" produce --namesrv "$LEDGERMQ_HOST:9876" --topic Orders hello >"$work/stranger.out" 2>&1 &&
-    fail "BROKEN PROMISE: a client without a user has sent"
-grep -q "username cannot be null" "$work/stranger.out" || fail "a stranger got: $(cat "$work/stranger.out")"
-LEDGERMQ_PASSWORD=password-of-shop "$program" produce --namesrv "$LEDGERMQ_HOST:9876" --user shop \
-    --tls-ca "$work/ca.pem" --topic Orders hello
+shop=(--namesrv "$LEDGERMQ_HOST:9876" --user shop --password-file "$work/password" --tls-ca "$work/ca.pem")
+create_shop() {
+    echo password-of-shop | tee "$work/password" | admin user create shop --new-password-file /dev/stdin
+    admin acl allow shop Pub,Sub Topic:Orders Group:TOOLS_CONSUMER
+    docker cp "$(container namesrv):/nodes/secrets/tls/ca.pem" "$work/ca.pem"
+}
+serves_only_users() {
+    says "username cannot be null" "$program" produce --namesrv "$LEDGERMQ_HOST:9876" --topic Orders hello ||
+        fail "BROKEN PROMISE: a client without a user is not refused"
+    "$program" produce "${shop[@]}" --topic Orders hello
+}
+create_shop
+serves_only_users
 say "at $LEDGERMQ_HOST a user sends over TLS, and a client without a user is refused"
+delete_cluster
+
+# The last compose files with a service `birth`. Their volumes must survive a `git pull`.
+old=$(git log -1 --format=%H --diff-filter=D -- docker/cluster.toml)
+[ -n "$old" ] || fail "git does not know the former compose files: use a clone with its history"
+mkdir "$work/old"
+git archive "$old^" docker-compose.yml docker | tar --extract --directory "$work/old"
+build_image "${LEDGERMQ_OLD_BIN:-$program}" ledgermq
+old_cluster() { (cd "$work/old" && up && healthy namesrv broker-1 broker-2 broker-3 && "$@"); }
+
+# has_old_messages OPTION...: checks that the upgraded cluster has the 1,000 messages of the old one.
+has_old_messages() {
+    local read
+    read=$("$program" consume --topic Orders "$@" | awk '$NF ~ /^[0-9]+$/ { print $NF }' | sort -u | wc -l)
+    [ "$read" -eq 1000 ] || fail "BROKEN PROMISE: the upgraded cluster has $read of 1,000 messages"
+}
+
+old_cluster create_shop
+seq 1000 | "$program" produce "${shop[@]}" --topic Orders >/dev/null
+up --remove-orphans
+healthy namesrv broker-1 broker-2 broker-3
+has_old_messages "${shop[@]}"
+serves_only_users
+say "a public cluster of \`admin birth\` keeps its messages, users and CA"
+delete_cluster
+
+# This cluster has also lost a volume, before any node had a mark.
+export COMPOSE_FILE=docker-compose.yml
+old_cluster true
+seq 1000 | "$program" produce --namesrv 127.0.0.1:9876 --topic Orders >/dev/null
+quietly compose down --remove-orphans
+docker volume rm ledgermq_node-3 >/dev/null
+up
+healthy namesrv broker-1 broker-2
+replace_lost broker-3
+has_old_messages --namesrv 127.0.0.1:9876
+say "an open cluster of \`admin birth\` keeps its messages, and replaces a lost volume"
