@@ -1,14 +1,21 @@
 //! `broker.toml`: the configuration of one broker node.
 //!
-//! `ledgermq broker` reads the file once, and `ledgermq dev` writes it. [`BrokerConfig::validate`]
-//! checks all of it before any file or port is opened. A config never creates a Raft group: it only
-//! repeats the ids that were generated when the cluster was created. An unknown key is an error.
+//! A [`BrokerConfig`] is all that a node runs with. The operator either lists it in full, or names
+//! seeds and leaves the ids to the node's [`NodeIdentity`]. [`NodeSettings`] reads both forms.
+//!
+//! [`BrokerConfig::validate`] checks a config before any file or port is opened. The ids in a
+//! config never create a Raft group: they only repeat the ids that were generated when the cluster
+//! was created. An unknown key is an error.
 
 mod error;
 mod group;
 mod grpc;
 mod limits;
+mod node_identity;
 mod security;
+mod seed_keys;
+mod seeded;
+mod settings;
 mod validate;
 
 use std::net::SocketAddr;
@@ -24,6 +31,10 @@ pub use self::error::ConfigError;
 pub use self::group::{GROUPS_MAX, GroupConfig, ListenerConfig, MEMBERS_MAX, MemberConfig};
 pub use self::grpc::{GRPC_PORT, GrpcConfig};
 pub use self::limits::Limits;
+pub use self::node_identity::{GroupIdentity, NodeIdentity, slots_of};
+pub use self::seed_keys::{HostPort, JoinWord, SeedKeys};
+pub use self::seeded::{NAMESRV_PORT, RAFT_PORT, SeededConfig, group_name};
+pub use self::settings::NodeSettings;
 pub use ledgermq_security::tls::PeerTlsConfig;
 
 /// The top-level keys of `broker.toml`.
@@ -35,24 +46,25 @@ pub struct BrokerConfig {
     #[serde(default = "default_cluster")]
     pub cluster: String,
     /// UUID of the cluster, generated when the cluster is created and the same on all nodes. The
-    /// node refuses a data folder that belongs to another cluster. Required.
+    /// node refuses a data folder that belongs to another cluster. Required, unless `seeds` is set.
     pub cluster_id: Uuid,
-    /// Number that identifies this node to operators, for example in its log. Required; 1 or
-    /// higher.
+    /// Number that identifies this node to operators, for example in its log. Required, unless
+    /// `seeds` is set; 1 or higher.
     pub node_id: u64,
     /// Folder that holds this node's logs and state. Each node needs its own, and locks it while
     /// running. Required.
     pub data_dir: PathBuf,
     /// Address (`ip:port`) on which this node accepts Raft traffic from the other nodes, for all
-    /// its groups. Default `127.0.0.1:10912`.
+    /// its groups. Default `127.0.0.1:10912`; with `seeds`, the IP address of `listen` and the port
+    /// of the seeds.
     #[serde(default = "default_raft_listen")]
     pub raft_listen: SocketAddr,
     /// Address (`ip:port`) on which this node serves `/healthz`, `/readyz` and `/metrics` over
-    /// HTTP. Default `127.0.0.1:5557`.
+    /// HTTP. Default `127.0.0.1:5557`; with `seeds`, port 5557 on the IP address of `listen`.
     #[serde(default = "default_http_listen")]
     pub http_listen: SocketAddr,
     /// Name servers, each as `host:port`. Every group on this node registers with all of them.
-    /// Default `["127.0.0.1:9876"]`; at most 8.
+    /// Default `["127.0.0.1:9876"]`; with `seeds`, port 9876 on the host of each seed. At most 8.
     #[serde(default = "default_namesrv")]
     pub namesrv: Vec<String>,
     /// When a send is acknowledged. `"sync"`: once a majority of the replicas has the message on
@@ -190,7 +202,7 @@ pub struct BrokerConfig {
     #[serde(default)]
     pub limits: Limits,
     /// The `[[groups]]` tables: one for each replica group of which this node holds a replica.
-    /// Required; 1 to 16.
+    /// Required, unless `seeds` is set; 1 to 16.
     pub groups: Vec<GroupConfig>,
 }
 

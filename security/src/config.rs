@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use ledgermq_protocol::acl::{Mode, UserInfo};
+use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 use crate::secret::{self, FIRST_PASSWORD_VARIABLE, Secret, SecretError};
@@ -26,7 +27,7 @@ const RETENTION_BYTES: u64 = 64 << 20;
 pub struct AclConfig {
     /// The access control mode of a cluster that has no table of users yet: "off" (the default),
     /// "observe" or "enforce". Once the table exists, only `ledgermq admin acl mode` changes the
-    /// mode.
+    /// mode. With `seeds`, a cluster secret and no `insecure`, the default is "enforce".
     #[serde(skip_serializing_if = "is_off")]
     pub initial_mode: Mode,
     /// The broker name of the Raft group that creates the table of users and commits all its
@@ -49,7 +50,8 @@ pub struct AclConfig {
     pub first_password: Option<Secret>,
     /// A file with the password of the Super user that the cluster starts with. If its name ends in
     /// `.toml`, it is a credentials file with the key `password`. If the file does not exist, the
-    /// node generates a random password and writes it there, with mode 0600.
+    /// node generates a random password and writes it there, with mode 0600. A new node with
+    /// `seeds` refuses a missing file instead, and all seeds need the same password.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_password_file: Option<PathBuf>,
 }
@@ -112,6 +114,19 @@ impl AclConfig {
             user_type: Some(UserType::Super.to_string()),
             ..UserInfo::default()
         }))
+    }
+
+    /// Returns a digest of the first user and its password, by which the nodes of a new cluster
+    /// check that they would create the same user. The digest reveals nothing without the cluster
+    /// secret. Returns `None` if there is no readable password, and never draws one.
+    pub fn first_user_digest(&self, cluster_secret: &Secret) -> Option<String> {
+        if self.first_password_file.as_ref().is_some_and(|file| !file.is_file()) {
+            return None;
+        }
+        let user = self.load_first_user().ok()??;
+        let key = hmac::Key::new(hmac::HMAC_SHA256, cluster_secret.expose().as_bytes());
+        let text = ["first user", &user.username, user.password.as_ref()?.expose()].join("\0");
+        Some(hmac::sign(&key, text.as_bytes()).as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 }
 

@@ -25,6 +25,34 @@ pub enum ConfigError {
         /// The TOML parser's error message, with the position in the file.
         reason: String,
     },
+    /// A required key is missing.
+    #[error("config key {key} is missing: {mend}")]
+    Missing {
+        /// The missing config key.
+        key: &'static str,
+        /// What the operator should write.
+        mend: &'static str,
+    },
+    /// The identity file of a seeded node cannot be read or written.
+    #[error(
+        "cannot use the identity file {path}: {reason}; check the disk and the rights of the folder, or empty the \
+         data folder and let this node replace its former self"
+    )]
+    Identity {
+        /// Path of the identity file.
+        path: PathBuf,
+        /// The error from the operating system or the parser.
+        reason: String,
+    },
+    /// A seeded node has no identity file, and therefore no groups.
+    #[error(
+        "this node is in no cluster yet, because {data_dir} has no identity.toml: mount its disk, or start the node \
+         and read in its log what it waits for"
+    )]
+    Unborn {
+        /// The node's data folder.
+        data_dir: PathBuf,
+    },
     /// A value in the config is out of range.
     #[error("config key {key} is {value}: {mend}")]
     Value {

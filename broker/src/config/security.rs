@@ -34,11 +34,16 @@ impl BrokerConfig {
         self.check_outside_data("cluster_secret_file", self.cluster_secret_file.as_deref())?;
         self.check_outside_data("acl.password_key_file", self.acl.password_key_file.as_deref())?;
         let may_enforce = self.acl.initial_mode == Mode::Enforce
-            || self.cluster_secret.is_some()
-            || self.cluster_secret_file.is_some()
-            || (self.peer_tls.is_some() && self.acl.password_key_file.is_some())
-            || std::env::var_os(CLUSTER_SECRET_VARIABLE).is_some_and(|secret| !secret.is_empty());
+            || self.names_secret()
+            || (self.peer_tls.is_some() && self.acl.password_key_file.is_some());
         self.check_exposure(may_enforce)
+    }
+
+    /// Whether the config or the environment provides a cluster secret. Reads no file.
+    pub fn names_secret(&self) -> bool {
+        self.cluster_secret.is_some()
+            || self.cluster_secret_file.is_some()
+            || std::env::var_os(CLUSTER_SECRET_VARIABLE).is_some_and(|secret| !secret.is_empty())
     }
 
     fn check_outside_data(&self, key: &str, file: Option<&Path>) -> Result<(), ConfigError> {

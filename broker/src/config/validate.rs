@@ -7,7 +7,7 @@ use super::{BrokerConfig, ConfigError};
 
 /// Maximum number of name servers. Each costs one connection and one heartbeat per second for every
 /// group.
-const NAMESRV_MAX: usize = 8;
+pub(super) const NAMESRV_MAX: usize = 8;
 
 /// Smallest [`BrokerConfig::disk_keep_bytes`] other than 0.
 const DISK_KEEP_MIN: u64 = 64 << 20;
@@ -190,9 +190,12 @@ pub(super) fn is_name(name: &str, marks: &[u8]) -> bool {
 
 pub(super) fn check_host_port(key: &str, address: &str) -> Result<(), ConfigError> {
     let right = address.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && port.parse::<u16>().is_ok() && !host.contains(char::is_whitespace)
+        // In `fd00::1`, the last number is no port.
+        let ipv6 = host.trim_matches(['[', ']']).split('%').next().unwrap_or_default();
+        let is_whole = !host.contains(':') || ipv6.parse::<std::net::Ipv6Addr>().is_ok();
+        !host.is_empty() && port.parse::<u16>().is_ok() && !host.contains(char::is_whitespace) && is_whole
     });
-    check(right, key, format!("{address:?}"), "expected host:port, for example 127.0.0.1:10911")
+    check(right, key, format!("{address:?}"), "expected host:port, for example 127.0.0.1:10911 or [::1]:10911")
 }
 
 #[cfg(test)]
