@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_dledger::Role;
-use ledgermq_protocol::extension::field;
+use ledgermq_protocol::extension::{SECOND_CLUSTER, field};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use self::request::{LIFETIME_MS, Statement, changed, register_request};
 use crate::access::Exchange;
+use crate::config::NodeIdentity;
 use crate::namesrv::link::{Link, NameServerError, REQUEST_TIMEOUT};
 use crate::namesrv::topics::{data_version, topic_table};
 use crate::replica::Replica;
@@ -69,6 +70,8 @@ pub(crate) async fn report(
         link: None,
         told: None,
         groups: 0,
+        claims_names: replica.config().now().data_dir.join(NodeIdentity::FILE).is_file(),
+        is_second: false,
         well: None,
         rested: Instant::now(),
     };
@@ -116,6 +119,12 @@ struct Reporter {
     /// Number of broker groups that the name server last reported. It is sent back on registration,
     /// so that a restarted name server waits for all of them.
     groups: usize,
+    /// Whether the node has an identity file. Only such a node claims its names, because older
+    /// clusters may share a cluster name.
+    claims_names: bool,
+    /// Whether the name server has refused this replica as part of a second cluster. It is sent
+    /// back on registration, so that a restarted name server lets the first cluster come first.
+    is_second: bool,
     /// Whether the last registration or heartbeat to the name server succeeded. Used to log only
     /// changes.
     well: Option<bool>,
@@ -175,6 +184,9 @@ impl Reporter {
         if self.groups > 0 {
             request.ext.insert_display(field::GROUPS, self.groups);
         }
+        request.ext.insert_display(field::CLUSTER_ID, self.replica.cluster_id);
+        request.ext.insert_display(field::CLAIMS_NAMES, self.claims_names);
+        request.ext.insert_display(field::WAS_REFUSED, self.is_second);
         self.rested = Instant::now() + (began.elapsed() * PAUSE_RATIO).min(HEARTBEAT_INTERVAL);
         self.ask(request).await?;
         self.told = Some(NameServerView { statement, next_change, auto_create });
@@ -258,11 +270,16 @@ impl Reporter {
     fn note(&mut self, result: Result<(), NameServerError>) {
         let broker_name = &self.replica.identity().broker_name;
         let namesrv = &self.namesrv;
+        let is_second =
+            matches!(&result, Err(NameServerError::Refused { remark, .. }) if remark.contains(SECOND_CLUSTER));
         match &result {
             Ok(()) if self.well != Some(true) => tracing::info!(%broker_name, %namesrv, "registered"),
-            Err(error) if self.well != Some(false) => tracing::warn!(%broker_name, %namesrv, %error, "not registered"),
+            Err(error) if self.well != Some(false) || (is_second && !self.is_second) => {
+                tracing::warn!(%broker_name, %namesrv, %error, "not registered");
+            }
             _ => {}
         }
+        self.is_second = is_second || (self.is_second && result.is_err());
         self.well = Some(result.is_ok());
         if let Err(error) = result {
             self.told = None;

@@ -25,6 +25,10 @@ pub struct NamesrvConfig {
     /// Address on which the name server listens for brokers and clients. Default `127.0.0.1:9876`;
     /// port 0 picks a free port.
     pub listen: SocketAddr,
+    /// Address of the HTTP endpoints `/healthz`, `/readyz` and `/metrics`; the usual port is 9878.
+    /// They use the settings of `[tls]`, and check no users. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_listen: Option<SocketAddr>,
     /// Allows `listen` and `listeners` to use addresses other than loopback without `acl.secured`.
     /// Anyone who can reach the name server can then redirect clients to other brokers. Default
     /// false.
@@ -79,6 +83,11 @@ pub struct NamesrvConfig {
     /// use among themselves, for example from outside a container network. Default: none; at
     /// most 4.
     pub listeners: BTreeMap<String, SocketAddr>,
+    /// Reserves cluster names, as in `{ prod = "UUID" }`. A broker of that cluster name with another
+    /// cluster id is refused. Default: none, so the first seeded cluster that registers keeps its
+    /// name until the name server restarts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_ids: BTreeMap<String, Uuid>,
     /// The `[acl]` table: whether the name server authenticates its callers and checks their
     /// rights. Default: no checks.
     #[serde(skip_serializing_if = "NamesrvAclConfig::is_default")]
@@ -127,6 +136,7 @@ impl Default for NamesrvConfig {
     fn default() -> Self {
         Self {
             listen: SocketAddr::from(([127, 0, 0, 1], 9876)),
+            http_listen: None,
             insecure: false,
             cluster_secret: None,
             cluster_secret_file: None,
@@ -141,6 +151,7 @@ impl Default for NamesrvConfig {
             members_max: 4_096,
             topics_max: 200_000,
             listeners: BTreeMap::new(),
+            cluster_ids: BTreeMap::new(),
             acl: NamesrvAclConfig::default(),
             tls: None,
             peer_tls: None,

@@ -16,9 +16,10 @@ mod handler;
 pub mod kv;
 pub mod leader;
 pub mod liveness;
+mod owners;
 mod readiness;
 pub mod route_table;
 mod server;
 
 pub use config::{ConfigError, NamesrvAclConfig, NamesrvConfig};
-pub use server::{Namesrv, StartError};
+pub use server::{BrokerName, Figures, Namesrv, Observer, StartError};

@@ -21,13 +21,16 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::admission::Admission;
+pub use self::figures::{BrokerName, Figures, Observer};
 use crate::config::{ConfigError, NamesrvConfig};
 use crate::kv::KvConfig;
 use crate::liveness::ConnectionId;
+use crate::owners::Owners;
 use crate::route_table::{ListenerId, RouteTable, TableLimits};
 
 mod admission;
 pub(crate) mod connection;
+mod figures;
 mod outbox;
 
 /// Interval of the sweep for expired brokers. Every registration also expires brokers; the sweep
@@ -69,6 +72,7 @@ pub struct Namesrv {
     listeners: BTreeMap<String, SocketAddr>,
     stop: watch::Sender<bool>,
     accepting: Option<JoinHandle<()>>,
+    observer: Observer,
 }
 
 impl Namesrv {
@@ -92,8 +96,9 @@ impl Namesrv {
         let (stop, stopped) = watch::channel(false);
         let server = Arc::new(Server::new(config, tls, guard, stopped));
         info!(%local_addr, ?listeners, "name server listens");
+        let observer = Observer(Arc::clone(&server));
         let accepting = tokio::spawn(accept(server, bound));
-        Ok(Self { local_addr, listeners, stop, accepting: Some(accepting) })
+        Ok(Self { local_addr, listeners, stop, accepting: Some(accepting), observer })
     }
 
     /// Returns the bound address of the default listener.
@@ -104,6 +109,11 @@ impl Namesrv {
     /// Returns the bound addresses of the named listeners, by name.
     pub fn listeners(&self) -> &BTreeMap<String, SocketAddr> {
         &self.listeners
+    }
+
+    /// Returns a view of the name server's state, for probes and metrics.
+    pub fn observer(&self) -> &Observer {
+        &self.observer
     }
 
     /// Stops the name server. When this returns, the ports are free and all connections are closed.
@@ -164,7 +174,11 @@ pub(crate) struct Server {
     /// The id of the only cluster whose table of users and rights this name server accepts, once
     /// that id is known.
     pub(crate) guarded_cluster: parking_lot::Mutex<Option<String>>,
+    /// The cluster that uses each cluster name and broker name.
+    pub(crate) owners: parking_lot::Mutex<Owners>,
     next_connection: AtomicU64,
+    /// Number of requests since the start.
+    pub(crate) requests: AtomicU64,
 }
 
 impl Server {
@@ -185,7 +199,9 @@ impl Server {
             tls,
             guard,
             guarded_cluster: parking_lot::Mutex::new(config.acl.cluster_id.map(|id| id.to_string())),
+            owners: parking_lot::Mutex::new(Owners::new(&config)),
             next_connection: AtomicU64::new(1),
+            requests: AtomicU64::new(0),
             config,
         }
     }

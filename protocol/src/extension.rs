@@ -223,6 +223,13 @@ pub mod field {
     /// wait for. A name server sends it in heartbeat responses once all groups have registered. A
     /// broker repeats the last such number when it registers there.
     pub const GROUPS: &str = "ledgermq_groups";
+    /// In a registration: the id of the broker's cluster.
+    pub const CLUSTER_ID: &str = "ledgermq_cluster_id";
+    /// In a registration: `true` if no other cluster may use the broker's cluster name or broker
+    /// name at this name server.
+    pub const CLAIMS_NAMES: &str = "ledgermq_claims_names";
+    /// In a registration: `true` if the name server has refused this broker as a second cluster.
+    pub const WAS_REFUSED: &str = "ledgermq_was_refused";
     /// In a registration: "true" if it lists only the changed topics. Other topics stay as they
     /// are.
     pub const PARTIAL: &str = "ledgermq_partial";
@@ -238,6 +245,9 @@ pub mod field {
     /// In a pop or notification: "true" if the consumer is a gRPC client. The consumer group's
     /// settings then decide whether the pop is ordered.
     pub const GRPC_CONSUMER: &str = "ledgermq_grpc_consumer";
+    /// In a gRPC consumer's pop or notification: "true" if the response may have messages of the
+    /// consumer group's retry topic. An older node would sign wrong receipts for such messages.
+    pub const WITH_RETRIES: &str = "ledgermq_with_retries";
     /// In a change of the invisible time: when the receipt expires, in ms since 1970. The leader
     /// refuses the change from then on.
     pub const RECEIPT_EXPIRY: &str = "ledgermq_receipt_expiry";
@@ -266,6 +276,10 @@ pub fn release_name(number: i32) -> Option<String> {
     let n = number.checked_sub(RELEASE_ZERO).filter(|n| *n >= 0)?;
     Some(format!("{}.{}.{}", n / 1_000_000, n / 1_000 % 1_000, n % 1_000))
 }
+
+/// The words by which a broker recognises that a name server has given its names to another
+/// cluster.
+pub const SECOND_CLUSTER: &str = "a second cluster";
 
 /// Maximum number of additional, named listen addresses (listeners) of a name server. A broker can
 /// register one address of its own for each.

@@ -25,6 +25,7 @@ use uuid::Uuid;
 use super::Refusal;
 use crate::leader::Epoch;
 use crate::liveness::MemberKey;
+use crate::owners::Applicant;
 use crate::route_table::{HeartbeatResult, Queues, Registrant, Registration};
 use crate::server::Server;
 use crate::server::connection::Peer;
@@ -76,7 +77,7 @@ pub(super) fn register(server: &Server, peer: &Peer, request: &RemotingCommand) 
             timeout_ms: timeout_ms(server, official, header.heartbeat_timeout_ms),
         },
         listeners,
-        cluster: header.cluster_name,
+        cluster: header.cluster_name.clone(),
         data_version,
         topics: wrapper.topic_config_table.into_values().filter_map(topic_queues).collect(),
         partial: official || request.ext.get(field::PARTIAL) == Some("true"),
@@ -84,9 +85,18 @@ pub(super) fn register(server: &Server, peer: &Peer, request: &RemotingCommand) 
     };
     peer.is_broker.store(true, Ordering::Release);
     let leads = header.broker_id == LEADER_ID;
+    let applicant = applicant(request, &header.cluster_name, &key.broker_name)?;
     let (before, outcome) = server.change(|table, now_ms| {
         let before = table.leader_of(&key.broker_name).map(str::to_owned);
-        (before, table.register(registration, now_ms))
+        let mut owners = server.owners.lock();
+        if let Some(Err(taken)) = applicant.map(|applicant| owners.check(&applicant, now_ms)) {
+            return (before, Err(taken.to_string()));
+        }
+        let outcome = table.register(registration, now_ms).map_err(|refused| refused.to_string());
+        if let (Some(applicant), Ok(_)) = (applicant, &outcome) {
+            owners.record(&applicant);
+        }
+        (before, outcome)
     });
     match outcome {
         Ok(leader) => {
@@ -104,6 +114,20 @@ pub(super) fn register(server: &Server, peer: &Peer, request: &RemotingCommand) 
             Err(Refusal::new(ResponseCode::SYSTEM_ERROR, what))
         }
     }
+}
+
+/// Reads what a registration says about its cluster. Returns `None` for a broker that sends no
+/// cluster id, such as Apache RocketMQ's.
+fn applicant<'a>(
+    request: &RemotingCommand,
+    cluster: &'a str,
+    broker_name: &'a str,
+) -> Result<Option<Applicant<'a>>, Refusal> {
+    let Some(id) = request.ext.get(field::CLUSTER_ID) else { return Ok(None) };
+    let cluster_id = Uuid::parse_str(id)
+        .map_err(|error| Refusal::invalid(format!("field {} is not a uuid: {error}", field::CLUSTER_ID)))?;
+    let [claims, was_refused] = [field::CLAIMS_NAMES, field::WAS_REFUSED].map(|it| request.ext.get(it) == Some("true"));
+    Ok(Some(Applicant { cluster, broker_name, cluster_id, claims, was_refused }))
 }
 
 pub(super) fn unregister(server: &Server, _: &Peer, request: &RemotingCommand) -> Result<RemotingCommand, Refusal> {
