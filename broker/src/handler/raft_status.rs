@@ -57,6 +57,8 @@ struct RaftStatus {
     /// Highest Raft id ever assigned in this group.
     highest_raft_id: u64,
     members: Vec<Member>,
+    /// The Raft address of the preferred leader in this node's config. A joining node copies it.
+    preferred_peer: Option<String>,
     /// The group's data format level, as far as this replica has applied the log.
     level: u32,
     #[serde(flatten)]
@@ -289,6 +291,12 @@ fn measured(replica: &Replica) -> Measurements {
     }
 }
 
+fn preferred_peer(replica: &Replica) -> Option<String> {
+    let config = replica.config().now();
+    let group = config.groups.iter().find(|group| group.name == replica.identity().broker_name)?;
+    Some(group.member(group.preferred_leader?)?.raft.clone())
+}
+
 fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
     let identity = replica.identity();
     let snapshots = replica.log.handle.snapshots();
@@ -323,12 +331,7 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
         broker_name: identity.broker_name.clone(),
         raft_id: status.raft_id,
         replica: status.replica.to_string(),
-        standing: match status.standing {
-            Standing::Voter => "voter",
-            Standing::Learner => "learner",
-            Standing::Joining => "joining",
-            Standing::Removed => "removed",
-        },
+        standing: standing_name(status.standing),
         peer_address: identity.peer.clone(),
         client_address: identity.advertised.clone(),
         role: if status.doubts.is_none() { role_name(status.role.role) } else { "abstaining" },
@@ -342,6 +345,7 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
         joint: status.membership.is_joint(),
         highest_raft_id: status.membership.highest,
         members,
+        preferred_peer: preferred_peer(replica),
         level: replica.tables().level(),
         program: Program::own().into(),
         step_holds: status.step_holds.iter().map(ToString::to_string).collect(),
@@ -400,6 +404,16 @@ pub(crate) fn role_name(role: Role) -> &'static str {
         Role::Leader { ready: false } => "leader_not_ready",
         Role::Follower => "follower",
         Role::Candidate => "candidate",
+    }
+}
+
+/// Returns the name of a standing, as shown in status output and metrics.
+pub(crate) fn standing_name(standing: Standing) -> &'static str {
+    match standing {
+        Standing::Voter => "voter",
+        Standing::Learner => "learner",
+        Standing::Joining => "joining",
+        Standing::Removed => "removed",
     }
 }
 

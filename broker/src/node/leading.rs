@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ledgermq_dledger::{RaftId, Role, Unfit};
+use ledgermq_dledger::{Membership, RaftId, Role, Unfit};
 
 use crate::access::lockout;
+use crate::config::MemberConfig;
 use crate::members::MemberLinks;
 use crate::members::hand_over::{hand_over_to, hand_over_to_any};
 use crate::replica::Replica;
@@ -54,9 +55,16 @@ const QUIET: Duration = Duration::from_secs(5);
 /// Interval at which a draining node checks whether it may stop.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Returns the Raft id of `member`, or of the voter that has replaced it at its address.
+fn heir_of(member: &MemberConfig, now: &Membership) -> RaftId {
+    let is_there = |id: &RaftId| now.members.get(id).is_some_and(|info| info.peer == member.raft);
+    let heir = now.voters.iter().copied().find(is_there).filter(|_| !now.contains(member.raft_id));
+    heir.unwrap_or(member.raft_id)
+}
+
 /// Hands the leadership back to `preferred` once that member has been healthy for a while. Runs
 /// until the task is aborted.
-pub(super) async fn give_back(replica: Arc<Replica>, links: Arc<MemberLinks>, preferred: RaftId) {
+pub(super) async fn give_back(replica: Arc<Replica>, links: Arc<MemberLinks>, preferred: MemberConfig) {
     let (mut well, mut silent, mut rest) = (0, 0, 0_u32);
     let mut looks = tokio::time::interval(LOOK_INTERVAL);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -68,6 +76,7 @@ pub(super) async fn give_back(replica: Arc<Replica>, links: Arc<MemberLinks>, pr
             continue;
         }
         let Some(status) = replica.log.handle.status().await else { return };
+        let preferred = heir_of(&preferred, &status.membership);
         let peer = status.peers.iter().find(|peer| peer.raft_id == preferred);
         silent = if peer.is_some_and(|peer| peer.active) { 0 } else { silent + 1 };
         let follows = peer.is_some_and(|peer| peer.matched + LAG_MAX >= status.last.index && !peer.clock_off);
