@@ -3,32 +3,34 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use clap::Args;
-use ledgermq_broker::config::BrokerConfig;
-use ledgermq_broker::node::{BrokerNode, FILES_PER_GROUP};
-use serde::de::DeserializeOwned;
+use ledgermq_broker::config::{BrokerConfig, NodeSettings};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::config::{CheckArgs, Origin, Sources, node_file};
 use crate::dev::parent::ParentArgs;
-use crate::open_files::{fit_connections, raise_files_max};
+use crate::open_files::raise_files_max;
 
 /// Arguments of `ledgermq broker`.
 #[derive(Debug, Args)]
 pub(crate) struct BrokerArgs {
-    /// Config file (TOML)
+    /// Config file (TOML). Each key can also be set by a variable, such as LEDGERMQ_DATA_DIR for
+    /// data_dir [env: LEDGERMQ_CONFIG]
     #[arg(short, long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    check: CheckArgs,
     /// Allow listening on addresses that other machines can reach, even if the cluster does not
     /// enforce access rights
     #[arg(long)]
     insecure: bool,
-    /// Address for gRPC clients, if the config has no grpc.listen
-    #[arg(long, value_name = "IP:PORT", env = "LEDGERMQ_GRPC_LISTEN")]
+    /// Address for gRPC clients, if the config has no grpc.listen [env: LEDGERMQ_GRPC_LISTEN]
+    #[arg(long, value_name = "IP:PORT")]
     grpc_listen: Option<SocketAddr>,
     /// Address to listen on for gRPC clients that are outside the nodes' network. Used only if the
-    /// config has no grpc.external_listen
-    #[arg(long, value_name = "IP:PORT", env = "LEDGERMQ_GRPC_EXTERNAL_LISTEN")]
+    /// config has no grpc.external_listen [env: LEDGERMQ_GRPC_EXTERNAL_LISTEN]
+    #[arg(long, value_name = "IP:PORT")]
     grpc_external_listen: Option<SocketAddr>,
     /// Name of a deliberate bug to enable, in order to check that the tests detect it
     #[cfg(feature = "planted-bugs")]
@@ -47,51 +49,40 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
         ledgermq_dledger::plant::choose(bug);
         tracing::warn!(bug, "runs with a planted bug");
     }
-    let mut config = load(&args.config, args.insecure)?;
-    config.grpc.listen = config.grpc.listen.or(args.grpc_listen);
-    config.grpc.external_listen = config.grpc.external_listen.or(args.grpc_external_listen);
-    let of_groups = config.groups.len() as u64 * FILES_PER_GROUP;
-    config.limits.connections_max = fit_connections(config.limits.connections_max, of_groups, files_max);
-    tracing::info!(?config, "effective config");
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
-    runtime.block_on(async {
-        // Install the handlers first, so that a signal during a long start is not lost. PID 1 in a
-        // container ignores signals that it does not handle.
-        let mut signals = Signals::watch()?;
-        let node = BrokerNode::start(config).await?;
-        if signals.next().await == Ending::Drain {
-            tokio::select! {
-                () = node.drain() => {}
-                _ = signals.next() => tracing::info!("a second signal: not waiting for clients any longer"),
-            }
+    let mut sources = sources(args.config.as_deref(), args.insecure)?;
+    for (key, address, flag) in [
+        ("grpc.listen", args.grpc_listen, "--grpc-listen"),
+        ("grpc.external_listen", args.grpc_external_listen, "--grpc-external-listen"),
+    ] {
+        if let Some(address) = address {
+            sources.set_if_unset(key, address.to_string(), Origin::Flag(flag));
         }
-        node.stop().await?;
-        Ok(())
-    })
-}
-
-/// Loads and validates a config. `insecure` is applied before validation, because the config may be
-/// valid only with it.
-pub(crate) fn load(path: &Path, insecure: bool) -> Result<BrokerConfig> {
-    if !insecure {
-        return Ok(BrokerConfig::load(path)?);
     }
-    let mut config: BrokerConfig = read_config(path)?;
-    config.insecure = true;
-    config.validate()?;
-    Ok(config)
+    let settings = sources.node_settings()?;
+    if args.check.is_asked() {
+        return sources.check_node(&args.check, &settings);
+    }
+    crate::node::run(settings, files_max)
 }
 
-/// Reads a TOML file without validating it. An error names the faulty line but does not quote it,
-/// because the line may hold a secret.
-pub(crate) fn read_config<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read the config {}", path.display()))?;
-    toml::from_str(&text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let line = before.matches('\n').count() + 1;
-        anyhow!("config {} is not valid: line {line}: {}", path.display(), error.message())
-    })
+/// Reads a node's file and environment. `insecure` is applied before validation, because the config
+/// may be valid only with it.
+fn sources(file: Option<&Path>, insecure: bool) -> Result<Sources> {
+    let mut sources = Sources::broker(node_file(file).as_deref())?;
+    if insecure {
+        sources.set_flag("insecure", true, "--insecure");
+    }
+    Ok(sources)
+}
+
+/// Loads and validates a node's settings. Without `file`, `LEDGERMQ_CONFIG` may name one.
+pub(crate) fn settings(file: Option<&Path>, insecure: bool) -> Result<NodeSettings> {
+    sources(file, insecure)?.node_settings()
+}
+
+/// Loads the complete config of a node that is in a cluster.
+pub(crate) fn load(path: &Path, insecure: bool) -> Result<BrokerConfig> {
+    Ok(settings(Some(path), insecure)?.into_config()?)
 }
 
 /// The kind of shutdown that a signal requests.

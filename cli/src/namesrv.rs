@@ -8,7 +8,8 @@ use clap::Args;
 use ledgermq_namesrv::config::GUESTS_MAX;
 use ledgermq_namesrv::{Namesrv, NamesrvConfig};
 
-use crate::broker::{Signals, read_config};
+use crate::broker::Signals;
+use crate::config::{CheckArgs, Origin, Sources, check_namesrv_files};
 use crate::dev::parent::ParentArgs;
 use crate::open_files::{fit_connections, raise_files_max};
 
@@ -18,12 +19,23 @@ const OWN_FILES: usize = 32;
 /// Arguments of `ledgermq namesrv`.
 #[derive(Debug, Args)]
 pub(crate) struct NamesrvArgs {
-    /// Config file (TOML). Without one, the defaults apply
+    /// Config file (TOML). Each key can also be set by a variable, such as LEDGERMQ_NAMESRV_LISTEN
+    /// for listen
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Config file of the node on this machine. The name server takes its addresses, secret, TLS
+    /// and cluster from there, unless they are set otherwise. Without FILE, the node's settings come
+    /// from the environment
+    #[arg(long, value_name = "FILE")]
+    node_config: Option<Option<PathBuf>>,
+    #[command(flatten)]
+    check: CheckArgs,
     /// Address to listen on. Overrides `listen` in the config
     #[arg(long)]
     listen: Option<SocketAddr>,
+    /// Address of the probes and metrics. Overrides `http_listen` in the config
+    #[arg(long, value_name = "IP:PORT")]
+    http_listen: Option<SocketAddr>,
     /// Additional address to listen on, as NAME=ADDRESS. In the routes sent to clients of this
     /// address, each broker appears with the address of its own listener NAME. Overrides the entry
     /// NAME of `listeners` in the config
@@ -40,18 +52,31 @@ pub(crate) struct NamesrvArgs {
 /// Runs the subcommand.
 pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
     args.parent.tie()?;
-    let mut config = match &args.config {
-        // Apply the flags before validating, because the config may be valid only with
-        // `--insecure`.
-        Some(path) => read_config(path)?,
-        None => NamesrvConfig::default(),
-    };
+    let mut sources = Sources::namesrv(args.config.as_deref())?;
     if let Some(listen) = args.listen {
-        config.listen = listen;
+        sources.set_flag("listen", listen.to_string(), "--listen");
     }
-    config.listeners.extend(args.listeners);
-    config.insecure |= args.insecure;
-    config.validate()?;
+    if let Some(address) = args.http_listen {
+        sources.set_flag("http_listen", address.to_string(), "--http-listen");
+    }
+    for (name, address) in &args.listeners {
+        sources.set_flag(&format!("listeners.{name}"), address.to_string(), "--listener");
+    }
+    if args.insecure {
+        sources.set_flag("insecure", true, "--insecure");
+    }
+    if let Some(file) = &args.node_config {
+        let node = crate::broker::settings(file.as_deref(), args.insecure)?;
+        for (key, value) in crate::node::namesrv_keys(&node)? {
+            sources.set_if_unset(&key, value, Origin::NodeConfig);
+        }
+    }
+    let mut config: NamesrvConfig = sources.parse()?;
+    config.validate().map_err(|error| sources.locate(error))?;
+    if args.check.is_asked() {
+        check_namesrv_files(&config).map_err(|error| sources.locate(error))?;
+        return sources.show(&args.check, &config, &[]);
+    }
     let reserved = (config.members_max + GUESTS_MAX + OWN_FILES) as u64;
     config.connections_max = fit_connections(config.connections_max, reserved, raise_files_max());
     tracing::info!(?config, "effective config");
@@ -60,7 +85,9 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
     runtime.block_on(async {
         // Install the handlers first, so that a signal during the start is not lost.
         let mut signals = Signals::watch()?;
+        let http_listen = config.http_listen;
         let namesrv = Namesrv::start(config).await?;
+        crate::telemetry::watch_namesrv(&namesrv, http_listen).await?;
         signals.next().await;
         namesrv.shutdown().await;
         Ok(())

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use ledgermq_dledger::{ClusterKeys, PeerTlsFiles};
+use ledgermq_dledger::{ClusterKeys, PeerTlsFiles, SideProtocol};
 use ledgermq_security::tls::{Acceptor, Dialer, NodeKeys, PeerTlsConfig};
 use ledgermq_security::{Audit, Guard, Mode, PasswordKeys, secret};
 
 use super::StartError;
 use crate::access::InForce;
+use crate::birth;
 use crate::config::{BrokerConfig, ConfigError};
 
 /// Name of the default folder of the audit trail, in the data folder.
@@ -23,6 +24,8 @@ pub(super) struct Security {
     pub(super) cluster_keys: Option<ClusterKeys>,
     /// The Raft port's keys, if they come from files.
     pub(super) peer_tls: Option<PeerTlsFiles>,
+    /// Tells the seeds that ask on the Raft port that this cluster lives.
+    pub(super) birth_answers: SideProtocol,
 }
 
 impl Security {
@@ -56,11 +59,22 @@ impl Security {
             let required = if allow_plain { guard.enforce_flag() } else { Arc::new(true.into()) };
             PeerTlsFiles { cert, key, ca, required }
         });
-        Ok(Self { in_force, acceptor, dialer: Dialer::new(node_keys, guard.enforce_flag()), cluster_keys, peer_tls })
+        let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref());
+        let birth_answers = birth::answers_of_running_node(config, secret.map_err(ConfigError::from)?.as_ref());
+        let dialer = Dialer::new(node_keys, guard.enforce_flag());
+        Ok(Self { in_force, acceptor, dialer, cluster_keys, peer_tls, birth_answers })
     }
 }
 
-fn load_keys(config: &BrokerConfig) -> Result<(Option<NodeKeys>, PasswordKeys, Acceptor), ConfigError> {
+/// Reads the secrets and certificates of a config, as a starting node does. Writes nothing.
+///
+/// # Errors
+/// A file is unusable, or a key is missing.
+pub fn check_keys(config: &BrokerConfig) -> Result<(), ConfigError> {
+    load_keys(config).map(drop)
+}
+
+pub(super) fn load_keys(config: &BrokerConfig) -> Result<(Option<NodeKeys>, PasswordKeys, Acceptor), ConfigError> {
     let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
     let node_keys = NodeKeys::new(config.peer_tls.as_ref(), secret.as_ref().map(|it| it.expose().as_bytes()))?;
     let password_keys = PasswordKeys::load(config.acl.password_key_file.as_deref(), secret.as_ref())?;

@@ -1,7 +1,7 @@
-//! Changes a user with the keys of a node, instead of a user's password.
+//! Sends requests with the keys of a node, instead of a user's password.
 //!
 //! A node has all rights. An operator who can read a node's files can therefore replace the lost
-//! password of the last Super user.
+//! password of the last Super user, and a joining node can make itself a member.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use bytes::BytesMut;
 use ledgermq_client::{CallError, Cause, RequestError};
 use ledgermq_protocol::acl::UserInfo;
+use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameLimits};
@@ -20,10 +21,16 @@ use ledgermq_protocol::remoting::headers::acl::UserName;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::secret;
 use ledgermq_security::tls::{Dialer, Fallback, NodeKeys, Stream};
+use serde_json::Value;
 use tokio::time::{Instant, timeout};
+
+use super::members::Asker;
 
 /// Timeout for connecting to the node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Timeout for a node's status, which the node has at hand.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for the node's response. It exceeds the node's own wait for the leader of the Raft group
 /// that orders changes of users.
@@ -52,25 +59,25 @@ impl AsNode {
     }
 
     /// Sends AUTH_CREATE_USER or AUTH_UPDATE_USER once.
-    pub(super) async fn save_user(mut self, code: i32, user: &UserInfo) -> Result<(), CallError> {
+    pub(super) async fn save_user(self, code: i32, user: &UserInfo) -> Result<(), CallError> {
         let header = UserName { username: Some(user.username.clone()) };
         let request = RemotingCommand::request(code, 1).with_header(&header).with_body(user.to_json());
+        self.request(&request, RESPONSE_TIMEOUT).await.map(drop)
+    }
+
+    async fn request(mut self, request: &RemotingCommand, limit: Duration) -> Result<RemotingCommand, CallError> {
         let started = Instant::now();
-        let asked = timeout(RESPONSE_TIMEOUT, self.ask(&request)).await.unwrap_or_else(|late| Err(late.into()));
+        let asked = timeout(limit, self.ask(request)).await.unwrap_or_else(|late| Err(late.into()));
         let addr = self.address;
         match asked {
-            Ok(response) if response.code == ResponseCode::SUCCESS => Ok(()),
+            Ok(response) if response.code == ResponseCode::SUCCESS => Ok(response),
             Ok(RemotingCommand { code, remark, .. }) => {
                 // SERVICE_NOT_AVAILABLE leaves the outcome unknown: a node also sends it if the
                 // leader died while making the change.
                 let outcome_unknown = code == ResponseCode::SERVICE_NOT_AVAILABLE;
                 Err(CallError::Refused { addr, code, remark: remark.unwrap_or_default(), outcome_unknown })
             }
-            Err(error) => {
-                let cause = Cause::Request(RequestError::Lost { addr, why: error.to_string().into() });
-                let elapsed_ms = started.elapsed().as_millis() as u64;
-                Err(CallError::GaveUp { cause, attempts: 1, elapsed_ms, outcome_unknown: true })
-            }
+            Err(error) => Err(lost(addr, &error, started, true)),
         }
     }
 
@@ -86,6 +93,60 @@ impl AsNode {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+    }
+}
+
+fn lost(addr: String, error: &io::Error, started: Instant, outcome_unknown: bool) -> CallError {
+    let cause = Cause::Request(RequestError::Lost { addr, why: error.to_string().into() });
+    CallError::GaveUp { cause, attempts: 1, elapsed_ms: started.elapsed().as_millis() as u64, outcome_unknown }
+}
+
+/// Returns an error's text without its durations, so that a repeated failure reads the same.
+pub(crate) fn without_timing(error: CallError) -> String {
+    match error {
+        CallError::GaveUp { cause, .. } => cause.to_string(),
+        other => other.to_string(),
+    }
+}
+
+/// Asks other nodes as a node. It needs no name server, and connects anew for each request.
+pub(crate) struct NodeClient {
+    dialer: Dialer,
+    contacts: Vec<String>,
+}
+
+impl NodeClient {
+    /// Creates a client that looks for members at the client addresses `contacts`.
+    pub(crate) fn new(dialer: &Dialer, contacts: Vec<String>) -> NodeClient {
+        NodeClient { dialer: dialer.clone(), contacts }
+    }
+
+    pub(crate) fn contacts(&self) -> &[String] {
+        &self.contacts
+    }
+
+    async fn ask(&self, address: &str, request: RemotingCommand, limit: Duration) -> Result<Value, CallError> {
+        let (addr, started) = (address.to_owned(), Instant::now());
+        let stream = self.dialer.connect(address, Fallback::UnlessEnforced, CONNECT_TIMEOUT).await;
+        let stream = stream.map_err(|error| lost(addr.clone(), &error, started, false))?;
+        let response = Box::pin(AsNode { address: addr.clone(), stream }.request(&request, limit)).await?;
+        serde_json::from_slice(&response.body).map_err(|error| CallError::Malformed { addr, why: error.to_string() })
+    }
+}
+
+impl Asker for NodeClient {
+    async fn members_of(&self, _: &str) -> Result<Vec<String>, CallError> {
+        Ok(self.contacts.clone())
+    }
+
+    async fn raft_status(&self, address: &str) -> Result<Value, CallError> {
+        self.ask(address, RemotingCommand::request(code::LEDGER_RAFT_STATUS, 1), STATUS_TIMEOUT).await
+    }
+
+    async fn change_members(&self, address: &str, change: &Value) -> Result<Value, CallError> {
+        let request =
+            RemotingCommand::request(code::LEDGER_CHANGE_MEMBERS, 1).with_body(change.to_string().into_bytes());
+        self.ask(address, request, RESPONSE_TIMEOUT).await
     }
 }
 

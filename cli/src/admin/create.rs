@@ -31,7 +31,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::Session;
-use super::join::{Inherited, NewNode, invitation, load_or_make, validate_with_new_group, write_config};
+use super::join::{Inherited, NewNode, invitation, load_or_make, save_groups, validate_with_new_group};
 use super::members::status_at;
 use super::vip_clashes::Listeners;
 use crate::terminal::{confirm, note, say};
@@ -301,7 +301,7 @@ pub(super) async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     let what = format_args!("create replica {} of {}, which must never have run before", args.raft_id, birth.group);
     confirm(what, session.yes)?;
     birth.create(&mut config, args.raft_id, args.listen)?;
-    write_config(&args.config, &config)?;
+    save_groups(&args.config, &config)?;
     Listeners::of_configs([&config]).warn();
     if session.json {
         say(json!({ "group": birth.group, "raftId": args.raft_id, "config": args.config }));

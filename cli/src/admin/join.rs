@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
-use ledgermq_broker::config::{BrokerConfig, ConfigError, GroupConfig, MemberConfig};
+use ledgermq_broker::config::{
+    BrokerConfig, ConfigError, GroupConfig, MemberConfig, NodeIdentity, NodeSettings, SeededConfig,
+};
 use ledgermq_broker::live_config::LIVE_KEYS;
 use ledgermq_client::{Admin, CallError};
 use ledgermq_dledger::fs::{Fs, OsFs};
@@ -85,10 +87,12 @@ pub(super) struct NewNode {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Invitation {
-    group: Uuid,
+    pub(crate) group: Uuid,
     pub(crate) broker_name: String,
     highest_raft_id: u64,
-    members: Vec<ReportedMember>,
+    pub(crate) members: Vec<ReportedMember>,
+    /// The Raft address of the preferred leader. Older releases do not report it.
+    pub(crate) preferred_peer: Option<String>,
     birth: Birth,
 }
 
@@ -102,13 +106,14 @@ struct Birth {
     members: Vec<ReportedMember>,
 }
 
+/// A member of a Raft group, as a status reports it.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct ReportedMember {
-    raft_id: u64,
-    replica: Uuid,
-    peer: String,
-    client: String,
+pub(crate) struct ReportedMember {
+    pub(crate) raft_id: u64,
+    pub(crate) replica: Uuid,
+    pub(crate) peer: String,
+    pub(crate) client: String,
 }
 
 /// Fetches from the leader of `group` what a new replica needs in order to join.
@@ -154,12 +159,6 @@ impl Invitation {
             raft: peer,
             broker: advertise.clone().unwrap_or_else(|| listen.to_string()),
         };
-        let of_config = |it: &ReportedMember| MemberConfig {
-            raft_id: it.raft_id,
-            replica: it.replica,
-            raft: it.peer.clone(),
-            broker: it.client.clone(),
-        };
         let group = GroupConfig {
             name: name.clone(),
             id: self.group,
@@ -169,17 +168,33 @@ impl Invitation {
             preferred_leader: None,
             flush: None,
             listeners: BTreeMap::new(),
-            members: self.members.iter().map(of_config).chain([own]).collect(),
+            members: self.member_configs().into_iter().chain([own]).collect(),
         };
         config.groups.push(group);
         validate_with_new_group(config)?;
+        self.create_replica(&config.data_dir.join(name), raft_id, replica)?;
+        Ok(raft_id)
+    }
+
+    /// Returns the group's members as a config lists them.
+    pub(crate) fn member_configs(&self) -> Vec<MemberConfig> {
+        let of_config = |it: &ReportedMember| MemberConfig {
+            raft_id: it.raft_id,
+            replica: it.replica,
+            raft: it.peer.clone(),
+            broker: it.client.clone(),
+        };
+        self.members.iter().map(of_config).collect()
+    }
+
+    /// Creates the folder of a joining replica, which votes only once the group has promoted it.
+    pub(crate) fn create_replica(&self, dir: &Path, raft_id: u64, replica: Uuid) -> Result<()> {
         let fs: Arc<dyn Fs> = Arc::new(OsFs);
-        let identity = Identity { cluster_id: config.cluster_id, group: GroupId(self.group), replica, raft_id };
+        let identity = Identity { cluster_id: self.birth.cluster_id, group: GroupId(self.group), replica, raft_id };
         let format = GroupFormat { segment_size: self.birth.segment_size, level: self.birth.log_format };
         let born = |it: &ReportedMember| Member { raft_id: it.raft_id, replica: it.replica };
         let birth_members = self.birth.members.iter().map(born).collect();
-        replica::join(&fs, &config.data_dir.join(name), identity, format, birth_members)?;
-        Ok(raft_id)
+        Ok(replica::join(&fs, dir, identity, format, birth_members)?)
     }
 }
 
@@ -193,6 +208,23 @@ pub(super) fn validate_with_new_group(config: &BrokerConfig) -> Result<()> {
         let error = if is_exposed { anyhow!("{error}. {options}") } else { error.into() };
         error.context("adding the group would make the config invalid")
     })
+}
+
+/// Stores the groups of `config` for the node whose config file is `path`: in the identity file of a
+/// seeded node, or else in the config file.
+pub(super) fn save_groups(path: &Path, config: &BrokerConfig) -> Result<()> {
+    let is_there = path.try_exists().context("cannot check whether the config file exists")?;
+    match is_there.then(|| crate::broker::settings(Some(path), true)).transpose()? {
+        Some(NodeSettings::Seeded(seeded)) => save_identity(&seeded, config),
+        _ => write_config(path, config),
+    }
+}
+
+/// Stores the groups of `config` in the identity file of a seeded node.
+fn save_identity(seeded: &SeededConfig, config: &BrokerConfig) -> Result<()> {
+    let identity = seeded.identity_of(config, NodeIdentity::read(&config.data_dir)?.as_ref())?;
+    seeded.resolve(&identity)?;
+    Ok(identity.write(&config.data_dir)?)
 }
 
 /// Writes a config atomically: a crash leaves either the old file or the new one. Only the owner
@@ -213,9 +245,12 @@ pub(super) async fn join(admin: &Admin, namesrv: &[String], args: JoinArgs, as_j
     let invitation = invitation(admin, &args.group).await?;
     let inherited = Inherited::from_group(admin, &args.group).await?;
     let mut config = load_or_make(&args.config, &args.new, invitation.cluster(), namesrv, &inherited)?;
-    let peer = args.raft_advertise.clone().unwrap_or_else(|| config.raft_listen.to_string());
+    // No peer can connect to a wildcard address, so the node's other groups supply the address.
+    let known = config.groups.first().and_then(|group| group.member(group.raft_id)).map(|own| own.raft.clone());
+    let known = known.filter(|_| config.raft_listen.ip().is_unspecified());
+    let peer = args.raft_advertise.clone().or(known).unwrap_or_else(|| config.raft_listen.to_string());
     let raft_id = invitation.accept(&mut config, args.listen, args.advertise.clone(), peer)?;
-    write_config(&args.config, &config)?;
+    save_groups(&args.config, &config)?;
     Listeners::of_configs([&config]).warn();
     if as_json {
         say(json!({ "group": args.group, "raftId": raft_id, "config": args.config }));
@@ -275,7 +310,14 @@ pub(super) fn load_or_make(
     inherited: &Inherited,
 ) -> Result<BrokerConfig> {
     if path.try_exists().context("cannot check whether the config file exists")? {
-        return crate::broker::load(path, args.insecure);
+        if let NodeSettings::Seeded(_) = crate::broker::settings(Some(path), true)? {
+            return crate::broker::load(path, args.insecure);
+        }
+        // A listed config is written back, so values from the environment must stay out of it.
+        let mut config: BrokerConfig = crate::config::read(path)?;
+        config.insecure |= args.insecure;
+        config.validate()?;
+        return Ok(config);
     }
     let missing = |flag: &str| format!("{} does not exist: pass {flag} to create it", path.display());
     let mut said = json!({

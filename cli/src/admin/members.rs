@@ -12,6 +12,7 @@ use clap::Args;
 use ledgermq_client::{Admin, CallError};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::Session;
 use crate::identity::is_denied;
@@ -33,6 +34,33 @@ const CAUGHT_UP_FOR: Duration = Duration::from_secs(3);
 /// learner can appear so briefly, because the leader resets its followers' "recently active" flags
 /// twice a second.
 const INACTIVE_POLLS_MAX: u32 = 4;
+
+/// A way to ask the nodes of a cluster: as a user, or with the keys of a node.
+pub(crate) trait Asker {
+    /// Returns client addresses at which members of `group` may be found.
+    async fn members_of(&self, group: &str) -> Result<Vec<String>, CallError>;
+
+    /// As [`Admin::raft_status`].
+    async fn raft_status(&self, address: &str) -> Result<Value, CallError>;
+
+    /// As [`Admin::change_members`].
+    async fn change_members(&self, address: &str, change: &Value) -> Result<Value, CallError>;
+}
+
+impl Asker for Admin {
+    async fn members_of(&self, group: &str) -> Result<Vec<String>, CallError> {
+        let broker = self.cluster().await?.broker_addr_table.remove(group);
+        Ok(broker.into_iter().flat_map(|broker| broker.broker_addrs.into_values()).collect())
+    }
+
+    async fn raft_status(&self, address: &str) -> Result<Value, CallError> {
+        Admin::raft_status(self, address).await
+    }
+
+    async fn change_members(&self, address: &str, change: &Value) -> Result<Value, CallError> {
+        Admin::change_members(self, address, change).await
+    }
+}
 
 /// The `--group` option of the membership commands.
 #[derive(Debug, Clone, Args)]
@@ -241,6 +269,43 @@ pub(crate) async fn replace_member(
     change(admin, group, &json!({ "promote": [new], "remove": [old] }), done).await
 }
 
+/// Makes learner `new` a voter once it has caught up. The same membership change removes the members
+/// `old`. Returns the leader's status after the change.
+pub(crate) async fn seat(admin: &impl Asker, group: &str, new: u64, old: &[u64], timeout: Duration) -> Result<Value> {
+    let (_, now) = leader(admin, group).await?;
+    let promote = Vec::from_iter((!is_voter(&now, new)).then_some(new));
+    if !promote.is_empty() {
+        wait_until_caught_up(admin, group, &promote, timeout).await?;
+    }
+    let remove: Vec<u64> = old.iter().copied().filter(|id| is_member(&now, *id)).collect();
+    let done = |now: &Value| is_voter(now, new) && !old.iter().any(|id| is_member(now, *id));
+    change(admin, group, &json!({ "promote": promote, "remove": remove, "twoVoters": true }), done).await
+}
+
+/// Adds a replica that does not run yet as a learner, unless it is one already. Returns its Raft id
+/// and the leader's status. If another replica takes the next Raft id first, the call fails and may
+/// be repeated.
+pub(crate) async fn add_new_learner(
+    admin: &impl Asker,
+    group: &str,
+    replica: Uuid,
+    peer: &str,
+    client: &str,
+) -> Result<(u64, Value)> {
+    let id_in = |now: &Value| {
+        let own = now["members"].as_array()?.iter().find(|it| it["replica"] == json!(replica))?;
+        own["raftId"].as_u64()
+    };
+    let (_, now) = leader(admin, group).await?;
+    let next = now["highestRaftId"].as_u64().context("the leader reports no highest Raft id")?.saturating_add(1);
+    let body = json!({ "learners": [{ "raftId": next, "replica": replica, "peer": peer, "client": client }] });
+    let status = change(admin, group, &body, |now| id_in(now).is_some()).await?;
+    let id = id_in(&status).expect("the change is done");
+    // A voter has stored a vote and entries, so its folder must not be created again.
+    ensure!(ids(&status, "learners").contains(&id), "replica {id} has voted: empty its data folder, and join again");
+    Ok((id, status))
+}
+
 fn report(status: &Value, group: &str, as_json: bool) {
     if as_json {
         say(json!({
@@ -268,7 +333,7 @@ async fn group(admin: &Admin, arg: &GroupArg) -> Result<String> {
 }
 
 /// Returns the status of the replica of `group` on the node at `address`.
-pub(crate) async fn status_at(admin: &Admin, group: &str, address: &str) -> Result<Value> {
+pub(crate) async fn status_at(admin: &impl Asker, group: &str, address: &str) -> Result<Value> {
     let node = admin.raft_status(address).await?;
     let groups = node.get("groups").and_then(Value::as_array).cloned().unwrap_or_default();
     let own = groups.into_iter().find(|it| it["brokerName"] == json!(group));
@@ -276,12 +341,10 @@ pub(crate) async fn status_at(admin: &Admin, group: &str, address: &str) -> Resu
 }
 
 /// Waits until `group` has a serving leader, and returns its address and status.
-pub(crate) async fn leader(admin: &Admin, group: &str) -> Result<(String, Value)> {
+pub(crate) async fn leader(admin: &impl Asker, group: &str) -> Result<(String, Value)> {
     let until = Instant::now() + LEADER_TIMEOUT;
     loop {
-        let info = admin.cluster().await?;
-        let brokers = info.broker_addr_table.get(group).map(|broker| &broker.broker_addrs);
-        let mut asked: Vec<String> = brokers.into_iter().flat_map(|addresses| addresses.values().cloned()).collect();
+        let mut asked = admin.members_of(group).await?;
         let mut n = 0;
         while let Some(address) = asked.get(n).cloned() {
             n += 1;
@@ -337,7 +400,7 @@ async fn learner(admin: &Admin, group: &str, address: &str) -> Result<(u64, Valu
 }
 
 /// Sends a membership change to the leader, retrying until `done` holds for the leader's status.
-async fn change(admin: &Admin, group: &str, body: &Value, done: impl Fn(&Value) -> bool) -> Result<Value> {
+async fn change(admin: &impl Asker, group: &str, body: &Value, done: impl Fn(&Value) -> bool) -> Result<Value> {
     let until = Instant::now() + LEADER_TIMEOUT;
     loop {
         let (address, status) = leader(admin, group).await?;
@@ -364,7 +427,7 @@ pub(super) fn remark_only(error: CallError) -> anyhow::Error {
 }
 
 /// Waits until the learners have stayed within `LAG_MAX` of the leader for `CAUGHT_UP_FOR`.
-async fn wait_until_caught_up(admin: &Admin, group: &str, learners: &[u64], timeout: Duration) -> Result<()> {
+async fn wait_until_caught_up(admin: &impl Asker, group: &str, learners: &[u64], timeout: Duration) -> Result<()> {
     let until = Instant::now() + timeout;
     let mut near_since = None;
     let mut silent = 0;

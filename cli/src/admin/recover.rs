@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use ledgermq_broker::config::{NodeIdentity, NodeSettings};
 use ledgermq_broker::node::salvage;
 use uuid::Uuid;
 
@@ -15,7 +16,8 @@ use crate::terminal;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecoverArgs {
     /// Config file of the stopped node. Recovery gives the Raft group a new UUID and writes it into
-    /// this file. A backup of the old file is kept in the same folder
+    /// this file, or into the identity file of a node with `seeds`. A backup of the old file is
+    /// kept in the same folder
     #[arg(short, long)]
     config: PathBuf,
     /// Raft group to recover
@@ -28,16 +30,21 @@ pub(crate) struct RecoverArgs {
 pub(crate) fn run(args: &RecoverArgs, yes: bool) -> Result<()> {
     // Load the config as if `--insecure` were given. This command opens no ports, so unprotected
     // addresses in the config do no harm.
-    let config = crate::broker::load(&args.config, true)?;
+    let settings = crate::broker::settings(Some(&args.config), true)?;
+    let file_with_ids = match &settings {
+        NodeSettings::Listed(_) => args.config.clone(),
+        NodeSettings::Seeded(seeded) => seeded.shared.data_dir.join(NodeIdentity::FILE),
+    };
+    let config = settings.into_config()?;
     let group = config.groups.iter().find(|group| group.name == args.group);
     let group = group.with_context(|| format!("{} has no group {}", args.config.display(), args.group))?;
-    let text = std::fs::read_to_string(&args.config)?;
+    let text = crate::config::read_text(&file_with_ids)?;
     let old_id = group.id.to_string();
     ensure!(
         text.contains(&old_id),
         "{} does not contain the group's id in the form {old_id}, so the id cannot be replaced: write it in exactly \
          that form in the file",
-        args.config.display()
+        file_with_ids.display()
     );
 
     let found = salvage::survivor(&config, group)?;
@@ -70,15 +77,15 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool) -> Result<()> {
     }
     let new_id = Uuid::new_v4();
     let done = salvage::unsafe_recover(&config, group, new_id)?;
-    let mut kept = args.config.clone().into_os_string();
+    let mut kept = file_with_ids.clone().into_os_string();
     kept.push(format!(".before-{new_id}"));
-    std::fs::copy(&args.config, &kept).context("cannot back up the config")?;
-    let write = super::join::write_config_text(&args.config, &config, &text.replace(&old_id, &new_id.to_string()));
+    std::fs::copy(&file_with_ids, &kept).context("cannot back up the config")?;
+    let write = super::join::write_config_text(&file_with_ids, &config, &text.replace(&old_id, &new_id.to_string()));
     write.with_context(|| {
         format!(
             "cannot update the config; set the id of group {} to {new_id} in {} by hand",
             group.name,
-            args.config.display()
+            file_with_ids.display()
         )
     })?;
     terminal::say(format_args!(

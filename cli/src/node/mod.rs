@@ -1,0 +1,63 @@
+//! The life of a broker process: getting into a cluster, serving, and stopping.
+//!
+//! ```text
+//! listed config ------------------------------------------------+--> serve until a signal
+//! seeded config --> entry: restart, birth, adoption or joining -+
+//! ```
+
+mod entry;
+mod joining;
+mod namesrv;
+pub(crate) mod order;
+mod survey;
+
+use anyhow::{Context, Result};
+use ledgermq_broker::config::NodeSettings;
+use ledgermq_broker::node::{BrokerNode, FILES_PER_GROUP};
+use tokio::task::JoinSet;
+
+pub(crate) use self::namesrv::namesrv_keys;
+use crate::broker::{Ending, Signals};
+use crate::open_files::fit_connections;
+
+/// Runs a node until a signal stops it. The process may open `files_max` files.
+pub(crate) fn run(settings: NodeSettings, files_max: u64) -> Result<()> {
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
+    let result = runtime.block_on(Box::pin(live(settings, files_max)));
+    // Do not wait for pending tasks: the lookup of a seed's name may hang for many seconds.
+    runtime.shutdown_background();
+    result
+}
+
+async fn live(settings: NodeSettings, files_max: u64) -> Result<()> {
+    // Install the handlers first, so that a signal during a long start is not lost. PID 1 in a
+    // container ignores signals that it does not handle.
+    let mut signals = Signals::watch()?;
+    let (mut config, unfinished) = match settings {
+        NodeSettings::Listed(config) => (config, None),
+        NodeSettings::Seeded(seeded) => tokio::select! {
+            entered = entry::enter(&seeded) => entered?,
+            // Every step of the entry survives a crash, so the node may stop at any of them.
+            _ = signals.next() => return Ok(()),
+        },
+    };
+    let of_groups = config.groups.len() as u64 * FILES_PER_GROUP;
+    config.limits.connections_max = fit_connections(config.limits.connections_max, of_groups, files_max);
+    tracing::info!(?config, "effective config");
+    let Some(node) = BrokerNode::start_unless(config, signals.next()).await? else { return Ok(()) };
+    tokio::spawn(crate::telemetry::export_metrics(node.metrics_source()));
+    let mut tasks = JoinSet::new();
+    if let Some(joining) = unfinished {
+        tasks.spawn(joining.finish());
+    }
+    let ending = signals.next().await;
+    tasks.shutdown().await;
+    if ending == Ending::Drain {
+        tokio::select! {
+            () = node.drain() => {}
+            _ = signals.next() => tracing::info!("a second signal: not waiting for clients any longer"),
+        }
+    }
+    Ok(node.stop().await?)
+}

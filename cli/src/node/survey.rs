@@ -1,0 +1,211 @@
+//! A running cluster as an empty node sees it, and the ways of joining that are safe.
+//!
+//! A member's Raft address names its node in all groups. A *token* is the fingerprint of the
+//! replicas at one address. Every join at that address changes the replicas, so a token works once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result, bail, ensure};
+use ledgermq_broker::config::{GROUPS_MAX, HostPort, JoinWord, RAFT_PORT, slots_of};
+use uuid::Uuid;
+
+use super::joining::{Plan, PlannedReplica};
+use super::order::Order;
+use crate::admin::as_node::{NodeClient, without_timing};
+use crate::admin::join::{Invitation, ReportedMember};
+use crate::admin::members::Asker;
+
+/// Maximum number of addresses that one survey asks.
+const ASKED_MAX: usize = 256;
+
+/// The groups of a cluster, as their leaders report them.
+pub(super) struct Survey {
+    /// The Raft address of the empty node.
+    own: String,
+    groups: BTreeMap<String, Invitation>,
+    /// The Raft addresses of the nodes that have answered.
+    running: BTreeSet<String>,
+}
+
+/// Returns the fingerprint of a node's replicas, which does not depend on their order.
+pub(super) fn fingerprint(replicas: impl Iterator<Item = Uuid>) -> u32 {
+    replicas.fold(0, |sum, replica| sum ^ replica.as_fields().0)
+}
+
+/// Returns an address in the form in which it can be compared.
+pub(super) fn canonical(address: &str) -> String {
+    HostPort::parse(address).map_or_else(|| address.to_owned(), |address| address.or_port(RAFT_PORT))
+}
+
+impl Survey {
+    /// Asks the client's contacts, and then every member that an answer names. Fails unless every
+    /// group has a serving leader.
+    pub(super) async fn take(client: &NodeClient, cluster_id: Uuid, own: String) -> Result<Survey> {
+        let mut survey = Survey { own: canonical(&own), groups: BTreeMap::new(), running: BTreeSet::new() };
+        let (mut names, mut nodes) = (BTreeSet::new(), BTreeSet::from([survey.own.clone()]));
+        let (mut addresses, mut failure) = (client.contacts().to_vec(), None);
+        for n in 0..ASKED_MAX {
+            let Some(address) = addresses.get(n) else { break };
+            let node = match client.raft_status(address).await {
+                Ok(node) => node,
+                Err(error) => {
+                    failure.get_or_insert_with(|| without_timing(error));
+                    continue;
+                }
+            };
+            for status in node["groups"].as_array().into_iter().flatten() {
+                names.extend(status["brokerName"].as_str().map(str::to_owned));
+                let Ok(group) = serde_json::from_value::<Invitation>(status.clone()) else { continue };
+                ensure!(group.cluster().0 == cluster_id, "a member's address leads to another cluster");
+                survey.running.extend(status["peerAddress"].as_str().map(canonical));
+                let new = group.members.iter().filter(|member| nodes.insert(canonical(&member.peer)));
+                addresses.extend(new.map(|member| member.client.clone()));
+                if status["role"] == "leader" {
+                    survey.groups.insert(group.broker_name.clone(), group);
+                }
+            }
+        }
+        if names.is_empty() {
+            bail!("no member answers on its client port{}", failure.map(|it| format!(" ({it})")).unwrap_or_default());
+        }
+        if let Some(name) = names.iter().find(|name| !survey.groups.contains_key(*name)) {
+            bail!("{name} has no leader: start its other members, or see \"A lost majority\" in the manual");
+        }
+        Ok(survey)
+    }
+
+    fn members(&self) -> impl Iterator<Item = &ReportedMember> {
+        self.groups.values().flat_map(|group| &group.members)
+    }
+
+    fn nodes(&self) -> BTreeSet<String> {
+        self.members().map(|member| canonical(&member.peer)).collect()
+    }
+
+    fn token(&self, node: &str) -> JoinWord {
+        let there = self.members().filter(|member| canonical(&member.peer) == node);
+        JoinWord::Replace(fingerprint(there.map(|member| member.replica)))
+    }
+
+    /// Says how the empty node can join.
+    pub(super) fn advice(&self) -> String {
+        let nodes = self.nodes();
+        if nodes.contains(&self.own) {
+            return format!(
+                "If the data is lost for good, run `ledgermq admin join replace -c CONFIG` beside this node, or \
+                 restart it with join = \"{}\" (variable LEDGERMQ_JOIN)",
+                self.token(&self.own)
+            );
+        }
+        let instead = |node: &String| format!(". To replace the silent node {node}, use {} for add", self.token(node));
+        let others: String = nodes.difference(&self.running).map(instead).collect();
+        format!(
+            "To add this node, run `ledgermq admin join add -c CONFIG` beside it, or restart it with join = \"add\" \
+             (variable LEDGERMQ_JOIN){others}"
+        )
+    }
+
+    /// Returns the Raft address of the node that `order` replaces, if it replaces one.
+    fn lost_node(&self, order: &Order) -> Result<Option<String>> {
+        let (nodes, own) = (self.nodes(), &self.own);
+        let lost = match order {
+            Order::Word(JoinWord::Add) => None,
+            Order::Word(token) => {
+                let node = nodes.iter().find(|node| self.token(node) == *token);
+                let node = node.with_context(|| format!("the token {token} has been used, or is mistyped"))?;
+                ensure!(!self.running.contains(node), "the token {token} names the node {node}, which is running");
+                Some(node.clone())
+            }
+            Order::ReplaceSelf => Some(own.clone()),
+            Order::ReplaceAt(address) => Some(address.clone()),
+        };
+        ensure!(!self.running.contains(own), "a running member has this node's address {own}");
+        if let Some(lost) = &lost {
+            let known = Vec::from_iter(nodes.iter().map(String::as_str)).join(", ");
+            ensure!(nodes.contains(lost), "no member has the Raft address {lost}: the members are at {known}");
+        }
+        ensure!(
+            !nodes.contains(own) || lost.as_ref() == Some(own),
+            "a member has this node's address {own}, so this node can only replace that member"
+        );
+        Ok(lost)
+    }
+
+    /// Draws new replicas for `order`: one for each group, or for each group of the lost node.
+    pub(super) fn plan(&self, order: &Order) -> Result<Plan> {
+        let lost = self.lost_node(order)?;
+        let is_lost = |member: &&ReportedMember| Some(canonical(&member.peer)) == lost;
+        let groups = self.groups.values().filter(|group| lost.is_none() || group.members.iter().any(|it| is_lost(&it)));
+        let groups: Vec<&Invitation> = groups.collect();
+        let names: Vec<&str> = groups.iter().map(|group| group.broker_name.as_str()).collect();
+        let slots = slots_of(&names).with_context(|| {
+            format!("a node holds at most {GROUPS_MAX} groups: choose them with `ledgermq admin group join`")
+        })?;
+        let replicas = groups.iter().zip(slots).map(|(group, slot)| {
+            // Silent members come last, because each costs a timeout.
+            let mut members: Vec<&ReportedMember> = group.members.iter().collect();
+            members.sort_by_key(|member| !self.running.contains(&canonical(&member.peer)));
+            PlannedReplica {
+                group: group.broker_name.clone(),
+                slot,
+                replica: Uuid::new_v4(),
+                replaces: group.members.iter().filter(is_lost).map(|member| member.raft_id).collect(),
+                contacts: members.iter().map(|member| member.client.clone()).collect(),
+            }
+        });
+        let cluster_id = groups.first().context("the cluster has no group")?.cluster().0;
+        Ok(Plan { cluster_id, raft: self.own.clone(), replaces: lost.clone(), replicas: replicas.collect() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// A cluster of one group with members on the hosts `a`, `b` and `c`, of which `c` is silent.
+    fn survey(own: &str, replica_at_c: Uuid) -> Survey {
+        let replicas = [Uuid::from_u128(1 << 100), Uuid::from_u128(2 << 100), replica_at_c];
+        let member = |((id, host), replica)| json!({ "raftId": id, "replica": replica, "peer": format!("{host}:10912"), "client": format!("{host}:1") });
+        let members: Vec<Value> = (1..).zip(["a", "b", "C"]).zip(replicas).map(member).collect();
+        let birth =
+            json!({ "cluster": "c", "clusterId": Uuid::nil(), "segmentSize": 1, "logFormat": 1, "members": [] });
+        let group = json!({
+            "group": Uuid::nil(), "brokerName": "broker-a", "highestRaftId": 3, "members": members, "birth": birth,
+        });
+        let groups = [("broker-a".to_owned(), serde_json::from_value(group).unwrap())].into();
+        Survey { own: canonical(own), groups, running: ["a", "b"].map(canonical).into() }
+    }
+
+    fn replaced(survey: &Survey, order: Order) -> Result<Vec<u64>, String> {
+        survey.plan(&order).map(|plan| plan.replicas[0].replaces.clone()).map_err(|error| error.to_string())
+    }
+
+    /// A `join` that is left in a config must not replace a member whose disk is only late.
+    #[test]
+    fn a_token_works_once_and_add_never_replaces() {
+        let lost = survey("c", Uuid::from_u128(3 << 100));
+        let token = lost.token("c:10912");
+        assert!(lost.advice().contains(&token.to_string()));
+        assert_eq!(replaced(&lost, Order::Word(token)), Ok(vec![3]));
+        assert_eq!(replaced(&lost, Order::ReplaceSelf), Ok(vec![3]));
+        assert!(replaced(&lost, Order::Word(JoinWord::Add)).unwrap_err().contains("only replace"));
+        assert!(replaced(&lost, Order::ReplaceAt("a:10912".to_owned())).unwrap_err().contains("only replace"));
+        let late = survey("c", Uuid::from_u128(4 << 100));
+        assert!(replaced(&late, Order::Word(token)).unwrap_err().contains("has been used"));
+    }
+
+    #[test]
+    fn a_new_address_is_added_or_takes_a_named_place() {
+        let new = survey("d", Uuid::from_u128(3 << 100));
+        let (silent, running) = (new.token("c:10912"), new.token("a:10912"));
+        assert!(new.advice().contains(&silent.to_string()) && !new.advice().contains(&running.to_string()));
+        assert_eq!(replaced(&new, Order::Word(JoinWord::Add)), Ok(vec![]));
+        assert_eq!(replaced(&new, Order::Word(silent)), Ok(vec![3]));
+        assert_eq!(replaced(&new, Order::ReplaceAt("a:10912".to_owned())), Ok(vec![1]));
+        assert!(replaced(&new, Order::Word(running)).unwrap_err().contains("is running"));
+        assert!(replaced(&new, Order::ReplaceSelf).unwrap_err().contains("no member has"));
+        assert!(replaced(&survey("a", Uuid::nil()), Order::ReplaceSelf).unwrap_err().contains("running member"));
+    }
+}
