@@ -26,7 +26,9 @@ use crate::log::meta::Meta;
 use crate::log::view::LogView;
 use crate::log::writer::LogWriter;
 use crate::log_io::{self, IoRequest};
-use crate::peer::{CertificateExpiry, ClusterKeys, LocalGroup, LocalNode, PeerTls, PeerTlsError, PeerTlsFiles};
+use crate::peer::{
+    CertificateExpiry, ClusterKeys, LocalGroup, LocalNode, PeerTls, PeerTlsError, PeerTlsFiles, SideProtocol,
+};
 use crate::queue::{QueueSender, queue};
 use crate::raft_loop::{Channels, GroupSlot, REQUESTS_MAX, RaftLoop, clock};
 use crate::replica::{self, OpenError, OpenReplica, Supply};
@@ -74,6 +76,8 @@ pub struct NodeConfig {
     /// TLS keys derived from the cluster's shared secret, used if `peer_tls` is not set. Without
     /// either, peer connections are plaintext.
     pub cluster_keys: Option<ClusterKeys>,
+    /// A protocol of the application that shares the peer port.
+    pub side_protocol: Option<SideProtocol>,
     /// The file system.
     pub fs: Arc<dyn Fs>,
     /// Settings for the background verification of logs. `None` disables it.
@@ -237,6 +241,7 @@ impl<M: StateMachine> Node<M> {
                 slot,
                 group: setup.group,
                 raft_id,
+                follows_crash: replica.follows_crash,
                 input: requests.clone(),
                 apply: apply_requests.clone(),
                 queued_bytes: Arc::clone(&queued_bytes),
@@ -285,6 +290,7 @@ impl<M: StateMachine> Node<M> {
             .enable_time()
             .build()?;
         let local = LocalNode::new(config.cluster_id, own_address, local_groups);
+        let local = LocalNode { side_protocol: config.side_protocol, ..local };
         let local = Arc::new(local.secured(peer_tls.clone()).with_cluster_keys(config.cluster_keys));
         peer_tls.iter().try_for_each(|certificates| certificates.check_host(&local))?;
         let expiry = peer_tls.as_deref().map(PeerTls::expiry);

@@ -199,6 +199,7 @@ impl Cluster {
             listen: node.listen,
             peer_tls: None,
             cluster_keys: None,
+            side_protocol: None,
             fs: Arc::new(OsFs),
             scrub: Some(SCRUB),
             boot_id: None,

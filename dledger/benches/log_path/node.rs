@@ -43,6 +43,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         listen,
         peer_tls: None,
         cluster_keys: None,
+        side_protocol: None,
         fs: Arc::new(OsFs),
         scrub: None,
         boot_id: None,

@@ -42,6 +42,11 @@ const LINGER_BYTES: u64 = 64 << 10;
 /// Time within which a peer must complete the handshake.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Whether a peer's connection can start with `byte`.
+pub(super) fn may_start_with(byte: u8) -> bool {
+    byte == MAGIC[0] || byte == TLS_HANDSHAKE
+}
+
 /// The wire form of the dialer's handshake message.
 #[derive(Clone, PartialEq, Message)]
 struct HelloRow {

@@ -6,6 +6,7 @@
 mod cluster_keys;
 mod expiry;
 pub(crate) mod handshake;
+mod side_protocol;
 mod stream;
 pub(crate) mod tls;
 
@@ -22,6 +23,7 @@ use crate::types::{GroupId, RaftId};
 pub use cluster_keys::ClusterKeys;
 pub use expiry::CertificateExpiry;
 pub(crate) use handshake::{Hello, PeerCheck};
+pub use side_protocol::SideProtocol;
 pub(crate) use stream::PeerStream;
 pub(crate) use tls::PeerTls;
 pub use tls::{PeerTlsError, PeerTlsFiles};
@@ -53,6 +55,8 @@ pub(crate) struct LocalNode {
     /// TLS keys derived from the cluster's shared secret, used if no certificate files are
     /// configured. Without either, peer connections are plaintext.
     pub(crate) cluster_keys: Option<ClusterKeys>,
+    /// The application's own protocol on the peer port.
+    pub(crate) side_protocol: Option<SideProtocol>,
 }
 
 impl LocalNode {
@@ -65,6 +69,7 @@ impl LocalNode {
             groups: Mutex::new(groups),
             tls: None,
             cluster_keys: None,
+            side_protocol: None,
         }
     }
 

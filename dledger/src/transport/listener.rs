@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 use tokio_rustls::TlsAcceptor;
 
 use crate::doorbell::Inbox;
@@ -80,8 +80,8 @@ pub(crate) async fn listen(
                         Ok(Some(accepted)) => {
                             drop(events.try_send(LoopEvent::Connected(Box::new(Handover::Accepted(accepted)))))
                         }
-                        // The accepted connection transfers snapshot files. It has its own thread,
-                        // so the raft loop does not get it.
+                        // The connection transfers snapshot files or belongs to the application, so
+                        // the raft loop does not get it.
                         Ok(None) => {}
                         Err(error) => {
                             let admitted = failures.lock().admit(Instant::now());
@@ -104,7 +104,7 @@ pub(crate) async fn listen(
 }
 
 /// Does the handshake on an accepted connection. Returns `None` for a snapshot files connection,
-/// which goes to its own thread.
+/// which goes to its own thread, and for a connection of the application's side protocol.
 pub(super) async fn welcome(
     stream: TcpStream,
     from: SocketAddr,
@@ -115,7 +115,14 @@ pub(super) async fn welcome(
     stream.set_nodelay(true)?;
     super::detect_dead_peer(&stream)?;
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer did not finish the handshake in time");
-    let met = timeout(handshake::TIMEOUT, meet(stream, local)).await.map_err(late)?;
+    let deadline = tokio::time::Instant::now() + handshake::TIMEOUT;
+    if let Some(side_protocol) = &local.side_protocol
+        && timeout_at(deadline, side_protocol.is_spoken_on(&stream)).await.map_err(late)??
+    {
+        side_protocol.serve(stream).await;
+        return Ok(None);
+    }
+    let met = timeout_at(deadline, meet(stream, local)).await.map_err(late)?;
     let (stream, certificate, hello, peer_check) = met.map_err(|error| tls::explain(error, local))?;
     for (group, peer) in &peer_check.unknown {
         // Respond to this replica at the address that it announces, until the log has its address.
