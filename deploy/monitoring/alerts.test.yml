@@ -1,0 +1,434 @@
+# Unit tests of alerts.yml: `promtool test rules alerts.test.yml`. Each test shows a harmless case
+# that stays quiet, and the moment at which the alert fires. Samples are 5 s apart.
+rule_files:
+  - alerts.yml
+evaluation_interval: 5s
+
+tests:
+  - name: An election is no outage, but 15 s without a leader are one
+    interval: 5s
+    input_series:
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 1x3 0x20
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n2", broker_name="a"}
+        values: 0x5 1x5 0x12
+    alert_rule_test:
+      - { eval_time: 30s, alertname: LedgerMQGroupHasNoLeader }
+      - { eval_time: 70s, alertname: LedgerMQGroupHasNoLeader }
+      - eval_time: 75s
+        alertname: LedgerMQGroupHasNoLeader
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "a has no leader, and accepts no messages."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+
+  - name: A leader without disk space refuses sends
+    interval: 5s
+    input_series:
+      - series: ledgermq_refuses_sends{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 0x3 1x10
+    alert_rule_test:
+      - { eval_time: 30s, alertname: LedgerMQGroupRefusesSends }
+      - eval_time: 35s
+        alertname: LedgerMQGroupRefusesSends
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "a refuses sends, because its disks are full."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+
+  - name: A restart of 90 s is no missing member
+    interval: 5s
+    input_series:
+      - series: ledgermq_group_members{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 3x60
+      - series: ledgermq_group_members_up{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 3 2x17 3 2x40
+    alert_rule_test:
+      - { eval_time: 90s, alertname: LedgerMQMemberMissing }
+      - { eval_time: 215s, alertname: LedgerMQMemberMissing }
+      - eval_time: 220s
+        alertname: LedgerMQMemberMissing
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "a lacks a member. One more failure may stop the group."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+
+  - name: A member counts as unheard only while its process answers scrapes
+    interval: 5s
+    input_series:
+      - series: ledgermq_member_up{job="ledgermq", cluster="c", instance="n2", broker_name="a", member="1"}
+        values: 0x20
+      - series: ledgermq_replica_info{job="ledgermq", cluster="c", instance="n1", broker_name="a", member="1", standing="voter"}
+        values: _x10 1x10
+      - series: ledgermq_replica_info{job="ledgermq", cluster="c", instance="n2", broker_name="a", member="2", standing="voter"}
+        values: 1x20
+    alert_rule_test:
+      - { eval_time: 45s, alertname: LedgerMQMemberUnheard }
+      - { eval_time: 60s, alertname: LedgerMQMemberUnheard }
+      - eval_time: 65s
+        alertname: LedgerMQMemberUnheard
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1 }
+            exp_annotations:
+              summary: "n1 runs, but a leader does not hear it."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+
+  - name: A replica is cut off only if its group has a leader
+    interval: 5s
+    input_series:
+      - series: ledgermq_leader_known{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 0x20
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n2", broker_name="a"}
+        values: 0x9 1x10
+    alert_rule_test:
+      - { eval_time: 45s, alertname: LedgerMQReplicaCutOff }
+      - { eval_time: 60s, alertname: LedgerMQReplicaCutOff }
+      - eval_time: 65s
+        alertname: LedgerMQReplicaCutOff
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1 }
+            exp_annotations:
+              summary: "n1 does not hear a leader that serves."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+
+  - name: Only a member that runs counts as lagging
+    interval: 5s
+    input_series:
+      - series: ledgermq_member_lag_bytes{job="ledgermq", cluster="c", instance="n1", broker_name="a", member="2"}
+        values: 300000000x80
+      - series: ledgermq_member_up{job="ledgermq", cluster="c", instance="n1", broker_name="a", member="2"}
+        values: 0x9 1x70
+    alert_rule_test:
+      - { eval_time: 345s, alertname: LedgerMQMemberLags }
+      - eval_time: 350s
+        alertname: LedgerMQMemberLags
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, broker_name: a, member: "2" }
+            exp_annotations:
+              summary: "Member 2 of a lacks over 256 MiB of the log."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-lags
+
+  - name: One unplanned election shows for two minutes, and hand-overs never show
+    interval: 5s
+    input_series:
+      - series: ledgermq_elections_won_total{job="ledgermq", cluster="c", instance="n1", broker_name="a", reason="handed_over"}
+        values: 0+1x60
+      - series: ledgermq_elections_won_total{job="ledgermq", cluster="c", instance="n1", broker_name="a", reason="silence"}
+        values: 0x9 1x50
+    alert_rule_test:
+      - { eval_time: 45s, alertname: LedgerMQLeaderLost }
+      - eval_time: 50s
+        alertname: LedgerMQLeaderLost
+        exp_alerts:
+          - exp_labels: { severity: info, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "a has lost its leader, and has elected another."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+      - { eval_time: 180s, alertname: LedgerMQLeaderLost }
+
+  - name: Many unplanned elections are a warning
+    interval: 5s
+    input_series:
+      - series: ledgermq_elections_won_total{job="ledgermq", cluster="c", instance="n1", broker_name="a", reason="process_ended"}
+        values: 0x180 1+1x10
+    alert_rule_test:
+      - { eval_time: 935s, alertname: LedgerMQLeadersUnstable }
+      - eval_time: 950s
+        alertname: LedgerMQLeadersUnstable
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "a keeps losing its leader."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+
+  - name: A restart of 90 s is no dead node
+    interval: 5s
+    input_series:
+      - series: up{job="ledgermq", cluster="c", instance="n1"}
+        values: 1 0x17 1 0x40
+    alert_rule_test:
+      - { eval_time: 90s, alertname: LedgerMQNodeDown }
+      - { eval_time: 215s, alertname: LedgerMQNodeDown }
+      - eval_time: 220s
+        alertname: LedgerMQNodeDown
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
+            exp_annotations:
+              summary: "n1 does not answer."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+
+  - name: A refused scrape is no hang, but a timeout is one
+    interval: 5s
+    input_series:
+      - series: up{job="ledgermq", cluster="c", instance="n1"}
+        values: 0x20
+      - series: scrape_duration_seconds{job="ledgermq", cluster="c", instance="n1"}
+        values: 0.001x9 4x10
+    alert_rule_test:
+      - { eval_time: 45s, alertname: LedgerMQNodeHangs }
+      - { eval_time: 60s, alertname: LedgerMQNodeHangs }
+      - eval_time: 65s
+        alertname: LedgerMQNodeHangs
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
+            exp_annotations:
+              summary: "n1 lets scrapes time out: it is frozen, or its machine is gone."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+
+  - name: A crash shows for two minutes
+    interval: 5s
+    input_series:
+      - series: ledgermq_crash_recovery_timestamp_seconds{job="ledgermq", cluster="c", instance="n1"}
+        values: 0x9 48x40
+    alert_rule_test:
+      - { eval_time: 45s, alertname: LedgerMQNodeCrashed }
+      - eval_time: 50s
+        alertname: LedgerMQNodeCrashed
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
+            exp_annotations:
+              summary: "n1 has started again after a crash."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+      - { eval_time: 170s, alertname: LedgerMQNodeCrashed }
+
+  - name: A birth may take ten minutes
+    interval: 5s
+    input_series:
+      - series: ledgermq_waits_for_birth{job="ledgermq", cluster="c", instance="n1"}
+        values: 1x130
+    alert_rule_test:
+      - { eval_time: 595s, alertname: LedgerMQNodeWaitsForBirth }
+      - eval_time: 600s
+        alertname: LedgerMQNodeWaitsForBirth
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
+            exp_annotations:
+              summary: "n1 is not part of a cluster. Its /readyz says why."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-waits
+
+  - name: A wrong clock is seen by its node, or by the node's leader
+    interval: 5s
+    input_series:
+      - series: ledgermq_replica_unfit{job="ledgermq", cluster="c", instance="n1", broker_name="a", cause="clock"}
+        values: 0x3 1x1 0x10
+      - series: ledgermq_replica_info{job="ledgermq", cluster="c", instance="n1", broker_name="a", member="1", standing="voter"}
+        values: 1x15
+      - series: ledgermq_member_clock_wrong{job="ledgermq", cluster="c", instance="n2", broker_name="a", member="1"}
+        values: 0x5 1x10
+    alert_rule_test:
+      - { eval_time: 30s, alertname: LedgerMQClockWrong }
+      - eval_time: 35s
+        alertname: LedgerMQClockWrong
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1 }
+            exp_annotations:
+              summary: "The clock of n1 differs from the other nodes."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-clock-is-wrong
+
+  - name: A replica may abstain while it catches up
+    interval: 5s
+    input_series:
+      - series: ledgermq_abstains{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 1x70
+    alert_rule_test:
+      - { eval_time: 295s, alertname: LedgerMQReplicaAbstains }
+      - eval_time: 300s
+        alertname: LedgerMQReplicaAbstains
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq, broker_name: a }
+            exp_annotations:
+              summary: "n1 does not vote in a."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-abstains
+
+  - name: One burst of refusals is no overload
+    interval: 5s
+    input_series:
+      - series: ledgermq_requests_refused_total{job="ledgermq", cluster="c", instance="n1"}
+        values: 0 5x170
+      - series: ledgermq_answers_refused_total{job="ledgermq", cluster="c", instance="n1"}
+        values: 0x170
+      - series: ledgermq_guest_requests_refused_total{job="ledgermq", cluster="c", instance="n1"}
+        values: 0x100 1+1x69
+    alert_rule_test:
+      - { eval_time: 330s, alertname: LedgerMQClientsRefused }
+      - eval_time: 820s
+        alertname: LedgerMQClientsRefused
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
+            exp_annotations:
+              summary: "n1 keeps refusing clients, because it is at a limit."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#overload
+
+  - name: Either certificate counts
+    interval: 5s
+    input_series:
+      - series: ledgermq_tls_certificate_expiry_timestamp_seconds{job="ledgermq", cluster="c", instance="n1"}
+        values: 9000000x10
+      - series: ledgermq_peer_certificate_expiry_timestamp_seconds{job="ledgermq", cluster="c", instance="n1"}
+        values: 1209620x10
+    alert_rule_test:
+      - { eval_time: 15s, alertname: LedgerMQCertificateExpires }
+      - eval_time: 25s
+        alertname: LedgerMQCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
+            exp_annotations:
+              summary: "A certificate of n1 expires within 14 days."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-certificate-expires
+
+  - name: One slow sync is no hanging disk
+    interval: 5s
+    input_series:
+      - series: ledgermq_replica_unfit{job="ledgermq", cluster="c", instance="n1", broker_name="a", cause="disk_hangs"}
+        values: 1 0x3 1x10
+      - series: ledgermq_replica_unfit{job="ledgermq", cluster="c", instance="n1", broker_name="a", cause="abstains"}
+        values: 1x15
+    alert_rule_test:
+      - { eval_time: 35s, alertname: LedgerMQDiskHangs }
+      - eval_time: 40s
+        alertname: LedgerMQDiskHangs
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1 }
+            exp_annotations:
+              summary: "The disk of n1 finishes no writes."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-disk-hangs
+
+  - name: A disk is full below its reserve
+    interval: 5s
+    input_series:
+      - series: ledgermq_disk_free_bytes{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 100x5 99x10
+      - series: ledgermq_disk_reserve_bytes{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 100x16
+    alert_rule_test:
+      - { eval_time: 40s, alertname: LedgerMQDiskFull }
+      - eval_time: 45s
+        alertname: LedgerMQDiskFull
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: c, instance: n1 }
+            exp_annotations:
+              summary: "The disk of n1 has less free space than its reserve."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+
+  - name: A disk fills up below three times its reserve
+    interval: 5s
+    input_series:
+      - series: ledgermq_disk_free_bytes{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 300x5 299x70
+      - series: ledgermq_disk_reserve_bytes{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 100x76
+    alert_rule_test:
+      - { eval_time: 325s, alertname: LedgerMQDiskFillsUp }
+      - eval_time: 330s
+        alertname: LedgerMQDiskFillsUp
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1 }
+            exp_annotations:
+              summary: "The disk of n1 is filling up. Retention will soon delete messages early."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+
+  - name: Damage shows although it was repaired between two scrapes
+    interval: 5s
+    input_series:
+      - series: ledgermq_log_damaged_runs{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 0x20
+      - series: ledgermq_log_mended_runs_total{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 0x9 1x10
+    alert_rule_test:
+      - { eval_time: 45s, alertname: LedgerMQLogDamaged }
+      - eval_time: 50s
+        alertname: LedgerMQLogDamaged
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, broker_name: a }
+            exp_annotations:
+              summary: "The disk of n1 has damaged the log of a."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-damaged-disk
+
+  - name: A name server may restart
+    interval: 5s
+    input_series:
+      - series: up{job="ledgermq-namesrv", cluster="c", instance="s1"}
+        values: 1 0 0 1 0x10
+      - series: up{job="ledgermq", cluster="c", instance="n1"}
+        values: 0x14
+    alert_rule_test:
+      - { eval_time: 30s, alertname: LedgerMQNameServerDown }
+      - eval_time: 35s
+        alertname: LedgerMQNameServerDown
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: s1, job: ledgermq-namesrv }
+            exp_annotations:
+              summary: "The name server s1 does not answer."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
+  - name: A name server is not blamed for a group without a leader
+    interval: 5s
+    input_series:
+      - series: ledgermq_namesrv_ready{job="ledgermq-namesrv", cluster="c", instance="s1"}
+        values: 1x40
+      - series: ledgermq_namesrv_lists_leader{job="ledgermq-namesrv", cluster="c", instance="s1", broker_name="a"}
+        values: 0x40
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 0x19 1x20
+    alert_rule_test:
+      - { eval_time: 95s, alertname: LedgerMQRouteMissing }
+      - { eval_time: 155s, alertname: LedgerMQRouteMissing }
+      - eval_time: 160s
+        alertname: LedgerMQRouteMissing
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: s1 }
+            exp_annotations:
+              summary: "The name server s1 lacks a leader, although each group has one."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
+  - name: The lags of all Raft groups add up
+    interval: 5s
+    input_series:
+      - series: ledgermq_consumer_lag_messages{job="ledgermq", cluster="c", instance="n1", broker_name="a", consumer_group="g", topic="t"}
+        values: 60000x140
+      - series: ledgermq_consumer_lag_messages{job="ledgermq", cluster="c", instance="n2", broker_name="b", consumer_group="g", topic="t"}
+        values: 0x9 60000x130
+    alert_rule_test:
+      - { eval_time: 645s, alertname: LedgerMQConsumerLags }
+      - eval_time: 650s
+        alertname: LedgerMQConsumerLags
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, consumer_group: g, topic: t }
+            exp_annotations:
+              summary: "g is over 100,000 messages behind in t."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+
+  - name: Old dead letters at a new leader are no news
+    interval: 5s
+    input_series:
+      - series: ledgermq_consumer_dead_letters_total{job="ledgermq", cluster="c", instance="n1", broker_name="a", consumer_group="g"}
+        values: 7x4 stale
+      - series: ledgermq_consumer_dead_letters_total{job="ledgermq", cluster="c", instance="n2", broker_name="a", consumer_group="g"}
+        values: _x5 7x4 8x5
+    alert_rule_test:
+      - { eval_time: 45s, alertname: LedgerMQDeadLetters }
+      - eval_time: 50s
+        alertname: LedgerMQDeadLetters
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, consumer_group: g }
+            exp_annotations:
+              summary: "g has given up on messages."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+
+  - name: A parked transaction needs an operator
+    interval: 5s
+    input_series:
+      - series: ledgermq_half_messages_parked{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 0 1x70
+    alert_rule_test:
+      - { eval_time: 300s, alertname: LedgerMQTransactionsParked }
+      - eval_time: 305s
+        alertname: LedgerMQTransactionsParked
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "a has transactions that no producer decides."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/messaging.md#transactions

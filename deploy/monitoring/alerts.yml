@@ -1,0 +1,253 @@
+# Alert rules for LedgerMQ. docs/metrics.md explains each alert.
+#
+#   critical   clients are affected, or will be within minutes
+#   warning    the cluster serves, and needs an operator today
+#   info       something happened and has healed: send it to a chat, not to a pager
+#
+# The rules need the job names of prometheus.yml. The target label `cluster` tells clusters apart.
+# After a change, run `promtool test rules alerts.test.yml`.
+groups:
+  - name: ledgermq-groups
+    rules:
+      - alert: LedgerMQGroupHasNoLeader
+        expr: max by (cluster, broker_name) (ledgermq_leads) == 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.broker_name }} has no leader, and accepts no messages."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+
+      - alert: LedgerMQGroupRefusesSends
+        expr: max by (cluster, broker_name) (ledgermq_refuses_sends) == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.broker_name }} refuses sends, because its disks are full."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+
+      # The wait is longer than a restart.
+      - alert: LedgerMQMemberMissing
+        expr: max by (cluster, broker_name) (ledgermq_group_members - ledgermq_group_members_up) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.broker_name }} lacks a member. One more failure may stop the group."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+
+      # Prometheus reaches the member and the leader does not. A stopped node has no replica_info.
+      - alert: LedgerMQMemberUnheard
+        expr: |
+          max by (cluster, instance) (
+            ledgermq_replica_info and on (cluster, broker_name, member) ledgermq_member_up == 0
+          )
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} runs, but a leader does not hear it."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+
+      - alert: LedgerMQReplicaCutOff
+        expr: |
+          count by (cluster, instance) (
+            ledgermq_leader_known == 0 and on (cluster, broker_name) ledgermq_leads == 1
+          )
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not hear a leader that serves."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+
+      - alert: LedgerMQMemberLags
+        expr: |
+          max by (cluster, broker_name, member) (ledgermq_member_lag_bytes and ledgermq_member_up == 1) > 256 * 2^20
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Member {{ $labels.member }} of {{ $labels.broker_name }} lacks over 256 MiB of the log."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-lags
+
+      # A counter catches a fault that is over before the next scrape. Hand-overs do not count.
+      - alert: LedgerMQLeaderLost
+        expr: |
+          sum by (cluster, broker_name) (
+            increase(ledgermq_elections_won_total{reason=~"silence|process_ended"}[2m])
+          ) > 0
+        labels: { severity: info }
+        annotations:
+          summary: "{{ $labels.broker_name }} has lost its leader, and has elected another."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+
+      - alert: LedgerMQLeadersUnstable
+        expr: |
+          sum by (cluster, broker_name) (
+            increase(ledgermq_elections_won_total{reason=~"silence|process_ended"}[15m])
+          ) > 8
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.broker_name }} keeps losing its leader."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+
+  - name: ledgermq-nodes
+    rules:
+      # The wait is longer than a restart.
+      - alert: LedgerMQNodeDown
+        expr: up{job="ledgermq"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+
+      # A node that restarts refuses the scrape at once.
+      - alert: LedgerMQNodeHangs
+        expr: up{job="ledgermq"} == 0 and scrape_duration_seconds > 3
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lets scrapes time out: it is frozen, or its machine is gone."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+
+      # The node itself remembers the crash, which may be over before the next scrape.
+      - alert: LedgerMQNodeCrashed
+        expr: time() - (ledgermq_crash_recovery_timestamp_seconds > 0) < 120
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has started again after a crash."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+
+      - alert: LedgerMQNodeWaitsForBirth
+        expr: ledgermq_waits_for_birth == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not part of a cluster. Its /readyz says why."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-waits
+
+      # A follower hears only its leader, so the leader often knows better.
+      - alert: LedgerMQClockWrong
+        expr: |
+          max by (cluster, instance) (
+            ledgermq_replica_unfit{cause="clock"} == 1
+            or (ledgermq_replica_info and on (cluster, broker_name, member) ledgermq_member_clock_wrong == 1)
+          )
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the other nodes."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-clock-is-wrong
+
+      - alert: LedgerMQReplicaAbstains
+        expr: ledgermq_abstains == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not vote in {{ $labels.broker_name }}."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-abstains
+
+      - alert: LedgerMQClientsRefused
+        expr: |
+          rate(ledgermq_requests_refused_total[1m]) + rate(ledgermq_answers_refused_total[1m])
+          + rate(ledgermq_guest_requests_refused_total[1m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing clients, because it is at a limit."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#overload
+
+      - alert: LedgerMQCertificateExpires
+        expr: |
+          ledgermq_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          or ledgermq_peer_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 14 days."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-certificate-expires
+
+  - name: ledgermq-disks
+    rules:
+      - alert: LedgerMQDiskHangs
+        expr: max by (cluster, instance) (ledgermq_replica_unfit{cause="disk_hangs"}) == 1
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} finishes no writes."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-disk-hangs
+
+      - alert: LedgerMQDiskFull
+        expr: min by (cluster, instance) (ledgermq_disk_free_bytes - ledgermq_disk_reserve_bytes) < 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has less free space than its reserve."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+
+      # Retention deletes early from 1.5 times the reserve.
+      - alert: LedgerMQDiskFillsUp
+        expr: min by (cluster, instance) (ledgermq_disk_free_bytes / ledgermq_disk_reserve_bytes) < 3
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is filling up. Retention will soon delete messages early."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+
+      # A repair takes less time than a scrape, and the disk is still suspect afterwards.
+      - alert: LedgerMQLogDamaged
+        expr: |
+          count by (cluster, instance, broker_name) (
+            ledgermq_log_damaged_runs > 0 or increase(ledgermq_log_mended_runs_total[1h]) > 0
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has damaged the log of {{ $labels.broker_name }}."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-damaged-disk
+
+  - name: ledgermq-name-servers
+    rules:
+      - alert: LedgerMQNameServerDown
+        expr: up{job="ledgermq-namesrv"} == 0
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "The name server {{ $labels.instance }} does not answer."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
+      - alert: LedgerMQRouteMissing
+        expr: |
+          count by (cluster, instance) (
+            ledgermq_namesrv_ready == 0 or ledgermq_namesrv_lists_leader == 0
+          )
+          and on (cluster) min by (cluster) (max by (cluster, broker_name) (ledgermq_leads)) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The name server {{ $labels.instance }} lacks a leader, although each group has one."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
+  - name: ledgermq-consumers
+    rules:
+      # Adjust the threshold to your traffic.
+      - alert: LedgerMQConsumerLags
+        expr: |
+          sum by (cluster, consumer_group, topic) (
+            max by (cluster, broker_name, consumer_group, topic) (ledgermq_consumer_lag_messages)
+          ) > 100000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.consumer_group }} is over 100,000 messages behind in {{ $labels.topic }}."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+
+      - alert: LedgerMQDeadLetters
+        expr: sum by (cluster, consumer_group) (increase(ledgermq_consumer_dead_letters_total[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.consumer_group }} has given up on messages."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+
+      - alert: LedgerMQTransactionsParked
+        expr: max by (cluster, broker_name) (ledgermq_half_messages_parked) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.broker_name }} has transactions that no producer decides."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/messaging.md#transactions
