@@ -1,0 +1,54 @@
+//! The encoded header blocks of gRPC responses. They use neither HPACK's dynamic table nor its
+//! Huffman code, so they are equal on every connection.
+
+use std::borrow::Cow;
+
+/// `:status: 200` and `content-type: application/grpc`.
+pub(super) const HEAD: &[u8] = b"\x88\x0f\x10\x10application/grpc";
+
+/// Sets the size of the client's dynamic table to 0. A client that has changed its limit for that
+/// size expects this instruction at the start of the next block.
+pub(super) const NO_TABLE: &[u8] = b"\x20";
+
+/// `grpc-status: 0`.
+const OK: &[u8] = b"\x00\x0bgrpc-status\x010";
+
+/// Maximum length of an encoded `grpc-message`. Clients refuse trailers of more than 8 KiB.
+const MESSAGE_BYTES_MAX: usize = 2 << 10;
+
+/// Encodes the trailers for a gRPC status code and its message. A long message is cut.
+pub(super) fn trailers(status: u8, message: &str) -> Cow<'static, [u8]> {
+    if status == 0 && message.is_empty() {
+        return OK.into();
+    }
+    let mut escaped = String::new();
+    for character in message.trim().chars() {
+        if escaped.len() >= MESSAGE_BYTES_MAX {
+            break;
+        }
+        if matches!(character, ' '..='~') && character != '%' {
+            escaped.push(character);
+        } else {
+            escaped.extend(character.encode_utf8(&mut [0; 4]).bytes().map(|byte| format!("%{byte:02X}")));
+        }
+    }
+    let mut block = Vec::new();
+    for (name, value) in [("grpc-status", status.to_string().as_str()), ("grpc-message", escaped.trim_end())] {
+        block.push(0);
+        put_string(&mut block, name);
+        put_string(&mut block, value);
+    }
+    block.into()
+}
+
+fn put_string(block: &mut Vec<u8>, text: &str) {
+    block.push(text.len().min(0x7f) as u8);
+    if let Some(mut rest) = text.len().checked_sub(0x7f) {
+        while rest >= 0x80 {
+            block.push(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        block.push(rest as u8);
+    }
+    block.extend_from_slice(text.as_bytes());
+}
