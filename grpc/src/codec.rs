@@ -1,17 +1,13 @@
-//! The protobuf codec of the generated client and server.
+//! The protobuf codec of the generated client.
 
 use std::marker::PhantomData;
 
 use prost::Message;
-use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec as _, EncodeBody};
-use tonic::codegen::http::{Response, header};
-use tonic::codegen::tokio_stream::{Stream, StreamExt};
-use tonic::metadata::GRPC_CONTENT_TYPE;
+use tonic::codec::BufferSettings;
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// Initial size of a call's buffers, which grow to the size of each message. With tonic's default
-/// of 8 KiB, the buffers would be a large part of an idle consumer's memory.
+/// Initial size of a call's buffers, which grow to the size of each message. tonic's default of
+/// 8 KiB is wasteful for a load generator with thousands of open calls.
 const BUFFER_BYTES: usize = 64;
 
 /// Number of encoded bytes after which the messages of a stream are handed to HTTP/2.
@@ -38,15 +34,4 @@ where
     fn decoder(&mut self) -> Self::Decoder {
         ProstDecoder::new(BufferSettings::new(BUFFER_BYTES, CHUNK_BYTES))
     }
-}
-
-/// Returns the HTTP response that the generated server would make from a stream of messages.
-pub fn streamed_response<Sent: Message + 'static>(
-    messages: impl Stream<Item = Sent> + Send + 'static,
-) -> Response<Body> {
-    let encoder = Codec::<Sent, ()>(PhantomData).encoder();
-    let body = EncodeBody::new_server(encoder, messages.map(Ok), None, Default::default(), None);
-    let mut response = Response::new(Body::new(body));
-    response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    response
 }

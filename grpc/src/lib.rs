@@ -1,4 +1,5 @@
-//! RocketMQ 5's gRPC protocol (`apache.rocketmq.v2`): messages, client and server stubs, headers.
+//! RocketMQ 5's gRPC protocol (`apache.rocketmq.v2`): messages, a client stub, headers, and the
+//! server's side of HTTP/2.
 //!
 //! The broker implements the server. The `ledgermq` program and the tests use the client. The crate
 //! opens no connection and reads no clock.
@@ -7,14 +8,13 @@
 
 mod codec;
 pub mod header;
+pub mod http2;
 pub mod message_group;
 pub mod signature;
 mod status;
 pub mod time;
 
-pub use codec::streamed_response;
 pub use pb::messaging_service_client::MessagingServiceClient;
-pub use pb::messaging_service_server::{MessagingService, MessagingServiceServer};
 
 /// The code that is generated from the schema in `proto/`.
 #[allow(missing_docs, unreachable_pub, unused_lifetimes, clippy::all, clippy::large_futures)]

@@ -1,17 +1,13 @@
 //! Measures the memory that idle gRPC consumers cost a node.
 //!
 //! Each consumer does what an official simple consumer does. It has a connection of its own, a
-//! telemetry stream, a long poll and a heartbeat. The example `bare_h2` shows the cost of HTTP/2
-//! alone.
+//! telemetry stream, a long poll and a heartbeat.
 
-use std::io::{BufRead, BufReader};
-use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use ledgermq_grpc::pb::{self, receive_message_response::Content, settings::PubSub, telemetry_command::Command};
 use ledgermq_grpc::{MessagingServiceClient, header};
-use ledgermq_tests::alone::build_dir;
 use ledgermq_tests::cluster::{Cluster, GROUP, Node, PATIENCE, await_that, report};
 use ledgermq_tests::full_load::create_consumer_group;
 use ledgermq_tests::memory::own_mib;
@@ -84,7 +80,7 @@ impl Consumer {
         Some(pb::Resource::named(group_name(self.number)))
     }
 
-    /// Adds the headers of the Java client, which the node keeps in its HPACK table.
+    /// Adds the headers of the Java client.
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let headers = [
@@ -191,29 +187,10 @@ impl Crowd {
     }
 }
 
-/// Returns the memory in MiB that the test's idle consumers add to a bare HTTP/2 server.
-fn bare_cost_mib() -> Result<u64> {
-    let mut command = program::tied(&build_dir()?.join("examples/bare_h2"))?;
-    let mut server = command.stdout(Stdio::piped()).spawn()?;
-    let mut measure = || {
-        let address = server.stdout.take().and_then(|output| BufReader::new(output).lines().next());
-        let address = address.context("the example bare_h2 is missing: run `cargo build --workspace --examples`")??;
-        let before_mib = own_mib(server.id())?;
-        let mut crowd = Crowd::connect(&address)?;
-        crowd.await_count(Event::PolledOnce, CONSUMERS)?;
-        Ok(own_mib(server.id())?.saturating_sub(before_mib))
-    };
-    let cost_mib = measure();
-    server.kill()?;
-    server.wait()?;
-    cost_mib
-}
-
 /// Connects the consumers to the node that `choose` returns, and checks the memory of every node.
 fn measure(place: &str, choose: fn(&Cluster) -> Result<Node>) {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
-    let bare_mib = bare_cost_mib().unwrap();
     // Raise the connection limit: with the default, no connection would be left for the test's own
     // requests.
     let cluster = Cluster::start_alone_with(&["--groups", "1", "--set", "limits={connections_max=11000}"]).unwrap();
@@ -232,15 +209,14 @@ fn measure(place: &str, choose: fn(&Cluster) -> Result<Node>) {
     await_that("the polls are parked", PATIENCE, are_parked).unwrap();
     let costs_mib: Vec<u64> = memory_mib().zip(&before_mib).map(|(now, before)| now.saturating_sub(*before)).collect();
     report(&format!(
-        "drill: {CONSUMERS} idle gRPC consumers at {place} add {costs_mib:?} MiB to nodes of {before_mib:?} MiB, \
-         and {bare_mib} MiB to a bare h2 server"
+        "drill: {CONSUMERS} idle gRPC consumers at {place} add {costs_mib:?} MiB to nodes of {before_mib:?} MiB"
     ));
 
     // The consumers must be alive: one member of each consumer group gets a new message.
     let mut produce = std::process::Command::new(program::ledgermq().unwrap());
     program::run(produce.args(["produce", "--namesrv", cluster.namesrv(), "--topic", TOPIC, "hello"])).unwrap();
     crowd.await_count(Event::Received, CONSUMER_GROUPS).unwrap();
-    assert!(costs_mib.iter().all(|mib| *mib < COST_MIB_MAX), "MiB per node: {costs_mib:?}, bare h2: {bare_mib}");
+    assert!(costs_mib.iter().all(|mib| *mib < COST_MIB_MAX), "MiB per node: {costs_mib:?}");
 }
 
 /// Idle consumers must be cheap for the leader that they call.

@@ -131,10 +131,15 @@ impl Outbox {
             account.node.refused.fetch_add(1, Relaxed);
             return None;
         }
+        Some(self.hold(bytes))
+    }
+
+    /// Charges bytes to the response budget even if it is spent, because they are already framed.
+    pub(crate) fn hold(self: &Arc<Self>, bytes: Bytes) -> Chunk {
         self.chunks.fetch_add(1, Relaxed);
         let large = (bytes.len() > answer_budget::ALLOWANCE_BYTES).then(|| (Instant::now(), bytes.len()));
-        let _charge = account.charge(bytes.len() + CHUNK_OVERHEAD_BYTES);
-        Some(Chunk { bytes, large, outbox: Arc::clone(self), _charge })
+        let _charge = self.connection.answers.charge(bytes.len() + CHUNK_OVERHEAD_BYTES);
+        Chunk { bytes, large, outbox: Arc::clone(self), _charge }
     }
 }
 

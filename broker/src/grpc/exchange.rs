@@ -1,88 +1,90 @@
-//! The task of one gRPC call: reads the request, lets the service answer it, and writes the
-//! response.
+//! The future of one gRPC call: reads the request, lets the service answer it, and queues the
+//! response. If the client cancels the call, the future is dropped at once.
 
 use std::sync::Arc;
 
-use http::{Request, Response, Uri};
-use ledgermq_grpc::MessagingServiceServer;
 use ledgermq_grpc::pb::Code;
-use tonic::codegen::Service as _;
+use tokio::sync::SemaphorePermit;
+use tokio::time::sleep_until;
 
 use super::call::Call;
 use super::failure::Failure;
 use super::gateway::Gateway;
-use super::polls;
+use super::metrics::Counted;
+use super::open_calls::CallFuture;
 use super::reply::Reply;
+use super::response::Response;
 use super::rpc::{Kind, Rpc};
-use super::service::Service;
-use super::upload::{RequestBody, Upload};
+use super::service::{self, Handler};
+use super::upload::Upload;
 use crate::connection::multiplexed::Outbox;
 
-/// A call whose sender is identified, and whose request is still unread.
-pub(super) struct Admitted {
-    pub(super) gateway: Arc<Gateway>,
-    pub(super) rpc: &'static Rpc,
-    pub(super) call: Call,
-    pub(super) upload: Box<Upload>,
-}
+/// A call's part of the node's limit on open calls, and of their metric.
+type Held<'a> = (Option<SemaphorePermit<'a>>, Counted<'a>);
 
-/// Serves a gRPC call to its end. If the client cancels the call, the work on it is dropped at
-/// once.
-pub(super) async fn serve(admitted: Box<Admitted>, mut reply: Reply) {
-    let (kind, outbox) = (admitted.rpc.kind, Arc::clone(reply.outbox()));
-    let deadline = admitted.call.deadline.filter(|_| kind != Kind::Telemetry);
-    let expired = async {
-        match deadline {
-            Some(deadline) => tokio::time::sleep_until(deadline).await,
-            None => std::future::pending().await,
-        }
+/// Returns the future that serves a call to its end. The call's sender is already identified.
+pub(super) fn serve<'a>(
+    gateway: &'a Arc<Gateway>,
+    rpc: &'static Rpc,
+    call: Call,
+    upload: Box<Upload>,
+    mut reply: Reply<'a>,
+    held: Held<'a>,
+) -> CallFuture<'a> {
+    let Some(handler) = rpc.handler else {
+        let commands = service::telemetry(gateway, call, upload.commands());
+        return Box::pin(async move {
+            reply.send(Response::Stream(commands)).await;
+            drop(held);
+        });
     };
-    let (stream, body) = {
+    Box::pin(async move {
+        let outbox = reply.outbox();
+        let expired = async {
+            match call.deadline {
+                Some(deadline) => sleep_until(deadline).await,
+                None => std::future::pending().await,
+            }
+        };
         let response = tokio::select! {
             biased;
-            () = reply.cancelled() => return,
-            response = answer(admitted, &outbox) => response,
+            response = answer(gateway, rpc.kind, handler, &call, outbox, upload) => response,
             () = expired => Err(Failure::new(Code::ProxyTimeout, "the call did not finish before its deadline")),
             // Consumers treat MESSAGE_NOT_FOUND as an empty poll, and poll again without reporting
             // an error.
-            () = outbox.connection.closed(), if kind == Kind::Poll => {
+            () = outbox.connection.closed(), if rpc.kind == Kind::Poll => {
                 Err(Failure::new(Code::MessageNotFound, "this node is stopping"))
             }
         };
-        match response.map(|response| reply.send_head(response)) {
-            Ok(Some(begun)) => begun,
-            Ok(None) => return,
-            Err(failure) => return reply.refuse(failure),
+        match response {
+            Ok(response) => reply.send(response).await,
+            Err(failure) => reply.refuse(failure),
         }
-    };
-    reply.send_body(stream, body).await;
+        drop(held);
+    })
 }
 
-/// Reads the request, and returns the service's response.
-async fn answer(admitted: Box<Admitted>, outbox: &Outbox) -> Result<Response<tonic::body::Body>, Failure> {
-    let Admitted { gateway, rpc, call, upload } = *admitted;
-    let service = Arc::new(Service { gateway, call });
-    let (body, _share) = if rpc.kind == Kind::Telemetry {
-        (RequestBody::commands(upload), None)
-    } else {
-        if rpc.kind == Kind::Poll {
-            outbox.room().await;
-        }
+/// Reads the request, and returns the handler's response.
+async fn answer(
+    gateway: &Arc<Gateway>,
+    kind: Kind,
+    handler: Handler,
+    call: &Call,
+    outbox: &Outbox,
+    upload: Box<Upload>,
+) -> Result<Response, Failure> {
+    if kind == Kind::Poll {
+        outbox.room().await;
+    }
+    let (answering, _share) = {
         let request = upload.only().await?;
-        *service.call.claim.lock() = request.claim;
-        if rpc.kind == Kind::Poll {
-            // A long poll must not keep its part of the connection's request budget, or the
-            // client's acks would have to wait.
-            drop(request.share);
-            return Ok(polls::answer(&service, rpc, request.bytes).await.unwrap_or_else(tonic::Status::into_http));
-        }
-        (RequestBody::One(request.bytes), Some(request.share))
+        *call.claim.lock() = request.claim;
+        // A long poll must not keep its part of the connection's request budget, or the client's
+        // acks would have to wait.
+        (handler(gateway, call, request.message), Some(request.share).filter(|_| kind != Kind::Poll))
     };
-    let answering = {
-        let mut request = Request::new(body);
-        *request.uri_mut() = Uri::from_static(rpc.path);
-        MessagingServiceServer::from_arc(service).max_decoding_message_size(usize::MAX).call(request)
-    };
-    let Ok(response) = answering.await;
-    Ok(response)
+    Ok(match answering {
+        Ok(answering) => answering.await,
+        Err(error) => Response::Undecodable(error),
+    })
 }

@@ -1,7 +1,8 @@
 //! RocketMQ 5's gRPC protocol, on the state and the handlers that Remoting clients use.
 //!
 //! ```text
-//! listener -> http2 -> sign_in -> exchange: upload -> service -> reply      the transport
+//! listener -> http2: wire, sign_in, open_calls                              one task for each connection
+//!                                 exchange: upload -> service -> reply      one future for each call
 //!                                                        |
 //!             route, send, receive, ack, telemetry, ...                     one file for each call
 //!                                                        |
@@ -14,7 +15,6 @@
 mod ack;
 mod addresses;
 mod assignment;
-mod authority;
 mod call;
 mod dead_letter;
 mod delivery;
@@ -30,9 +30,9 @@ mod local_group;
 mod metrics;
 mod names;
 mod offsets;
+mod open_calls;
 mod pass_on;
 mod passed;
-mod polls;
 mod pull;
 mod recall;
 mod receipt;
@@ -41,6 +41,7 @@ mod remote_groups;
 mod renewal;
 mod reply;
 mod reports;
+mod response;
 mod route;
 mod rpc;
 mod send;
@@ -52,6 +53,7 @@ mod telemetry;
 mod topics;
 mod transaction;
 mod upload;
+mod wire;
 
 use std::sync::Arc;
 

@@ -1,151 +1,120 @@
-//! Writes the response of one gRPC call to its HTTP/2 stream, within the response budget.
+//! Queues the response of one gRPC call on its HTTP/2 stream, within the response budget.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use bytes::{BufMut, Bytes};
-use h2::SendStream;
-use h2::server::SendResponse;
-use http::{HeaderMap, HeaderValue, Response, header};
-use http_body::Body;
-use ledgermq_grpc::pb::{self, Code};
-use prost::Message;
+use bytes::Bytes;
+use ledgermq_grpc::pb::Code;
 use tonic::Status;
-use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::failure::Failure;
 use super::metrics::{CANCELLED, Metrics};
+use super::response::{Messages, Response, encoded_failure, first_code};
 use super::rpc::{Kind, Rpc};
-use super::upload::PREFIX_BYTES;
-use crate::connection::multiplexed::{Chunk, Outbox};
+use super::wire::SharedSession;
+use crate::connection::multiplexed::Outbox;
 
-/// Any response of the protocol, reduced to its status. The status is field 1 of every response.
-#[derive(Message)]
-struct AnyResponse {
-    #[prost(message, optional, tag = "1")]
-    status: Option<pb::Status>,
-}
+/// Number of encoded bytes from which the messages of a stream are queued without encoding more.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The sending side of one gRPC call. The metrics count the call once: by the code of its first
 /// response message, or as cancelled if the reply is dropped before that message.
-pub(super) struct Reply {
+pub(super) struct Reply<'a> {
     rpc: &'static Rpc,
-    respond: SendResponse<Chunk>,
-    outbox: Arc<Outbox>,
+    session: &'a SharedSession,
+    stream: u32,
+    outbox: &'a Arc<Outbox>,
     /// The metrics that will count this call. `None` once the call is counted.
-    metrics: Option<Arc<Metrics>>,
+    metrics: Option<&'a Metrics>,
 }
 
-impl Reply {
+impl<'a> Reply<'a> {
     pub(super) fn new(
         rpc: &'static Rpc,
-        respond: SendResponse<Chunk>,
-        outbox: Arc<Outbox>,
-        metrics: Arc<Metrics>,
+        session: &'a SharedSession,
+        stream: u32,
+        outbox: &'a Arc<Outbox>,
+        metrics: &'a Metrics,
     ) -> Self {
-        Self { rpc, respond, outbox, metrics: Some(metrics) }
+        Self { rpc, session, stream, outbox, metrics: Some(metrics) }
     }
 
-    pub(super) fn outbox(&self) -> &Arc<Outbox> {
-        &self.outbox
-    }
-
-    /// Waits until the client has cancelled the call, or its connection has ended.
-    pub(super) async fn cancelled(&mut self) {
-        let _ = poll_fn(|context| self.respond.poll_reset(context)).await;
+    pub(super) fn outbox(&self) -> &'a Outbox {
+        self.outbox
     }
 
     /// Ends the call with a response that has only a status.
-    pub(super) fn refuse(mut self, failure: Failure) {
+    pub(super) fn refuse(&mut self, failure: Failure) {
         self.count(failure.code.as_str_name());
         // Report a failed ChangeInvisibleDuration as a gRPC-level error. An ordinary response would
         // make the client replace its receipt handle by an empty one.
         if self.rpc.kind == Kind::ChangeOfHandle && failure.code != Code::Unauthorized {
-            let _ = self.respond.send_response(Status::unavailable(failure.text).into_http(), true);
-            return;
+            return self.end(Err(Status::unavailable(failure.text)));
         }
-        let response = AnyResponse { status: Some(failure.status()) }.encode_to_vec();
-        let mut bytes = Vec::with_capacity(PREFIX_BYTES + response.len());
-        bytes.put_u8(0);
-        bytes.put_u32(response.len() as u32);
-        bytes.put_slice(&response);
-        let mut head = Response::new(());
-        head.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
-        if let Ok(mut stream) = self.respond.send_response(head, false)
-            && self.queue(&mut stream, bytes.into())
-        {
-            let _ = stream.send_trailers(HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]));
-        }
+        let queued = self.queue(encoded_failure(failure));
+        self.end(queued);
     }
 
-    /// Sends the headers of tonic's response, and returns what [`Self::send_body`] needs. Returns
-    /// `None` if the call has ended.
-    pub(super) fn send_head(
-        &mut self,
-        response: Response<tonic::body::Body>,
-    ) -> Option<(SendStream<Chunk>, tonic::body::Body)> {
-        let (head, body) = response.into_parts();
-        // Only a request that cannot be decoded gets a response without a body.
-        let is_malformed = head.headers.contains_key(Status::GRPC_STATUS);
-        let stream = self.respond.send_response(Response::from_parts(head, ()), is_malformed).ok()?;
-        if is_malformed {
-            self.count(Code::BadRequest.as_str_name());
-            return None;
-        }
-        Some((stream, body))
+    /// Ends the call with a handler's response.
+    pub(super) async fn send(&mut self, response: Response) {
+        let result = match response {
+            Response::One(message) => self.queue(message),
+            Response::Stream(messages) => self.queue_stream(messages).await,
+            Response::Undecodable(error) => Err(Status::internal(error.to_string())),
+        };
+        self.end(result);
     }
 
-    /// Sends the messages of a response. A stream of messages advances only as the client reads.
-    pub(super) async fn send_body(&mut self, mut stream: SendStream<Chunk>, mut body: tonic::body::Body) {
-        let kind = self.rpc.kind;
+    /// Queues the messages of a stream. The stream advances only as the client reads.
+    async fn queue_stream(&mut self, mut messages: Pin<Box<dyn Messages>>) -> Result<(), Status> {
+        self.session.lock().begin_response(self.stream);
         loop {
-            let next = async {
-                if matches!(kind, Kind::Poll | Kind::Telemetry) {
-                    self.outbox.room().await;
-                }
-                poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+            let (outbox, mut chunk) = (self.outbox, Vec::new());
+            let filling = async {
+                outbox.room().await;
+                poll_fn(|context| poll_chunk(messages.as_mut(), context, &mut chunk)).await
             };
-            let frame = tokio::select! {
+            let end = tokio::select! {
                 biased;
-                frame = next => frame,
-                _ = poll_fn(|context| stream.poll_reset(context)) => return,
-                () = self.outbox.connection.closed(), if kind == Kind::Telemetry => {
+                end = filling => end,
+                () = outbox.connection.closed(), if self.rpc.kind == Kind::Telemetry => {
                     Some(Err(Status::unavailable("this node is stopping")))
                 }
             };
-            match frame.map(|frame| frame.map(http_body::Frame::into_data)) {
-                Some(Ok(Ok(bytes))) => {
-                    if !self.queue(&mut stream, bytes) {
-                        return;
-                    }
-                }
-                Some(Ok(Err(trailers))) => {
-                    // Only a telemetry stream with bad settings ends before its first message.
-                    self.count(Code::BadRequest.as_str_name());
-                    let _ = stream.send_trailers(trailers.into_trailers().unwrap_or_default());
-                    return;
-                }
-                Some(Err(status)) => return end(&mut stream, &status),
-                None => return,
+            if !chunk.is_empty() {
+                self.queue(chunk.into())?;
+            }
+            if let Some(result) = end {
+                return result;
             }
         }
     }
 
-    /// Queues whole messages for the client. Returns false if the call has ended instead.
-    fn queue(&mut self, stream: &mut SendStream<Chunk>, bytes: Bytes) -> bool {
-        let code = self.metrics.is_some().then(|| first_code(&bytes));
-        let Some(chunk) = self.outbox.charge(bytes) else {
+    /// Queues whole messages for the client. Fails if the response budget has no space for them.
+    fn queue(&mut self, messages: Bytes) -> Result<(), Status> {
+        let code = self.metrics.is_some().then(|| first_code(&messages));
+        let Some(chunk) = self.outbox.charge(messages) else {
             self.count(Code::TooManyRequests.as_str_name());
             let problem =
                 "too many unread responses are queued on this node (limits.answer_bytes_max), try again later";
-            end(stream, &Status::resource_exhausted(problem));
-            return false;
+            return Err(Status::resource_exhausted(problem));
         };
         if let Some(code) = code {
             self.count(code.as_str_name());
         }
-        stream.send_data(chunk, false).is_ok()
+        self.session.lock().send_data(self.stream, chunk);
+        Ok(())
+    }
+
+    fn end(&mut self, result: Result<(), Status>) {
+        // Only an undecodable request, or a telemetry stream without good settings, ends uncounted.
+        self.count(Code::BadRequest.as_str_name());
+        match result {
+            Ok(()) => self.session.lock().finish(self.stream, tonic::Code::Ok as u8, ""),
+            Err(status) => end(self.session, self.stream, &status),
+        }
     }
 
     fn count(&mut self, outcome: &'static str) {
@@ -155,25 +124,31 @@ impl Reply {
     }
 }
 
-impl Drop for Reply {
+impl Drop for Reply<'_> {
     fn drop(&mut self) {
         self.count(CANCELLED);
     }
 }
 
 /// Ends a stream with a gRPC status in the trailers, as opposed to a RocketMQ status in a message.
-fn end(stream: &mut SendStream<Chunk>, status: &Status) {
-    let mut trailers = HeaderMap::new();
-    // Only binary details can fail to encode, and no status here has any.
-    let _ = status.add_header(&mut trailers);
-    let _ = stream.send_trailers(trailers);
+pub(super) fn end(session: &SharedSession, stream: u32, status: &Status) {
+    session.lock().finish(stream, status.code() as u8, status.message());
 }
 
-/// Returns the status code of the first response message that is encoded in `messages`.
-fn first_code(messages: &[u8]) -> Code {
-    let status = || {
-        let ([_, len @ ..], rest) = messages.split_first_chunk::<PREFIX_BYTES>()?;
-        AnyResponse::decode(rest.get(..u32::from_be_bytes(*len) as usize)?).ok()?.status
-    };
-    status().map_or(Code::Unspecified, |status| status.code())
+/// Encodes the messages that are ready into `chunk`, and waits only for the first. Returns the
+/// stream's result if the stream has ended.
+fn poll_chunk(
+    mut messages: Pin<&mut dyn Messages>,
+    context: &mut Context<'_>,
+    chunk: &mut Vec<u8>,
+) -> Poll<Option<Result<(), Status>>> {
+    while chunk.len() < CHUNK_BYTES {
+        match messages.as_mut().poll_encode(context, chunk) {
+            Poll::Ready(Some(Ok(()))) => {}
+            Poll::Ready(end) => return Poll::Ready(Some(end.unwrap_or(Ok(())))),
+            Poll::Pending if chunk.is_empty() => return Poll::Pending,
+            Poll::Pending => break,
+        }
+    }
+    Poll::Ready(None)
 }

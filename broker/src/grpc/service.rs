@@ -1,73 +1,82 @@
-//! The implementation of tonic's generated trait. Each method calls the function that serves it,
-//! and puts a failure into the status of an ordinary response. The long polls are in `polls`.
+//! Connects the transport to the functions that serve the calls. Each handler here decodes one type
+//! of request, calls its function, and encodes the result.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
-use ledgermq_grpc::MessagingService;
+use bytes::Bytes;
 use ledgermq_grpc::pb::{self, Code};
-use tonic::codegen::BoxStream;
-use tonic::{Request, Response, Status, Streaming};
+use prost::{DecodeError, Message};
+use tokio_stream::{Stream, StreamExt};
+use tonic::Status;
 
 use super::call::Call;
 use super::failure::Failure;
 use super::gateway::Gateway;
-use super::{ack, assignment, dead_letter, heartbeat, offsets, recall, route, send, telemetry, transaction};
+use super::response::{Messages, Response, encoded_failure};
+use super::{ack, assignment, dead_letter, delivery, offsets, pull, recall, receive, route, send, transaction};
 
-/// The gRPC `MessagingService`, instantiated for one call.
-pub(super) struct Service {
-    pub(super) gateway: Arc<Gateway>,
-    pub(super) call: Call,
-}
+/// The future of a decoded request. Each handler's future is boxed at its own size, so a waiting
+/// long poll does not pay for the size of a send.
+type Answering<'a> = Result<Pin<Box<dyn Future<Output = Response> + Send + 'a>>, DecodeError>;
 
-/// Implements the gRPC service trait. Takes a table of the unary methods, followed by the trait's
-/// other items.
-macro_rules! implement {
-    ($($method:ident($request:ident) -> $response:ident = $function:path;)* { $($others:tt)* }) => {
-        #[tonic::async_trait]
-        impl MessagingService for Service {
-            $(async fn $method(
-                self: Arc<Self>,
-                request: Request<pb::$request>,
-            ) -> Result<Response<pb::$response>, Status> {
-                let served = $function(&self.gateway, &self.call, request.into_inner()).await;
-                Ok(Response::new(served.unwrap_or_else(|failure| {
-                    let mut response = pb::$response::default();
-                    response.status = Some(failure.status());
-                    response
-                })))
-            })*
-            $($others)*
-        }
+/// A function that serves an encoded request message.
+pub(super) type Handler = for<'a> fn(&'a Arc<Gateway>, &'a Call, Bytes) -> Answering<'a>;
+
+/// Defines the handlers of methods that have one response message.
+macro_rules! unary {
+    ($($handler:ident = $function:path;)*) => {
+        $(pub(super) fn $handler<'a>(gateway: &'a Arc<Gateway>, call: &'a Call, request: Bytes) -> Answering<'a> {
+            let request = Message::decode(request)?;
+            Ok(Box::pin(async move { Response::one($function(gateway, call, request).await) }))
+        })*
     };
 }
 
-implement! {
-    query_route(QueryRouteRequest) -> QueryRouteResponse = route::query_route;
-    query_assignment(QueryAssignmentRequest) -> QueryAssignmentResponse = assignment::query_assignment;
-    heartbeat(HeartbeatRequest) -> HeartbeatResponse = heartbeat::heartbeat;
-    notify_client_termination(NotifyClientTerminationRequest) -> NotifyClientTerminationResponse
-        = heartbeat::notify_client_termination;
-    send_message(SendMessageRequest) -> SendMessageResponse = send::send_message;
-    end_transaction(EndTransactionRequest) -> EndTransactionResponse = transaction::end_transaction;
-    recall_message(RecallMessageRequest) -> RecallMessageResponse = recall::recall_message;
-    ack_message(AckMessageRequest) -> AckMessageResponse = ack::ack_message;
-    change_invisible_duration(ChangeInvisibleDurationRequest) -> ChangeInvisibleDurationResponse
-        = ack::change_invisible_duration;
-    forward_message_to_dead_letter_queue(ForwardMessageToDeadLetterQueueRequest)
-        -> ForwardMessageToDeadLetterQueueResponse = dead_letter::forward_message_to_dead_letter_queue;
-    update_offset(UpdateOffsetRequest) -> UpdateOffsetResponse = offsets::update_offset;
-    get_offset(GetOffsetRequest) -> GetOffsetResponse = offsets::get_offset;
-    query_offset(QueryOffsetRequest) -> QueryOffsetResponse = offsets::query_offset;
-    sync_lite_subscription(SyncLiteSubscriptionRequest) -> SyncLiteSubscriptionResponse = refuse_lite;
-    {
-        async fn telemetry(
-            self: Arc<Self>,
-            request: Request<Streaming<pb::TelemetryCommand>>,
-        ) -> Result<Response<BoxStream<pb::TelemetryCommand>>, Status> {
-            let commands = telemetry::telemetry(Arc::clone(&self.gateway), self.call.clone(), request.into_inner());
-            Ok(Response::new(Box::pin(commands)))
+unary! {
+    query_route = route::query_route;
+    query_assignment = assignment::query_assignment;
+    heartbeat = super::heartbeat::heartbeat;
+    notify_client_termination = super::heartbeat::notify_client_termination;
+    send_message = send::send_message;
+    end_transaction = transaction::end_transaction;
+    recall_message = recall::recall_message;
+    ack_message = ack::ack_message;
+    change_invisible_duration = ack::change_invisible_duration;
+    forward_to_dead_letter_queue = dead_letter::forward_message_to_dead_letter_queue;
+    update_offset = offsets::update_offset;
+    get_offset = offsets::get_offset;
+    query_offset = offsets::query_offset;
+    sync_lite_subscription = refuse_lite;
+}
+
+pub(super) fn receive_message<'a>(gateway: &'a Arc<Gateway>, call: &'a Call, request: Bytes) -> Answering<'a> {
+    let request = pb::ReceiveMessageRequest::decode(request)?;
+    Ok(Box::pin(async move { Response::stream(receive::response(gateway, call, &request).await) }))
+}
+
+pub(super) fn pull_message<'a>(gateway: &'a Arc<Gateway>, call: &'a Call, request: Bytes) -> Answering<'a> {
+    let request = pb::PullMessageRequest::decode(request)?;
+    Ok(Box::pin(async move {
+        match pull::pull_message(gateway, call, request).await {
+            Ok(frames) => Response::stream(delivery::finished(frames)),
+            Err(failure) => Response::One(encoded_failure(failure)),
         }
-    }
+    }))
+}
+
+/// Returns the node's side of a telemetry stream, whose encoded commands from the client are
+/// `incoming`.
+pub(super) fn telemetry(
+    gateway: &Arc<Gateway>,
+    call: Call,
+    incoming: impl Stream<Item = Result<Bytes, Failure>> + Send + 'static,
+) -> Pin<Box<dyn Messages>> {
+    let commands = incoming.map(|command| {
+        let command = command.map_err(|failure| Status::invalid_argument(failure.text))?;
+        pb::TelemetryCommand::decode(command).map_err(|error| Status::internal(error.to_string()))
+    });
+    Box::pin(super::telemetry::telemetry(Arc::clone(gateway), call, commands))
 }
 
 async fn refuse_lite(

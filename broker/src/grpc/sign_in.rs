@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use http::HeaderMap;
 use ledgermq_grpc::header;
+use ledgermq_grpc::http2::Head;
 use ledgermq_grpc::pb::Code;
 use ledgermq_grpc::signature::Authorization;
 use ledgermq_protocol::remoting::command::Language;
@@ -27,13 +27,8 @@ const VERSION_BYTES_MAX: usize = 32;
 /// # Errors
 /// Fails if a header is missing or malformed, the deadline has passed, or access control refuses
 /// the sender.
-pub(super) fn sign_in(
-    guard: &Guard,
-    rpc: &Rpc,
-    headers: &HeaderMap,
-    connection: &Arc<Connection>,
-) -> Result<Call, Failure> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+pub(super) fn sign_in(guard: &Guard, rpc: &Rpc, head: &Head, connection: &Arc<Connection>) -> Result<Call, Failure> {
+    let text = |name: &str| head.get(name);
     let client_id = text(header::CLIENT_ID).filter(|id| !id.trim().is_empty());
     let client_id = client_id.ok_or_else(|| Failure::new(Code::ClientIdRequired, "client id cannot be empty"))?;
     if client_id.len() > CLIENT_ID_BYTES_MAX {

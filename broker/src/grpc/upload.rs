@@ -1,42 +1,42 @@
 //! Reads the request messages of one gRPC call from its HTTP/2 stream, within the memory budget for
 //! requests.
 //!
-//! tonic gets each message only when it is complete and checked. tonic's own reader would allocate
-//! the announced length at once, and could not tell the client why a request is refused.
+//! A message's memory grows as its bytes arrive, whatever length the client has announced.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use h2::RecvStream;
-use http_body::{Body, Frame};
+use bytes::{Buf, Bytes, BytesMut};
 use ledgermq_grpc::pb::Code;
 use tokio::time::{Instant, timeout_at};
+use tokio_stream::Stream;
 
 use super::failure::Failure;
 use super::limits;
+use super::response::PREFIX_BYTES;
 use super::rpc::Kind;
+use super::wire::SharedSession;
 use crate::connection::budget::Claim;
 use crate::connection::io::{FRAME_TIMEOUT, PACE_TIME};
 use crate::connection::multiplexed::{CallIntake, Share};
 
-/// Length of the prefix of each gRPC message: a flag for compression, then the message's length.
-pub(super) const PREFIX_BYTES: usize = 5;
-
 /// Timeout for the first byte of a request. Clients send it together with the headers.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A complete request message, with its gRPC length prefix and its memory reservation.
+/// A complete request message without its prefix, and its memory reservation.
 pub(super) struct Uploaded {
-    pub(super) bytes: Bytes,
+    pub(super) message: Bytes,
     pub(super) claim: Claim,
     pub(super) share: Share,
 }
 
-/// The receiving side of one call.
+/// The receiving side of one call. Only the call's own future may read it: a waiting read has no
+/// waker, because the connection polls that future whenever bytes arrive.
 pub(super) struct Upload {
-    stream: RecvStream,
+    session: SharedSession,
+    stream: u32,
     kind: Kind,
     intake: CallIntake,
     /// Bytes that were taken from the stream and belong to no returned message yet.
@@ -44,45 +44,60 @@ pub(super) struct Upload {
 }
 
 impl Upload {
-    pub(super) fn new(stream: RecvStream, kind: Kind, intake: CallIntake) -> Box<Self> {
-        Box::new(Self { stream, kind, intake, rest: Bytes::new() })
+    pub(super) fn new(session: SharedSession, stream: u32, kind: Kind, intake: CallIntake) -> Box<Self> {
+        Box::new(Self { session, stream, kind, intake, rest: Bytes::new() })
     }
 
     /// Reads the request of a call that has only one.
     pub(super) async fn only(mut self: Box<Self>) -> Result<Uploaded, Failure> {
-        let has_begun = tokio::time::timeout(FIRST_BYTE_TIMEOUT, self.fill()).await;
+        let has_begun = match self.poll_fill() {
+            Poll::Ready(has_begun) => Ok(has_begun),
+            // Boxing this rare wait keeps the timer out of every other call.
+            Poll::Pending => Box::pin(tokio::time::timeout(FIRST_BYTE_TIMEOUT, self.fill())).await,
+        };
         if !has_begun.map_err(|_| Failure::new(Code::RequestTimeout, "the request did not follow its headers"))? {
             return Err(Failure::new(Code::BadRequest, "the call has no request"));
         }
         let request = self.message().await?;
         if self.kind == Kind::Send {
-            limits::check_send(&request.bytes[PREFIX_BYTES..])?;
+            limits::check_send(&request.message)?;
         }
         Ok(request)
     }
 
-    /// Waits until `rest` has bytes. Returns false if the stream has ended or failed.
+    /// Reads the requests of a telemetry stream.
+    pub(super) fn commands(mut self: Box<Self>) -> Commands {
+        Commands(Some(Box::pin(async move {
+            if !self.fill().await {
+                return None;
+            }
+            Some(self.message().await.map(|command| (command.message, self)))
+        })))
+    }
+
+    /// Waits until `rest` has bytes. Returns false if the client has ended the stream.
     async fn fill(&mut self) -> bool {
-        while self.rest.is_empty() {
-            let Some(Ok(data)) = self.stream.data().await else { return false };
-            // Releasing capacity fails only on a broken stream, and the next read reports that
-            // failure.
-            let _ = self.stream.flow_control().release_capacity(data.len());
-            self.rest = data;
+        poll_fn(|_| self.poll_fill()).await
+    }
+
+    fn poll_fill(&mut self) -> Poll<bool> {
+        if self.rest.is_empty() {
+            self.rest = ready!(self.session.lock().take_data(self.stream)).unwrap_or_default().into();
         }
-        true
+        Poll::Ready(!self.rest.is_empty())
     }
 
     /// Reads the next gRPC message, whose first bytes are in `self.rest`.
     async fn message(&mut self) -> Result<Uploaded, Failure> {
-        let bytes = match self.length(&self.rest)? {
+        let mut message = match self.length(&self.rest)? {
             Some(len) if len <= self.rest.len() && self.intake.try_admit(len, len) => self.rest.split_to(len),
             // Box the future that assembles a request from several frames, so that this function's
             // future stays small for requests that arrive in one frame.
             _ => Box::pin(self.assemble()).await?,
         };
         let (claim, share) = self.intake.finish();
-        Ok(Uploaded { bytes, claim, share })
+        message.advance(PREFIX_BYTES);
+        Ok(Uploaded { message, claim, share })
     }
 
     /// Returns the length, including the prefix, of the gRPC message whose first bytes are `start`.
@@ -133,46 +148,29 @@ impl Upload {
     }
 }
 
-/// The future that reads the next command of a telemetry stream, and then returns the reader.
-type NextCommand = Pin<Box<dyn Future<Output = Option<Result<(Bytes, Box<Upload>), Failure>>> + Send>>;
-
-/// The request body that tonic reads. Each of its frames is one complete message.
-pub(super) enum RequestBody {
-    One(Bytes),
-    Commands(NextCommand),
-    Ended,
-}
-
-impl RequestBody {
-    /// Creates the body of a telemetry stream.
-    pub(super) fn commands(mut upload: Box<Upload>) -> Self {
-        Self::Commands(Box::pin(async move {
-            if !upload.fill().await {
-                return None;
-            }
-            Some(upload.message().await.map(|command| (command.bytes, upload)))
-        }))
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.session.lock().stop_reading(self.stream);
     }
 }
 
-impl Body for RequestBody {
-    type Data = Bytes;
-    type Error = tonic::Status;
+/// The future that reads the next command of a telemetry stream, and then returns the reader.
+type NextCommand = Pin<Box<dyn Future<Output = Option<Result<(Bytes, Box<Upload>), Failure>>> + Send>>;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, tonic::Status>>> {
-        let (frame, next) = match &mut *self {
-            Self::One(bytes) => (Some(Ok(std::mem::take(bytes))), Self::Ended),
-            Self::Commands(reading) => match ready!(reading.as_mut().poll(context)) {
-                Some(Ok((bytes, upload))) => (Some(Ok(bytes)), Self::commands(upload)),
-                Some(Err(failure)) => (Some(Err(tonic::Status::invalid_argument(failure.text))), Self::Ended),
-                None => (None, Self::Ended),
-            },
-            Self::Ended => (None, Self::Ended),
-        };
-        *self = next;
-        Poll::Ready(frame.map(|frame| frame.map(Frame::data)))
+/// The encoded commands that a client sends on its telemetry stream. A failure ends the stream.
+pub(super) struct Commands(Option<NextCommand>);
+
+impl Stream for Commands {
+    type Item = Result<Bytes, Failure>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(reading) = &mut self.0 else { return Poll::Ready(None) };
+        let read = ready!(reading.as_mut().poll(context));
+        self.0 = None;
+        Poll::Ready(read.map(|read| {
+            let (command, upload) = read?;
+            *self = upload.commands();
+            Ok(command)
+        }))
     }
 }

@@ -260,6 +260,65 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
+/// Returns the frames of a whole call. Its authority is a list, as the Go client sends it.
+fn call_frames(stream: u32, method: &str, request: &impl Message) -> Vec<u8> {
+    let path = format!("/apache.rocketmq.v2.MessagingService/{method}");
+    let fields = [(":path", &*path), (":authority", "10.0.0.1:8081,10.0.0.2:8081"), (header::CLIENT_ID, "raw")];
+    let fields = fields.map(|(name, value)| {
+        [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
+    });
+    let block = [vec![0x83, 0x86], fields.concat()].concat();
+    [frame(1, 4, stream, &block), frame(0, 1, stream, &framed(request))].concat()
+}
+
+/// Reads the type, the flags and the payload of the next frame.
+async fn next_frame(socket: &mut TcpStream) -> (u8, u8, Vec<u8>) {
+    let mut head = [0; 9];
+    timeout(PATIENCE, socket.read_exact(&mut head)).await.unwrap().unwrap();
+    let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+    timeout(PATIENCE, socket.read_exact(&mut payload)).await.unwrap().unwrap();
+    (head[3], head[4], payload)
+}
+
+/// With wide windows, only the socket holds responses back. A late reader must get every byte, and
+/// a client that never reads must be closed.
+#[tokio::test]
+async fn a_full_socket_keeps_its_responses_within_the_budget() {
+    let cluster = Cluster::start_with(1, |config| config.limits.answer_bytes_max = 32 * MIB).await;
+    let body: String = (0..3 * MIB).map(|index| char::from(b'a' + (index % 23) as u8)).collect();
+    cluster.leader_client().await.produce("T", 0, &body, "").await;
+    cluster.await_applied().await;
+    let pull =
+        pb::PullMessageRequest { group: named("g"), message_queue: queue("T", 0), batch_size: 1, ..Default::default() };
+    let wide_windows = [frame(4, 0, 0, &[0, 4, 0x40, 0, 0, 0]), frame(8, 0, 0, &[0x40, 0, 0, 0])].concat();
+    let pulling = async || {
+        let mut socket = socket(&cluster).await;
+        socket.write_all(&[PREFACE, &wide_windows, &call_frames(1, "PullMessage", &pull)].concat()).await.unwrap();
+        socket
+    };
+
+    let (mut late, mut response) = (pulling().await, Vec::new());
+    await_figure(&cluster, "ledgermq_answer_bytes ", |bytes| bytes > MIB as u64).await;
+    loop {
+        match next_frame(&mut late).await {
+            (0, _, data) => response.extend(data),
+            (1, 5, _trailers) => break,
+            _ => {}
+        }
+    }
+    let start = response.windows(23).position(|window| window == &body.as_bytes()[..23]).unwrap();
+    assert!(response[start..].starts_with(body.as_bytes()));
+
+    let mut deaf = Vec::new();
+    for _ in 0..8 {
+        deaf.push(pulling().await);
+    }
+    await_figure(&cluster, "ledgermq_stalled_readers_total", |closed| closed > 0).await;
+    drop(deaf);
+    await_figure(&cluster, "ledgermq_answer_bytes ", |bytes| bytes == 0).await;
+    cluster.stop().await;
+}
+
 #[tokio::test]
 async fn floods_and_other_protocols_close_only_their_own_connection() {
     let (headers, reset, continuation, end_of_headers) = (1, 3, 9, 4);
