@@ -98,7 +98,7 @@ fn resolve(from: &str, link: &str) -> String {
 }
 
 /// Whether a page has a heading with this anchor, as GitHub derives it.
-fn has_anchor(page: &str, anchor: &str) -> bool {
+pub(crate) fn has_anchor(page: &str, anchor: &str) -> bool {
     prose(page).filter(|(_, line)| line.starts_with('#')).any(|(_, line)| {
         let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         title.chars().filter(|&c| c.is_alphanumeric() || "-_".contains(c)).eq(anchor.chars())
@@ -238,10 +238,10 @@ fn missing_tests(tree: &Tree) -> Vec<String> {
     problems
 }
 
-/// Whether a word is the tag of an invariant: R or P, and a number below 50. Higher numbers are
+/// Whether a word is the tag of an invariant: B, R or P, and a number below 50. Higher numbers are
 /// percentiles.
 fn is_tag(word: &str) -> bool {
-    word.strip_prefix(['R', 'P']).and_then(|number| number.parse::<u8>().ok()).is_some_and(|number| number < 50)
+    word.strip_prefix(['B', 'R', 'P']).and_then(|number| number.parse::<u8>().ok()).is_some_and(|number| number < 50)
 }
 
 /// Compares the invariant tags (such as R4) in Rust comments with those that the invariants page

@@ -1,0 +1,191 @@
+//! One question and its answer, on a connection of their own to the Raft port.
+//!
+//! ```text
+//! question: "BIRT" | version u8 | has a secret u8 | challenge 32 | MAC 32
+//! answer:   "birt" | verdict u8 | length u32 | clock i64 | JSON | MAC 32, which covers the question too
+//! ```
+//! The exchange is plain TCP, even where Raft uses TLS, so that a node can name a wrong secret as
+//! the cause. An answer holds no secret. The challenge keeps an old answer from counting again.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ledgermq_security::Secret;
+use ring::hmac::{self, HMAC_SHA256};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::answer::{Answer, Heard, Silence};
+
+/// The first bytes of a question. The first byte differs from those of Raft and of TLS.
+pub(super) const QUESTION_MAGIC: [u8; 4] = *b"BIRT";
+const ANSWER_MAGIC: [u8; 4] = *b"birt";
+const VERSION: u8 = 1;
+const CHALLENGE_LEN: usize = 32;
+const MAC_LEN: usize = 32;
+/// Length of a question without its MAC.
+const QUESTION_LEN: usize = 4 + 1 + 1 + CHALLENGE_LEN;
+/// Length of an answer's part before the JSON.
+const HEAD_LEN: usize = 4 + 1 + 4 + 8;
+/// Maximum length of an answer's JSON. The largest record has less than 64 KiB.
+const JSON_LEN_MAX: usize = 256 << 10;
+
+/// The verdicts. Only [`ANSWERED`] has JSON and a MAC. The others can only make a node wait.
+const ANSWERED: u8 = 0;
+const OTHER_SECRET: u8 = 1;
+const SECRET_NOT_EXPECTED: u8 = 2;
+const SECRET_EXPECTED: u8 = 3;
+const OTHER_VERSION: u8 = 4;
+
+/// The refusal with which the Raft port of a release without births answers a question.
+const OLD_REFUSAL: &[u8; HEAD_LEN] = b"\x01\x13\x00not a LedgerMQ";
+
+/// Maximum time for a name lookup. A resolver needs 5 s to pass over a dead server.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
+/// Maximum time to connect to one address, and maximum number of a name's addresses to try.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const ADDRESSES_MAX: usize = 4;
+/// Maximum time from the connection to the end of the answer.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of questions in progress before the birth. A further one ends all of them.
+const CONNECTIONS_MAX: usize = 64;
+/// Pause after a failed accept.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The key of the MACs, derived from the cluster secret.
+#[derive(Debug, Clone)]
+pub(super) struct Key {
+    mac: hmac::Key,
+    has_secret: bool,
+}
+
+impl Key {
+    /// Without a secret the key is public, and the MAC is only a checksum.
+    pub(super) fn new(secret: Option<&Secret>) -> Key {
+        let secret_key = hmac::Key::new(HMAC_SHA256, secret.map_or("", Secret::expose).as_bytes());
+        let derived = hmac::sign(&secret_key, b"ledgermq birth");
+        Key { mac: hmac::Key::new(HMAC_SHA256, derived.as_ref()), has_secret: secret.is_some() }
+    }
+}
+
+/// Asks the node at `seed` (`host:port`) how far it has come. The name is resolved each time.
+pub(super) async fn ask(seed: &str, key: &Key) -> Result<Heard, Silence> {
+    let Ok(Ok(addresses)) = timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await else {
+        return Err(Silence::Unresolved);
+    };
+    let mut silence = Silence::Unresolved;
+    for address in addresses.take(ADDRESSES_MAX) {
+        match within(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(stream) => return within(EXCHANGE_TIMEOUT, put_question(stream, key)).await.map_err(unreachable)?,
+            Err(error) => silence = unreachable(error),
+        }
+    }
+    Err(silence)
+}
+
+async fn put_question(mut stream: TcpStream, key: &Key) -> io::Result<Result<Heard, Silence>> {
+    let challenge: [u8; CHALLENGE_LEN] = rand::random();
+    let mut signed = [&QUESTION_MAGIC[..], &[VERSION, u8::from(key.has_secret)], &challenge].concat();
+    stream.write_all(&[&signed, hmac::sign(&key.mac, &signed).as_ref()].concat()).await?;
+
+    let mut head = [0; HEAD_LEN];
+    stream.read_exact(&mut head).await?;
+    let len = u32::from_le_bytes(head[5..9].try_into().expect("four bytes")) as usize;
+    let clock_ms = i64::from_le_bytes(head[9..].try_into().expect("eight bytes"));
+    match (head.starts_with(&ANSWER_MAGIC), head[4]) {
+        (true, ANSWERED) if len <= JSON_LEN_MAX => {}
+        (true, OTHER_SECRET) => return Ok(Err(Silence::OtherSecret)),
+        (true, SECRET_NOT_EXPECTED) => return Ok(Err(Silence::NoSecretThere)),
+        (true, SECRET_EXPECTED) => return Ok(Err(Silence::NoSecretHere)),
+        (true, _) => return Ok(Err(Silence::OtherVersion)),
+        (false, _) if head == *OLD_REFUSAL => return Ok(Err(Silence::OldRelease)),
+        (false, _) => return Ok(Err(Silence::OtherProgram)),
+    }
+    let mut rest = vec![0; len + MAC_LEN];
+    stream.read_exact(&mut rest).await?;
+    let (json, mac) = rest.split_at(len);
+    signed.extend_from_slice(&head);
+    signed.extend_from_slice(json);
+    if hmac::verify(&key.mac, &signed, mac).is_err() {
+        return Ok(Err(Silence::OtherSecret));
+    }
+    let answer = serde_json::from_slice::<Answer>(json).ok().filter(|answer| answer.standing.is_valid());
+    let clock_ahead_ms = clock_ms.saturating_sub(clock_now_ms());
+    Ok(answer.map(|answer| Heard { answer, clock_ahead_ms }).ok_or(Silence::OtherVersion))
+}
+
+/// Answers the questions on `listener` with the newest of `answers`, until the future is dropped.
+pub(super) async fn serve(listener: &TcpListener, key: &Key, answers: watch::Receiver<Arc<Answer>>) -> ! {
+    let mut connections = JoinSet::new();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        while connections.try_join_next().is_some() {}
+        // A seed needs its connection for a moment, and asks again. Idle connections must not keep
+        // the seeds out.
+        if connections.len() >= CONNECTIONS_MAX {
+            connections.shutdown().await;
+        }
+        let (key, answers) = (key.clone(), answers.clone());
+        connections.spawn(async move { reply(stream, &key, || Arc::clone(&answers.borrow())).await });
+    }
+}
+
+/// Answers one question. `answer` is called after the question has arrived, so that the answer is
+/// never older than the question.
+pub(super) async fn reply(mut stream: TcpStream, key: &Key, answer: impl FnOnce() -> Arc<Answer>) {
+    let exchange = async {
+        let mut question = [0; QUESTION_LEN + MAC_LEN];
+        let (magic, rest) = question.split_at_mut(QUESTION_MAGIC.len());
+        stream.read_exact(magic).await?;
+        // A seed that is born already dials this port for Raft, and tries again later.
+        if *magic != QUESTION_MAGIC {
+            return Ok(());
+        }
+        stream.read_exact(rest).await?;
+        let (signed, mac) = question.split_at(QUESTION_LEN);
+        let verdict = match (signed[4], signed[5] != 0, key.has_secret) {
+            (VERSION, true, false) => SECRET_NOT_EXPECTED,
+            (VERSION, false, true) => SECRET_EXPECTED,
+            (VERSION, ..) if hmac::verify(&key.mac, signed, mac).is_ok() => ANSWERED,
+            (VERSION, ..) => OTHER_SECRET,
+            _ => OTHER_VERSION,
+        };
+        let mut out = [&ANSWER_MAGIC[..], &[verdict]].concat();
+        if verdict == ANSWERED {
+            let json = serde_json::to_vec(&*answer()).expect("the keys of an answer are strings");
+            out.extend_from_slice(&(json.len() as u32).to_le_bytes());
+            out.extend_from_slice(&clock_now_ms().to_le_bytes());
+            out.extend_from_slice(&json);
+            let mac = hmac::sign(&key.mac, &[signed, &out].concat());
+            out.extend_from_slice(mac.as_ref());
+        } else {
+            out.resize(HEAD_LEN, 0);
+        }
+        stream.write_all(&out).await
+    };
+    // The asking node reports a failed exchange. A log line here would let strangers fill the log.
+    let _ = within(EXCHANGE_TIMEOUT, exchange).await;
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, work).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+}
+
+fn unreachable(error: io::Error) -> Silence {
+    Silence::Unreachable(match error.kind() {
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => "it closes the connection".to_owned(),
+        kind => kind.to_string(),
+    })
+}
+
+fn clock_now_ms() -> i64 {
+    let since_1970 = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,189 @@
+//! Runs a birth on the real disk and network: rounds of questions, with a step after each round.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ledgermq_dledger::SideProtocol;
+use ledgermq_dledger::fs::OsFs;
+use ledgermq_security::Secret;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::answer::{Answer, Heard, Silence, Standing};
+use super::error::BirthError;
+use super::exchange::{self, Key, QUESTION_MAGIC};
+use super::files::{Stage, StateFile};
+use super::seed::{self, Progress, Seed};
+use super::settings::{Home, Outcome, Settings};
+use super::wait::Wait;
+use crate::config::BrokerConfig;
+
+/// Shortest and longest pause between two rounds. The pause grows while nothing changes.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Maximum time for which a settled member waits for the answer of its own address.
+const TWIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time after which the log names the seeds whose confirmation is missing. Every birth has such
+/// waits, for a few milliseconds each.
+const CONFIRMATION_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Founds the cluster together with the other seeds, or checks the data folder of a node that is a
+/// member already. A seeded node calls this function at each start, before it opens any replica.
+///
+/// The caller holds the data folder's lock. The function uses the Raft port until it returns. While
+/// it waits, `status` and the log say for whom. It returns [`Outcome::Stopped`] once `stop` is true
+/// or closed.
+///
+/// # Errors
+/// [`BirthError`], whose message says how to fix the problem.
+pub async fn found(
+    settings: Settings,
+    status: &watch::Sender<String>,
+    mut stop: watch::Receiver<bool>,
+) -> Result<Outcome, BirthError> {
+    let (address, key) = (settings.raft_listen, Key::new(settings.secret.as_ref()));
+    // Bind first, so that a node that was started twice changes no file.
+    let listener = TcpListener::bind(address).await.map_err(|error| BirthError::Listen { address, error })?;
+    loop {
+        let opened = settings.clone();
+        let seed = blocking(move || Seed::open(Arc::new(OsFs), opened, Uuid::new_v4(), Uuid::new_v4())).await?;
+        let (answer, answers) = watch::channel(Arc::new(seed.answer()));
+        let rounds = Rounds { seeds: &settings.terms.seeds, key: &key, answer, status };
+        let ended = tokio::select! {
+            ended = rounds.run(seed, &mut stop) => ended?,
+            never = exchange::serve(&listener, &key, answers) => never,
+        };
+        match ended {
+            Some(outcome) => return Ok(outcome),
+            None => tracing::info!("the data folder or the mark has changed, and is read again"),
+        }
+    }
+}
+
+/// Records that the data folder has entered an existing cluster, by joining or by adoption, and
+/// writes the mark. Does nothing if the folder belongs to that cluster already. Blocks on the disk.
+///
+/// # Errors
+/// A file cannot be written, or the folder belongs to another cluster.
+pub fn enrol(home: &Home, cluster: &str, cluster_id: Uuid) -> Result<(), BirthError> {
+    seed::enrol(&OsFs, home, cluster, cluster_id, Uuid::new_v4())
+}
+
+/// Returns [`Outcome::Founder`] or [`Outcome::Member`] if the data folder belongs to a member. Does
+/// not check the mark, and changes nothing.
+///
+/// # Errors
+/// The birth file cannot be read.
+pub fn peek(data_dir: &Path) -> Result<Option<Outcome>, BirthError> {
+    Ok(StateFile::birth(data_dir).read(&OsFs)?.and_then(|state| match state.stage {
+        Stage::Born(record) => record.place_of(state.id).map(|place| Outcome::Founder { record, place }),
+        Stage::Enrolled { cluster_id, .. } => Some(Outcome::Member { cluster_id }),
+        Stage::Promised | Stage::Accepted(_) | Stage::Decided(_) => None,
+    }))
+}
+
+/// Returns the service with which a running node tells the seeds that its cluster lives.
+pub(crate) fn answers_of_running_node(config: &BrokerConfig, secret: Option<&Secret>) -> SideProtocol {
+    // The id only helps a copy of this folder to recognise itself. A config that lists its groups
+    // must start without a readable birth file.
+    let id = StateFile::birth(&config.data_dir).read(&OsFs).ok().flatten().map(|state| state.id);
+    let client = config.groups.first().map(|group| group.advertised());
+    let standing = Standing::Living { id, cluster: config.cluster.clone(), cluster_id: config.cluster_id, client };
+    let (answer, key) = (Arc::new(Answer { run: Uuid::new_v4(), standing }), Key::new(secret));
+    SideProtocol::new(QUESTION_MAGIC[0], move |stream| {
+        let (answer, key) = (Arc::clone(&answer), key.clone());
+        async move { exchange::reply(stream, &key, || answer).await }
+    })
+}
+
+/// The rounds of one opened node.
+struct Rounds<'a> {
+    seeds: &'a [String],
+    key: &'a Key,
+    /// The answer that the Raft port gives.
+    answer: watch::Sender<Arc<Answer>>,
+    status: &'a watch::Sender<String>,
+}
+
+impl Rounds<'_> {
+    /// Runs until the birth ends. Returns `None` if the node must be opened again.
+    async fn run(&self, mut seed: Seed, stop: &mut watch::Receiver<bool>) -> Result<Option<Outcome>, BirthError> {
+        let (mut pause, mut last_wait, mut changed) = (Duration::ZERO, None, Instant::now());
+        loop {
+            let next_round = async {
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+                self.ask_all(&seed).await
+            };
+            // A stop never interrupts a step, so no write outlasts the caller's lock.
+            let round = tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return Ok(Some(Outcome::Stopped)),
+                round = next_round => round,
+            };
+            let progress;
+            (progress, seed) = blocking(move || (seed.advance(&round), seed)).await;
+            match progress? {
+                Progress::Ended(outcome) => return Ok(Some(outcome)),
+                Progress::FilesChanged => return Ok(None),
+                Progress::Stepped => {
+                    self.answer.send_replace(Arc::new(seed.answer()));
+                    (pause, last_wait) = (Duration::ZERO, None);
+                }
+                Progress::Waits(wait) => {
+                    if last_wait.as_ref() != Some(&wait) {
+                        changed = Instant::now();
+                    }
+                    if !matches!(wait, Wait::Unconfirmed(_)) || changed.elapsed() >= CONFIRMATION_PATIENCE {
+                        self.tell(&wait);
+                    }
+                    (pause, last_wait) = ((changed.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX), Some(wait));
+                }
+            }
+        }
+    }
+
+    /// Asks the seeds at the same time.
+    async fn ask_all(&self, seed: &Seed) -> Vec<Result<Heard, Silence>> {
+        let mut round = vec![Err(Silence::NotAsked); self.seeds.len()];
+        let mut questions = JoinSet::new();
+        for (at, address) in self.seeds.iter().enumerate().filter(|(at, _)| seed.asks(*at)) {
+            let (address, key) = (address.clone(), self.key.clone());
+            questions.spawn(async move { (at, exchange::ask(&address, &key).await) });
+        }
+        let collect = async {
+            while let Some(asked) = questions.join_next().await {
+                let (at, result) = asked.expect("a question does not panic");
+                round[at] = result;
+            }
+        };
+        if seed.is_settled() {
+            let _ = timeout(TWIN_TIMEOUT, collect).await;
+        } else {
+            collect.await;
+        }
+        round
+    }
+
+    fn tell(&self, wait: &Wait) {
+        let sentence = wait.to_string();
+        if *self.status.borrow() != sentence {
+            match wait {
+                Wait::Silent(_) | Wait::Unconfirmed(_) => tracing::info!("this node waits: {sentence}"),
+                _ => tracing::warn!("this node waits: {sentence}"),
+            }
+            self.status.send_replace(sentence);
+        }
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("a step of the birth does not panic")
+}

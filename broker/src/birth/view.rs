@@ -1,0 +1,114 @@
+//! What one round of answers shows: who has answered, which seed this node is, and whether the
+//! seeds are fit to found a cluster together.
+
+use uuid::Uuid;
+
+use super::answer::{Heard, Round, Silence, Standing};
+use super::record::{Promise, Record};
+use super::settings::Settings;
+use super::wait::Wait;
+
+/// Maximum difference between the clocks of two founders. A cluster stamps its first messages and
+/// timers with these clocks, and cannot take a time back.
+const CLOCK_SPREAD_MAX_MS: u64 = 5 * 60_000;
+
+/// One node's view after a round.
+pub(super) struct View<'a> {
+    pub(super) settings: &'a Settings,
+    /// Id of this process.
+    pub(super) run: Uuid,
+    pub(super) round: &'a Round,
+}
+
+impl View<'_> {
+    /// Checks that the founders are different nodes whose clocks agree.
+    pub(super) fn check_founders(&self, record: &Record, all: &[&Heard]) -> Result<(), Wait> {
+        let (seeds, promises) = (&record.terms.seeds, &record.promises);
+        for (a, b) in pairs(promises.len()) {
+            if promises[a].id == promises[b].id {
+                return Err(Wait::SameFolder(self.seed(a), self.seed(b)));
+            }
+            if promises[a].name == promises[b].name {
+                return Err(Wait::SameName(self.seed(a), self.seed(b), promises[a].name.clone()));
+            }
+            let clients = |at: usize| promises[at].clients.iter().map(move |client| client.at(&seeds[at]));
+            if let Some(address) = clients(a).find(|ours| clients(b).any(|theirs| theirs == *ours)) {
+                return Err(Wait::SameClientAddress(self.seed(a), self.seed(b), address));
+            }
+        }
+        self.check_clocks(promises, all)
+    }
+
+    fn check_clocks(&self, promises: &[Promise], all: &[&Heard]) -> Result<(), Wait> {
+        let mut clocks: Vec<(i64, usize)> = all.iter().map(|heard| heard.clock_ahead_ms).zip(0..).collect();
+        clocks.sort_unstable();
+        let (first, median, last) = (clocks[0], clocks[clocks.len() / 2], clocks[clocks.len() - 1]);
+        if last.0.abs_diff(first.0) <= CLOCK_SPREAD_MAX_MS {
+            return Ok(());
+        }
+        // Blame the clock that is farthest from the median, so that all nodes name the same seed.
+        let is_ahead = last.0.abs_diff(median.0) > median.0.abs_diff(first.0);
+        let (wrong, others) = if is_ahead { (last, &clocks[..clocks.len() - 1]) } else { (first, &clocks[1..]) };
+        let other = others.iter().min_by_key(|(_, at)| *at).expect("two clocks differ");
+        let minutes = wrong.0.abs_diff(other.0).saturating_add(30_000) / 60_000;
+        Err(Wait::Clock {
+            seed: self.seed(wrong.1),
+            name: promises[wrong.1].name.clone(),
+            amount: if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", (minutes + 30) / 60) },
+            direction: if is_ahead { "ahead of" } else { "behind" },
+            other: self.seed(other.1),
+        })
+    }
+
+    /// Returns the answers of all seeds, if each seed has answered and is a process of its own.
+    pub(super) fn all_seeds(&self) -> Result<Vec<&Heard>, Wait> {
+        let silent = self.round.iter().enumerate().filter_map(|(at, it)| Some((self.seed(at), it.clone().err()?)));
+        let silent: Vec<(String, Silence)> = silent.collect();
+        if !silent.is_empty() {
+            return Err(Wait::Silent(silent));
+        }
+        let all: Vec<&Heard> = self.round.iter().flatten().collect();
+        match pairs(all.len()).find(|(a, b)| all[*a].answer.run == all[*b].answer.run) {
+            Some((a, b)) => Err(Wait::OneNode(self.seed(a), self.seed(b))),
+            None => Ok(all),
+        }
+    }
+
+    /// Returns the first position in `seeds` at which this process has answered.
+    pub(super) fn found_at(&self) -> Option<usize> {
+        self.heard().find(|(_, heard)| heard.answer.run == self.run).map(|(at, _)| at)
+    }
+
+    /// Returns the position, the cluster's name and the cluster's id of each living seed.
+    pub(super) fn living(&self) -> impl Iterator<Item = (usize, &str, Uuid)> {
+        self.answers().filter_map(|(at, standing)| match standing {
+            Standing::Living { cluster, cluster_id, .. } => Some((at, cluster.as_str(), *cluster_id)),
+            _ => None,
+        })
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = (usize, &Standing)> {
+        self.heard().filter(|(_, heard)| heard.answer.run != self.run).map(|(at, heard)| (at, &heard.answer.standing))
+    }
+
+    pub(super) fn answers(&self) -> impl Iterator<Item = (usize, &Standing)> {
+        self.heard().map(|(at, heard)| (at, &heard.answer.standing))
+    }
+
+    pub(super) fn heard(&self) -> impl Iterator<Item = (usize, &Heard)> {
+        self.round.iter().enumerate().filter_map(|(at, result)| Some((at, result.as_ref().ok()?)))
+    }
+
+    pub(super) fn standing(&self, at: usize) -> Option<&Standing> {
+        self.round[at].as_ref().ok().map(|heard| &heard.answer.standing)
+    }
+
+    pub(super) fn seed(&self, at: usize) -> String {
+        self.settings.terms.seeds[at].clone()
+    }
+}
+
+/// Returns each pair of positions below `count` once.
+fn pairs(count: usize) -> impl Iterator<Item = (usize, usize)> {
+    (0..count).flat_map(move |a| (a + 1..count).map(move |b| (a, b)))
+}
