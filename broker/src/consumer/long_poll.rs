@@ -202,6 +202,20 @@ impl<P> ParkedRequests<P> {
         self.wake_tickets(|inner| inner.waiting(queue, Some(Arc::clone(group)), wanted).take(max).collect(), mark)
     }
 
+    /// Wakes one request of a consumer group for which `wanted` holds, whatever queue the request
+    /// waits for. The search takes a step for each queue with waiting requests.
+    pub(crate) fn wake_one_rival(&self, group: &Arc<str>, wanted: impl Fn(&P) -> bool) {
+        let find = |inner: &Inner<P>| {
+            let next = |queue: &QueueKey| {
+                let after = QueueKey { queue_id: queue.queue_id.checked_add(1)?, ..*queue };
+                inner.by_queue.range((after, None, 0)..).next().map(|(queue, ..)| *queue)
+            };
+            let queues = std::iter::successors(inner.by_queue.first().map(|(queue, ..)| *queue), next);
+            queues.flat_map(|queue| inner.waiting(queue, Some(Arc::clone(group)), &wanted)).take(1).collect()
+        };
+        self.wake_tickets(find, |_| {});
+    }
+
     /// Returns the consumer groups whose parked requests compete for the messages of a queue.
     pub fn rival_groups(&self, queue: QueueKey) -> Vec<Arc<str>> {
         let inner = self.inner.lock();

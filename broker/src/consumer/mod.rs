@@ -12,6 +12,7 @@ mod pop_wake;
 pub mod producers;
 pub mod requesters;
 pub mod reset_notices;
+pub(crate) mod retry_index;
 pub mod sender;
 pub(crate) mod stuck_messages;
 pub(crate) mod turns;

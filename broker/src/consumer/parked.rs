@@ -68,6 +68,8 @@ pub struct ParkedPop {
     pub(crate) tells: bool,
     /// Whether the consumer is a gRPC client.
     pub(crate) is_grpc: bool,
+    /// Whether the pop also takes its topic's messages from the consumer group's retry topic.
+    pub(crate) reads_retries: bool,
     pub(crate) filter: Arc<Filter>,
     pub(crate) responder: Responder,
     pub(crate) until: Instant,
@@ -87,8 +89,9 @@ impl ParkedPop {
         let hold = Duration::from_millis(u64::try_from(pop.poll_ms).unwrap_or(0)).min(most);
         let until = Instant::now() + if responder.is_oneway() { Duration::ZERO } else { hold };
         let is_grpc = request.ext.get(field::GRPC_CONSUMER).is_some();
+        let reads_retries = is_grpc && request.ext.get(field::WITH_RETRIES).is_some();
         let filter = Arc::new(Filter::Tags(TagFilter::All));
-        Self { pop, tells, is_grpc, filter, responder, until, woken_for: None }
+        Self { pop, tells, is_grpc, reads_retries, filter, responder, until, woken_for: None }
     }
 
     /// Whether any of the new messages may match this pop's filter.

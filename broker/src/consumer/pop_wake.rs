@@ -4,6 +4,7 @@
 //! it wakes the next one.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ledgermq_protocol::remoting::headers::pop::ANY_QUEUE;
 
@@ -42,6 +43,12 @@ impl ParkedRequests<ParkedPop> {
         if let Some(key) = woken_for {
             self.wake_takers(&key, 1, |_| true);
         }
+    }
+
+    /// Wakes one pop of a gRPC consumer, which then takes in the new messages of its consumer
+    /// group's retry topic.
+    pub(crate) fn wake_retry_reader(&self, group: &Arc<str>) {
+        self.wake_one_rival(group, |parked| parked.reads_retries);
     }
 
     fn wake_notifications(&self, topic: &TopicKey, queue: u32, wanted: impl Fn(&ParkedPop) -> bool) {

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::pop::ANY_QUEUE;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -123,8 +124,12 @@ impl ApplyObserver for Waker {
             self.topics_changed.send_replace(round.applied.index);
         }
         // Report new messages only for queues on which a pull or pop may be waiting, to avoid
-        // waking a thread needlessly.
-        round.queues.retain(|advance| self.pulls.may_wait(key_of(advance)) || pops_may_wait(&self.pops, advance));
+        // waking a thread needlessly. A pop of any topic may be waiting for a retry message.
+        round.queues.retain(|advance| {
+            self.pulls.may_wait(key_of(advance))
+                || pops_may_wait(&self.pops, advance)
+                || names::is_retry_topic(advance.topic.name())
+        });
         if !round.queues.is_empty() || !round.dropped.is_empty() || !round.resets.is_empty() || round.is_snapshot {
             self.mailbox.post(round);
         }

@@ -136,14 +136,15 @@ async fn change(
     } else {
         asked_ms
     };
-    let answer = group.ask(call, change_request(group, of, old.pop, invisible_ms)).await?;
+    let answer = group.ask(call, change_request(group, of, old, invisible_ms)).await?;
     let changed = answer.command.header::<ChangeInvisibleTimeResponse>();
     let popped_ms = changed.map_err(|error| Failure::internal(error.to_string()))?.popped_ms.unsigned_abs();
     let new = Receipt { pop: PopReceipt { popped_ms, expiry_ms: Some(popped_ms + invisible_ms), ..old.pop }, ..old };
     Ok(pb::ChangeInvisibleDurationResponse { status: Some(pb::Status::ok()), receipt_handle: new.seal(handles, of) })
 }
 
-fn change_request(group: &LocalGroup, of: Subscription<'_>, old: PopReceipt, invisible_ms: u64) -> RemotingCommand {
+fn change_request(group: &LocalGroup, of: Subscription<'_>, old: Receipt, invisible_ms: u64) -> RemotingCommand {
+    let (topic, old) = (of.stored_in(old.is_retry).into_owned(), old.pop);
     let (queue_id, offset) = (old.queue as i32, old.offset as i64);
     let receipt = RemotingReceipt {
         first_offset: offset,
@@ -157,7 +158,7 @@ fn change_request(group: &LocalGroup, of: Subscription<'_>, old: PopReceipt, inv
     let mut request =
         RemotingCommand::request(RequestCode::CHANGE_MESSAGE_INVISIBLETIME, 0).with_header(&ChangeInvisibleTime {
             consumer_group: of.group.to_owned(),
-            topic: of.topic.to_owned(),
+            topic,
             queue_id,
             offset,
             receipt: receipt.to_string(),

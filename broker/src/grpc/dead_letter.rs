@@ -11,6 +11,7 @@ use super::failure::Failure;
 use super::gateway::Gateway;
 use super::handle::group_of;
 use super::receipt::{Receipt, Subscription};
+use crate::handler::receipts::Receipts;
 use crate::replica::handles::Kind;
 
 /// Moves a message to its consumer group's dead-letter topic.
@@ -27,7 +28,8 @@ pub(super) async fn forward_message_to_dead_letter_queue(
     let response = match gateway.group(broker) {
         Some(group) => {
             let receipt = Receipt::open(group.handles().await?, of, &request.receipt_handle)?;
-            match group.ask(call, of.request(code::LEDGER_DEAD_LETTER, vec![receipt.pop], 0)).await {
+            let receipts = Receipts { receipts: vec![receipt.pop], invisible_ms: 0 };
+            match group.ask(call, of.request(code::LEDGER_DEAD_LETTER, receipt.is_retry, &receipts)).await {
                 Err(failure) if failure.code != Code::TopicNotFound => return Err(failure),
                 _ => pb::ForwardMessageToDeadLetterQueueResponse { status: Some(pb::Status::ok()) },
             }

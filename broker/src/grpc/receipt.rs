@@ -3,10 +3,16 @@
 //! ```text
 //! payload:  queue  queue offset  pop time  expiry, or 0 if the node renews it  delivery attempt
 //! ```
+//! The payload begins with `r` if the message is in the consumer group's retry topic.
+//!
 //! A receipt handle's MAC also covers the topic and the consumer group, so the handle is invalid
 //! for any other topic or group.
 
+use std::borrow::Cow;
+
+use bytes::Bytes;
 use ledgermq_grpc::pb::{self, Code};
+use ledgermq_protocol::names::retry_topic;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 
 use super::call::Call;
@@ -18,6 +24,10 @@ use crate::replica::handles::{Handles, Kind};
 
 /// Longest invisible time in ms that a gRPC consumer may ask for: 12 hours, as in RocketMQ.
 pub(super) const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1_000;
+
+/// The start of the payload for a retry message. An older node refuses such a payload, instead of
+/// mistaking it for a message of the first topic.
+const RETRY_MARK: &str = "r";
 
 /// The consumer group and the topic of a call.
 #[derive(Debug, Clone, Copy)]
@@ -35,9 +45,14 @@ impl<'a> Subscription<'a> {
         Ok(Self { topic: names::topic(topic)?, group: names::group(group)? })
     }
 
-    /// Builds a request about receipts of this consumer group and topic.
-    pub(super) fn request(self, code: i32, receipts: Vec<PopReceipt>, invisible_ms: u64) -> RemotingCommand {
-        Receipts { receipts, invisible_ms }.request(code, self.group, self.topic)
+    /// Returns the topic that stores a delivered message.
+    pub(super) fn stored_in(self, is_retry: bool) -> Cow<'a, str> {
+        if is_retry { retry_topic(self.group).into() } else { self.topic.into() }
+    }
+
+    /// Builds a request about receipts of this consumer group, in this topic or in the retry topic.
+    pub(super) fn request(self, code: i32, is_retry: bool, receipts: &Receipts) -> RemotingCommand {
+        receipts.request(code, self.group, &self.stored_in(is_retry))
     }
 }
 
@@ -47,6 +62,8 @@ pub(super) struct Receipt {
     pub(super) pop: PopReceipt,
     /// Number of the delivery, counted from 1.
     pub(super) attempt: u32,
+    /// Whether the message is stored in the consumer group's retry topic.
+    pub(super) is_retry: bool,
 }
 
 impl Receipt {
@@ -58,7 +75,8 @@ impl Receipt {
     /// Encodes and signs this receipt, and returns the receipt handle for the consumer.
     pub(super) fn seal(&self, handles: &Handles, of: Subscription<'_>) -> String {
         let PopReceipt { queue, offset, popped_ms, expiry_ms } = self.pop;
-        let payload = format!("{queue}-{offset}-{popped_ms}-{}-{}", expiry_ms.unwrap_or(0), self.attempt);
+        let mark = if self.is_retry { RETRY_MARK } else { "" };
+        let payload = format!("{mark}{queue}-{offset}-{popped_ms}-{}-{}", expiry_ms.unwrap_or(0), self.attempt);
         handles.seal(Kind::Receipt, &[of.topic, of.group], &payload)
     }
 
@@ -73,19 +91,22 @@ impl Receipt {
     }
 
     fn parse(payload: &str) -> Option<Self> {
-        let mut words = payload.split('-');
+        let unmarked = payload.strip_prefix(RETRY_MARK);
+        let mut words = unmarked.unwrap_or(payload).split('-');
         let mut number = || words.next()?.parse::<u64>().ok();
         let (queue, offset, popped_ms) = (number()?.try_into().ok()?, number()?, number()?);
         let expiry_ms = Some(number()?).filter(|ms| *ms != 0);
-        Some(Self { pop: PopReceipt { queue, offset, popped_ms, expiry_ms }, attempt: number()?.try_into().ok()? })
+        let pop = PopReceipt { queue, offset, popped_ms, expiry_ms };
+        Some(Self { pop, attempt: number()?.try_into().ok()?, is_retry: unmarked.is_some() })
     }
 }
 
-/// Sends the receipts in `receipt_handles` to the leader, in one request with the code `code`.
-/// Returns the validity of each handle, or the failure for a forged handle.
+/// Sends the receipts in `receipt_handles` to the leader, in a request with the code `code`. Retry
+/// messages get a request of their own. Returns the validity of each handle, or the failure for a
+/// forged handle.
 ///
 /// # Errors
-/// Fails only if the whole request to the leader fails.
+/// Fails only if a whole request to the leader fails.
 pub(super) async fn present(
     (group, call): (&LocalGroup, &Call),
     of: Subscription<'_>,
@@ -94,11 +115,20 @@ pub(super) async fn present(
 ) -> Result<Vec<Result<Validity, Failure>>, Failure> {
     let handles = group.handles().await?;
     let opened: Vec<_> = receipt_handles.iter().map(|handle| Receipt::open(handles, of, handle.as_ref())).collect();
-    let receipts = opened.iter().flatten().map(|receipt| receipt.pop).collect();
-    let answer = group.ask(call, of.request(code, receipts, invisible_ms)).await?.body();
-    let mut validities = answer.iter().copied().filter_map(Validity::of_byte);
+    let mut answers = [Bytes::new(), Bytes::new()];
+    for is_retry in [false, true] {
+        let alike = opened.iter().flatten().filter(|receipt| receipt.is_retry == is_retry);
+        let receipts = Receipts { receipts: alike.map(|receipt| receipt.pop).collect(), invisible_ms };
+        // The first request is sent even without receipts, because it checks the caller's right on
+        // the topic.
+        if !is_retry || !receipts.receipts.is_empty() {
+            answers[usize::from(is_retry)] = group.ask(call, of.request(code, is_retry, &receipts)).await?.body();
+        }
+    }
+    let mut validities = answers.each_ref().map(|answer| answer.iter().copied().filter_map(Validity::of_byte));
     let missing = || Failure::internal("the leader's response lacks a receipt, try again");
-    Ok(opened.into_iter().map(|opened| opened.and_then(|_| validities.next().ok_or_else(missing))).collect())
+    let mut validity_of = |receipt: Receipt| validities[usize::from(receipt.is_retry)].next().ok_or_else(missing);
+    Ok(opened.into_iter().map(|opened| opened.and_then(&mut validity_of)).collect())
 }
 
 /// Returns the failure for a receipt that has expired or was replaced, with RocketMQ's text.
@@ -142,8 +172,13 @@ mod tests {
     #[test]
     fn a_receipt_keeps_its_form() {
         let (handles, of) = (Handles::new("broker-a", &[7; 32]), Subscription { group: "g", topic: "T" });
-        for (expiry_ms, start) in [(Some(900), "broker-a:3-41-500-900-2:"), (None, "broker-a:3-41-500-0-2:")] {
-            let receipt = Receipt { pop: PopReceipt { queue: 3, offset: 41, popped_ms: 500, expiry_ms }, attempt: 2 };
+        for (expiry_ms, is_retry, start) in [
+            (Some(900), false, "broker-a:3-41-500-900-2:"),
+            (None, false, "broker-a:3-41-500-0-2:"),
+            (None, true, "broker-a:r3-41-500-0-2:"),
+        ] {
+            let pop = PopReceipt { queue: 3, offset: 41, popped_ms: 500, expiry_ms };
+            let receipt = Receipt { pop, attempt: 2, is_retry };
             let handle = receipt.seal(&handles, of);
             assert!(handle.starts_with(start), "{handle}");
             assert_eq!(Receipt::open(&handles, of, &handle), Ok(receipt));

@@ -15,6 +15,7 @@ use ledgermq_grpc::pb::{self, Code};
 use ledgermq_grpc::time::{duration, duration_ms, timestamp};
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::heartbeat::{TYPE_SQL92, TYPE_TAG};
+use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::{ANY_QUEUE, INIT_LAST, MESSAGES_MAX, PopMessage, PopMessageResponse};
 use ledgermq_protocol::remoting::request_code::RequestCode;
@@ -160,17 +161,20 @@ async fn pop(
     let popped = answer.command.header::<PopMessageResponse>().map_err(|error| Failure::internal(error.to_string()))?;
     let popped_ms = popped.popped_ms.unsigned_abs();
     let expiry_ms = (!request.auto_renew).then_some(popped_ms + invisible_ms);
+    let records = delivery::records(answer.slices);
+    // All messages of a response come from the same topic.
+    let first = records.first().and_then(|record| RecordRef::decode(record).ok());
+    let is_retry = first.is_some_and(|first| first.topic() != of.topic);
     let message_of = |record| {
         let mut message = delivery::stored(record, topic_of(request).cloned().unwrap_or_default())?;
         let system = message.system_properties.get_or_insert_default();
         let (queue, offset) = (system.queue_id.unsigned_abs(), system.queue_offset().unsigned_abs());
         let attempt = system.delivery_attempt().unsigned_abs();
-        let receipt = Receipt { pop: PopReceipt { queue, offset, popped_ms, expiry_ms }, attempt };
+        let receipt = Receipt { pop: PopReceipt { queue, offset, popped_ms, expiry_ms }, attempt, is_retry };
         system.receipt_handle = Some(receipt.seal(handles, of));
         system.invisible_duration = Some(duration(popped.invisible_ms));
         Ok(message)
     };
-    let records = delivery::records(answer.slices);
     Ok(framed(pb::Status::ok(), records.iter().map(message_of).collect::<Result<_, Failure>>()?))
 }
 
@@ -199,7 +203,8 @@ fn pop_request(
         order: None,
         attempt_id: request.attempt_id.clone(),
     };
-    Ok(RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop).with_ext(field::GRPC_CONSUMER, "true"))
+    let request = RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop);
+    Ok(request.with_ext(field::GRPC_CONSUMER, "true").with_ext(field::WITH_RETRIES, "true"))
 }
 
 /// Returns the type and the text of a filter, as Remoting names them.

@@ -41,6 +41,7 @@ pub(crate) mod permission;
 pub mod pop;
 mod pop_look;
 pub(crate) mod pop_moves;
+pub(crate) mod pop_retries;
 pub mod prune;
 pub mod pull;
 pub mod query_message;

@@ -64,6 +64,7 @@ async fn found(
         attempt: 0,
         tries_max: u32::MAX,
         only_again: false,
+        retried_topic: None,
         account: Some(Arc::clone(&responder.connection().answers)),
     });
     let (mut messages, mut bytes, mut rest) = (Vec::new(), 0, 0);

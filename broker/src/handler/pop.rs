@@ -6,8 +6,9 @@
 //!   delivered too often: moved to %DLQ%group (pop_moves)
 //!   no message: parked in consumer/long_poll until one is available or the pop times out
 //! ```
-//! Messages stay in their queue: there is no retry topic and no checkpoint. A redelivered message
-//! shows its number of attempts, but the log keeps it as it was sent. Only the leader serves pops.
+//! Messages stay in their queue: a pop writes no retry message and no checkpoint. A redelivered
+//! message shows its number of attempts, but the log keeps it as it was sent. Only the leader serves
+//! pops.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +30,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use super::parse::header;
 use super::permission::require_still_sub;
 use super::pop_look::{BYTES_MAX, Glance, PopQuery, QueueFindings, look};
-use super::pop_moves;
+use super::{pop_moves, pop_retries};
 use crate::command::{Command, HandOut, INVISIBLE_MS_MAX, POPPED_QUEUES_MAX, PopMessages, RenewPops};
 use crate::connection::answer_budget::AnswerAccount;
 use crate::connection::responder::Responder;
@@ -114,13 +115,12 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
                 return parked.responder.refuse(refusal.code, refusal.remark);
             }
         };
-        let taken = match parked.tells {
-            true => Ok(if has_something(&replica, &asked, true) { PopOutcome::Something } else { PopOutcome::Nothing }),
-            false => take(&replica, &asked, &parked).await,
-        };
+        let taken = attempt(&replica, &asked, &parked).await;
         let leaves_message = |key: &GroupQueue| {
             let is_served = match &taken {
-                Ok(PopOutcome::Messages(handed)) => handed.popped.iter().any(|of| of.queue_id == key.queue),
+                Ok(PopOutcome::Messages(handed)) => {
+                    *handed.asked.topic.key() == key.topic && handed.popped.iter().any(|of| of.queue_id == key.queue)
+                }
                 // The pop found no message. Until its long poll expires, it keeps waiting and will
                 // try again itself.
                 Ok(PopOutcome::Nothing) => parked.until > Instant::now(),
@@ -138,9 +138,9 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
                 // responses too.
                 let _turn = connection.answer_turn().await;
                 if parked.is_grpc && connection.has_ended() {
-                    return handed.give_back(&replica, &asked);
+                    return handed.give_back(&replica);
                 }
-                return handed.answer(&replica, &asked, parked);
+                return handed.answer(&replica, parked);
             }
             Ok(PopOutcome::Nothing) => {}
             Ok(PopOutcome::Something) => {
@@ -161,6 +161,44 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
             Some(again) => parked = again,
             None => return,
         }
+    }
+}
+
+/// Makes one attempt to serve a pop or a NOTIFICATION. Retry messages come first, because they are
+/// older than the topic's unread messages.
+async fn attempt(
+    replica: &Arc<Replica>,
+    asked: &Arc<PopQuery>,
+    parked: &ParkedPop,
+) -> Result<PopOutcome, Outcome<Answer>> {
+    if let Some(retries) = pending_retries(replica, asked, parked.reads_retries) {
+        // Boxing this rare work keeps the task of every other pop small.
+        let outcome = Box::pin(take_retries(replica, retries, parked)).await?;
+        if matches!(outcome, PopOutcome::Messages(_) | PopOutcome::Something) {
+            return Ok(outcome);
+        }
+    }
+    match parked.tells {
+        true => Ok(if has_something(replica, asked, true) { PopOutcome::Something } else { PopOutcome::Nothing }),
+        false => take(replica, asked, parked).await,
+    }
+}
+
+fn pending_retries(replica: &Replica, asked: &PopQuery, reads_retries: bool) -> Option<Arc<PopQuery>> {
+    reads_retries.then(|| pop_retries::pending(replica, asked)).flatten().map(Arc::new)
+}
+
+async fn take_retries(
+    replica: &Arc<Replica>,
+    retries: Arc<PopQuery>,
+    parked: &ParkedPop,
+) -> Result<PopOutcome, Outcome<Answer>> {
+    settle(replica, &retries.group).await;
+    pop_retries::prepare(replica, &retries).await?;
+    match has_something(replica, &retries, true) {
+        true if parked.tells => Ok(PopOutcome::Something),
+        true => take(replica, &retries, parked).await,
+        false => Ok(PopOutcome::Nothing),
     }
 }
 
@@ -220,6 +258,7 @@ fn check(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<PopQuery, Refusal
         attempt: pop.attempt_id.as_deref().map_or(0, hash_attempt_id),
         tries_max: tries_max(group.map_or(JAVA_TRIES as i32, |group| group.retry_max_times), parked.is_grpc),
         only_again: false,
+        retried_topic: None,
         account: Some(Arc::clone(&parked.responder.connection().answers)),
     })
 }
@@ -352,6 +391,8 @@ fn has_something(replica: &Replica, asked: &PopQuery, tells: bool) -> bool {
 
 /// The messages that one pop got once its log entry was applied.
 struct Delivery {
+    /// The query that selected the messages.
+    asked: Arc<PopQuery>,
     /// The message records, each in one or two byte slices.
     slices: Vec<Bytes>,
     popped: Vec<Popped>,
@@ -364,7 +405,7 @@ struct Delivery {
 /// Then releases the queues' pop locks.
 async fn hand_out(
     replica: &Arc<Replica>,
-    asked: &PopQuery,
+    asked: &Arc<PopQuery>,
     parked: &ParkedPop,
     found: Vec<(GroupQueue, QueueTurn, QueueFindings)>,
 ) -> Result<Delivery, Outcome<Answer>> {
@@ -388,7 +429,8 @@ async fn hand_out(
         let remark = "the pop is committed but not applied yet: its messages will be redelivered later";
         return Err(refused(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)));
     }
-    let mut handed = Delivery { slices: Vec::new(), popped: Vec::new(), popped_ms: 0, rest: 0 };
+    let mut handed =
+        Delivery { asked: Arc::clone(asked), slices: Vec::new(), popped: Vec::new(), popped_ms: 0, rest: 0 };
     for (key, _turn, found) in found {
         handed.rest += asked.topic.next_offset(key.queue).saturating_sub(found.to);
         handed.add(replica, &parked.responder.connection().answers, index, &key, found).map_err(refused)?;
@@ -420,7 +462,7 @@ impl Delivery {
             // the Java client would see too many attempts, and acknowledge the messages without
             // calling the application.
             let afresh = names::is_dlq_topic(&key.topic.name);
-            let (pieces, times) = shown(account, record, afresh, held.times - 1)?;
+            let (pieces, times) = shown(account, record, afresh, self.asked.deliveries(&held).saturating_sub(1))?;
             messages.push((offset, times));
             self.slices.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
         }
@@ -431,7 +473,8 @@ impl Delivery {
     }
 
     /// Shortens the invisible time of the messages, because their consumer has cancelled its call.
-    fn give_back(self, replica: &Replica, asked: &PopQuery) {
+    fn give_back(self, replica: &Replica) {
+        let asked = &self.asked;
         let hand_out = |queue, offset| HandOut {
             group: asked.group.to_string(),
             topic: asked.topic.name().to_string(),
@@ -445,7 +488,8 @@ impl Delivery {
         drop(replica.log.propose(Command::RenewPops(RenewPops { hand_outs, at_ms: 0, invisible_ms: GIVEN_BACK_MS })));
     }
 
-    fn answer(self, replica: &Replica, asked: &PopQuery, parked: ParkedPop) {
+    fn answer(self, replica: &Replica, parked: ParkedPop) {
+        let asked = &self.asked;
         let messages = self.popped.iter().map(|of| of.messages.len() as u64).sum();
         let bytes = self.slices.iter().map(|piece| piece.len() as u64).sum();
         let batch = Batch { messages, bytes, pulled_to: None };
@@ -527,7 +571,7 @@ fn park(replica: &Arc<Replica>, asked: &PopQuery, mut parked: ParkedPop) -> Opti
     }
     let key = QueueKey { incarnation: asked.topic.incarnation(), queue_id: parked.pop.queue_id };
     let connection = Arc::clone(parked.responder.connection());
-    let tells = parked.tells;
+    let (tells, reads_retries) = (parked.tells, parked.reads_retries);
     // A message wakes only one of a group's waiting gRPC consumers. A follower sends one
     // NOTIFICATION for each waiting consumer. Waking them all would make every message cost three
     // requests for each idle consumer.
@@ -540,6 +584,7 @@ fn park(replica: &Arc<Replica>, asked: &PopQuery, mut parked: ParkedPop) -> Opti
     let has_missed = || {
         !asked.member_filters.is_empty()
             || has_something(replica, asked, tells)
+            || pending_retries(replica, asked, reads_retries).is_some()
             || is_gone(replica, &asked.topic)
             || !replica.serves()
     };

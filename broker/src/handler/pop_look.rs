@@ -11,7 +11,7 @@ use ledgermq_protocol::message::record::{QUEUE_OFFSET_AT, RecordRef};
 use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::names;
 
-use crate::command::{MESSAGE_TYPE, PoppedQueue};
+use crate::command::{MESSAGE_TYPE, POPPED_MESSAGES_MAX, PoppedQueue};
 use crate::connection::answer_budget::AnswerAccount;
 use crate::filter::Filter;
 use crate::reading::checks::is_young;
@@ -21,7 +21,7 @@ use crate::reading::lane::pop_turn;
 use crate::reading::queue::{BYTES_DEFAULT, Read, ReadRequest, ReadScope, read};
 use crate::replica::Replica;
 use crate::stamp::{HANDED_OUT_MAX, Refusal};
-use crate::tables::{GroupQueue, HandedOutMessage, Tables, Topic};
+use crate::tables::{GroupQueue, HandedOutMessage, QueuePops, Tables, Topic};
 
 /// Maximum number of popped, unacknowledged messages per group and queue. Without it, a group that
 /// never acknowledges would exhaust the memory of all replicas.
@@ -32,7 +32,7 @@ const HANDED_OUT_PER_QUEUE_MAX: usize = 16_384;
 pub(super) const BYTES_MAX: usize = BYTES_DEFAULT;
 
 /// The validated parameters of a pop or peek.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct PopQuery {
     pub(super) group: Arc<str>,
     pub(super) topic: Arc<Topic>,
@@ -57,6 +57,9 @@ pub(super) struct PopQuery {
     pub(super) tries_max: u32,
     /// Whether to select only redeliveries and no new messages.
     pub(super) only_again: bool,
+    /// Set if `topic` is the retry topic, and only the messages of this first topic are wanted
+    /// ([`super::pop_retries`]).
+    pub(super) retried_topic: Option<Arc<str>>,
     /// The memory budget for responses, to which messages read from disk are charged. `None` if the
     /// broker reads them for its own use.
     pub(super) account: Option<Arc<AnswerAccount>>,
@@ -155,8 +158,29 @@ impl PopQuery {
         self.position(tables, queue).max(self.topic.min_offset(queue)) < self.topic.next_offset(queue)
     }
 
+    /// Returns a pop of a queue's next unread messages, whatever the filter. Returns `None` if
+    /// there are none, or too many popped messages are unacknowledged.
+    pub(super) fn unread(&self, replica: &Replica, queue: u32) -> Option<PoppedQueue> {
+        let from = self.position(replica.tables(), queue);
+        let (first, next) = (from.max(self.topic.min_offset(queue)), self.topic.next_offset(queue));
+        if first >= next {
+            return None;
+        }
+        let key = self.key(queue);
+        let left = replica.tables().with_pops(|pops| room(pops.queue(&key).map_or(0, QueuePops::len), pops.len()));
+        let to = next.min(first + left.min(POPPED_MESSAGES_MAX) as u64);
+        (first < to).then(|| PoppedQueue { queue, again: Vec::new(), from, to, fresh: (first..to).collect() })
+    }
+
+    /// Returns how often a popped message has been delivered. The intake of a retry message is a
+    /// pop, but no delivery.
+    pub(super) fn deliveries(&self, handed: &HandedOutMessage) -> u32 {
+        handed.times.saturating_sub(self.retried_topic.is_some().into())
+    }
+
     fn held(&self, replica: &Replica, queue: u32, now_ms: u64) -> HandOuts {
         let key = self.key(queue);
+        let retries = self.retried_topic.as_ref().map(|topic| (topic, replica.clients.retries.get(&key)));
         let stuck = replica.clients.stuck.of(&key, now_ms);
         let can_leave = |(offset, _): &(u64, &HandedOutMessage)| !stuck.contains(offset);
         replica.tables().with_pops(|pops| {
@@ -164,9 +188,15 @@ impl PopQuery {
                 return HandOuts { left: room(0, pops.len()), ..HandOuts::default() };
             };
             let mine = |held: &HandedOutMessage| self.attempt != 0 && held.attempt == self.attempt;
-            let (held, is_all) = match self.ordered {
-                true => self.sorted(all.iter().filter(can_leave), now_ms),
-                false => self.sorted(all.visible(now_ms).filter(can_leave), now_ms),
+            let (held, is_all) = match &retries {
+                Some((topic, index)) => {
+                    let offsets = index.iter().flat_map(|index| index.offsets(topic));
+                    let of_topic = offsets.filter_map(|offset| Some((offset, all.get(offset)?)));
+                    let due = of_topic.filter(|(_, held)| self.ordered || held.visible_ms <= now_ms);
+                    self.sorted(due.filter(can_leave), now_ms)
+                }
+                None if self.ordered => self.sorted(all.iter().filter(can_leave), now_ms),
+                None => self.sorted(all.visible(now_ms).filter(can_leave), now_ms),
             };
             // An ordered pop gets new messages only if all due redeliveries fit into its response.
             let none_new = self.only_again || self.ordered && !is_all;
@@ -186,7 +216,7 @@ impl PopQuery {
             // A popped message that is still invisible is selected only when a client repeats a pop
             // whose response was lost. That is not another delivery attempt, so it cannot make a
             // dead letter.
-            let is_dead = handed.times >= self.tries_max && handed.visible_ms <= now_ms;
+            let is_dead = self.deliveries(handed) >= self.tries_max && handed.visible_ms <= now_ms;
             let list = if is_dead { &mut held.dead } else { &mut held.again };
             if list.len() < self.messages_max {
                 list.push((offset, *handed));
@@ -429,6 +459,7 @@ mod tests {
             attempt: 0,
             tries_max: 1,
             only_again: false,
+            retried_topic: None,
             account: None,
         };
         let (group, topic, incarnation) = (asked.group.to_string(), "A".to_owned(), asked.topic.incarnation());

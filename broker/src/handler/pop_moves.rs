@@ -13,6 +13,7 @@ use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::pop_look::{PopQuery, look};
+use super::pop_retries::is_own_retry_queue;
 use super::send_back::{copy_to, retry_target};
 use super::send_target::Target;
 use crate::command::HandOut;
@@ -61,7 +62,9 @@ async fn move_all(
             stuck.push(offset);
             continue;
         }
-        match copy(replica, key, &record, held.times, to).await {
+        // The intake of a retry message is a pop, but no delivery.
+        let times = held.times.saturating_sub(is_own_retry_queue(key).into());
+        match copy(replica, key, &record, times, to).await {
             Ok(()) => moved.push(HandOut {
                 group: key.group.to_string(),
                 topic: key.topic.name.to_string(),
@@ -127,8 +130,8 @@ async fn copy(
 /// If so, expired pops are moved to `%RETRY%group`. Members that still pop miss nothing, because
 /// they pull that topic too.
 ///
-/// gRPC consumers always pop, and never read `%RETRY%group`. So the mode PULL counts only while the
-/// group has a Remoting member.
+/// gRPC consumers always pop, so the mode PULL counts only while the group has a Remoting member.
+/// A move to the retry topic would give a message all its attempts again.
 fn is_pulled(replica: &Replica, key: &GroupQueue) -> bool {
     let of = GroupTopic { group: key.group.clone(), topic: key.topic.clone() };
     let queue = QueueKey { incarnation: key.topic.incarnation, queue_id: key.queue as i32 };
@@ -170,6 +173,7 @@ pub(crate) async fn move_expired_to_retry_topic(replica: &Arc<Replica>) {
             // move to the retry topic.
             tries_max: 0,
             only_again: true,
+            retried_topic: None,
             account: None,
         });
         match look(replica, &asked, key.queue, MOVED_MAX).await {

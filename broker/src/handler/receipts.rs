@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ledgermq_dledger::Outcome;
-use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use prost::Message;
@@ -17,13 +16,13 @@ use prost::Message;
 use super::answer::{no_barrier, refused};
 use super::parse::check_group;
 use super::pop_moves::move_to_dead_letters;
+use super::pop_retries;
 use crate::command::{ACKS_PER_COMMAND_MAX, Command, HandOut, RenewPops};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
-use crate::filter::Filter;
 use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
-use crate::reading::queue::{Read, ReadRequest, ReadScope, read};
+use crate::reading::queue::record_at_offset;
 use crate::replica::Replica;
 use crate::stamp::{Answer, Refusal};
 use crate::tables::{GroupQueue, HandedOutMessage, Topic};
@@ -152,7 +151,9 @@ impl Claims {
     /// its popped messages are gone.
     fn wake_pops(&self, replica: &Replica) {
         for receipts in self.body.receipts.chunk_by(|one, next| one.queue == next.queue) {
-            replica.clients.pops.wake_group(&self.key(&receipts[0]), 1);
+            let key = self.key(&receipts[0]);
+            replica.clients.pops.wake_group(&key, 1);
+            pop_retries::wake(replica, &key);
         }
     }
 }
@@ -234,13 +235,6 @@ async fn move_message(replica: &Arc<Replica>, claims: &Claims, receipt: &PopRece
 /// Reads the message of a receipt. Returns `None` if retention has deleted the message.
 async fn record_of(replica: &Arc<Replica>, topic: &Arc<Topic>, receipt: PopReceipt) -> Result<Option<Bytes>, Refusal> {
     let (replica, topic) = (Arc::clone(replica), Arc::clone(topic));
-    let reading = move || {
-        let (filter, PopReceipt { queue, offset: from, .. }) = (&Filter::Tags(TagFilter::All), receipt);
-        let wanted = ReadRequest { topic: &topic, queue, filter, from, messages_max: 1, bytes_max: 1 };
-        Ok(match read(&replica, &wanted, ReadScope::All)? {
-            Read::Messages(messages) => messages.slices.into_iter().next(),
-            Read::Cold | Read::GivenUp => None,
-        })
-    };
+    let reading = move || record_at_offset(&replica, &topic, receipt.queue, receipt.offset);
     Lane::LookUp.read("a read of a dead letter", reading).await?
 }

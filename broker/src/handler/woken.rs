@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use ledgermq_protocol::names;
 use tokio::task::coop::consume_budget;
 
 use super::{pop, pull};
@@ -33,6 +34,9 @@ pub(crate) async fn run_woken(replica: Arc<Replica>, mailbox: Arc<Mailbox>) {
             if pops_may_wait(pops, &advance) {
                 pops.wake_for_new(&advance);
                 run_pops(&replica);
+            }
+            if let Some(group) = names::retry_topic_group(advance.topic.name()) {
+                pops.wake_retry_reader(&group.into());
             }
             pulls.wake(key_of(&advance), |pull| pull.wants(advance.first, advance.units()));
             run_pulls(&replica).await;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ledgermq_protocol::remoting::headers::pop::MESSAGES_MAX;
 
 use crate::consumer::parked::ParkedPull;
-use crate::handler::pop_moves;
+use crate::handler::{pop_moves, pop_retries};
 use crate::replica::Replica;
 use crate::stamp::StampedTime;
 use crate::stats::SAMPLE_INTERVAL_MS;
@@ -70,6 +70,7 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
             expiry = now;
             replica.clients.consumers.expire(now);
             replica.clients.producers.expire(now);
+            pop_retries::drop_unused_indexes(&replica);
         }
         if serves && now.duration_since(left) >= ABANDONED_POPS_INTERVAL {
             left = now;
@@ -99,5 +100,6 @@ fn wake_for_visible(replica: &Replica) {
     });
     for (key, count) in visible {
         replica.clients.pops.wake_group(&key, count);
+        pop_retries::wake(replica, &key);
     }
 }

@@ -148,6 +148,28 @@ pub(crate) fn read(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope
     Ok(Read::Messages(messages))
 }
 
+/// Reads one message, and may block on the disk. Returns `None` if retention has deleted the
+/// message.
+///
+/// # Errors
+/// Fails if the log or the queue cannot be read.
+pub(crate) fn record_at_offset(
+    replica: &Replica,
+    topic: &Topic,
+    queue: u32,
+    offset: u64,
+) -> Result<Option<Bytes>, Refusal> {
+    if offset < topic.min_offset(queue) {
+        return Ok(None);
+    }
+    let filter = &Filter::Tags(TagFilter::All);
+    let wanted = ReadRequest { topic, queue, filter, from: offset, messages_max: 1, bytes_max: 1 };
+    Ok(match read(replica, &wanted, ReadScope::All)? {
+        Read::Messages(messages) => messages.slices.into_iter().next(),
+        Read::Cold | Read::GivenUp => None,
+    })
+}
+
 /// The result of following a ConsumeQueue entry into the log.
 enum Record {
     Here(Bytes),

@@ -16,6 +16,7 @@ use crate::consumer::parked::{ParkedPop, ParkedPull};
 use crate::consumer::producers::ProducerGroups;
 use crate::consumer::requesters::Requesters;
 use crate::consumer::reset_notices::ResetNotices;
+use crate::consumer::retry_index::RetryIndexes;
 use crate::consumer::stuck_messages::StuckMessages;
 use crate::consumer::turns::QueueTurns;
 
@@ -42,6 +43,8 @@ pub struct Clients {
     pub(crate) turns: QueueTurns,
     /// Popped messages that could not be moved to the dead-letter or retry topic.
     pub(crate) stuck: StuckMessages,
+    /// The first topics of the popped messages in retry queues.
+    pub(crate) retries: RetryIndexes,
     /// Consumer groups that are being created because a heartbeat or pull named them.
     pub(crate) in_creation: Mutex<HashSet<String>>,
 }
@@ -59,6 +62,7 @@ impl Clients {
             pops,
             turns: QueueTurns::default(),
             stuck: StuckMessages::default(),
+            retries: RetryIndexes::default(),
             in_creation: Mutex::default(),
         }
     }

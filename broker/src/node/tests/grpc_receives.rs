@@ -225,7 +225,7 @@ async fn consuming_needs_the_right_on_topic_and_group() {
 }
 
 /// A consumer group that has switched from Remoting to gRPC may still have the mode PULL. Its
-/// failed messages must not move to the retry topic, which no gRPC consumer reads.
+/// failed messages must not move to the retry topic, where they would get all attempts again.
 #[tokio::test]
 async fn a_failed_message_comes_again_in_the_mode_pull() {
     let (cluster, mut tool) = with_messages(1, 1, group()).await;
