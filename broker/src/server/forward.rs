@@ -236,10 +236,15 @@ impl Forwarder {
         term: u64,
         deadline: Instant,
     ) -> Result<RemotingCommand, LinkError> {
-        match pop::poll_time(request, responder) {
+        let answer = match pop::poll_time(request, responder) {
             Some(poll) => self.poll_for_pop(request, responder, poll, (leader, term), deadline).await,
             None => self.pass_on(request, responder, leader, term, deadline).await,
+        }?;
+        if let Some(give_back) = pop::give_back_request(request, &answer, responder) {
+            // Ignore a failure: the messages then come again after their invisible time.
+            let _ = Box::pin(async move { self.pass_on(&give_back, responder, leader, term, deadline).await }).await;
         }
+        Ok(answer)
     }
 
     async fn pass_on(

@@ -63,6 +63,10 @@ impl LocalHandlers {
 /// Further ones get SYSTEM_BUSY.
 const WAITING_REQUESTS_MAX: usize = 1_024;
 
+/// The same limit for requests that another member has forwarded. One connection carries the polls
+/// and acknowledgements of all that member's clients. The request budget bounds their memory.
+const FORWARDED_WAITING_MAX: usize = 65_536;
+
 /// Runs an asynchronous handler in its own task, unless too many requests of the connection are
 /// waiting.
 pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
@@ -70,9 +74,10 @@ pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
     handler: impl FnOnce(Responder) -> F,
 ) {
     let connection = Arc::clone(responder.connection());
-    if connection.running.fetch_add(1, Ordering::Relaxed) >= WAITING_REQUESTS_MAX {
+    let waiting_max = if responder.forwarded().is_some() { FORWARDED_WAITING_MAX } else { WAITING_REQUESTS_MAX };
+    if connection.running.fetch_add(1, Ordering::Relaxed) >= waiting_max {
         connection.running.fetch_sub(1, Ordering::Relaxed);
-        let remark = format!("[TIMEOUT_CLEAN_QUEUE] {WAITING_REQUESTS_MAX} requests of this connection are waiting");
+        let remark = format!("[TIMEOUT_CLEAN_QUEUE] {waiting_max} requests of this connection are waiting");
         return responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
     }
     let waiting = RunningTask(connection);

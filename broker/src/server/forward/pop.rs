@@ -13,8 +13,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ledgermq_dledger::RaftId;
+use ledgermq_protocol::extension::{code, field};
+use ledgermq_protocol::message::record::Records;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::headers::pop::{NotificationResponse, PopMessage};
+use ledgermq_protocol::remoting::headers::pop::{NotificationResponse, PopMessage, PopMessageResponse};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use tokio::time::Instant;
@@ -22,6 +24,8 @@ use tokio::time::Instant;
 use super::{Forwarder, PAUSE, is_pop_without_room};
 use crate::connection::responder::Responder;
 use crate::consumer::parked::HOLD_MAX;
+use crate::handler::pop::GIVEN_BACK_MS;
+use crate::handler::receipts::{PopReceipt, Receipts};
 use crate::members::link::LinkError;
 
 /// The header field with the long-poll timeout of a pop or a notification, in ms.
@@ -43,6 +47,30 @@ fn variant_of(pop: &RemotingCommand, code: i32, poll: Duration) -> Result<Remoti
     let mut request = RemotingCommand { code, ..pop.clone() };
     request.ext.try_insert(POLL_TIME, &poll.as_millis().to_string()).map_err(|_| LinkError::NotSent)?;
     Ok(request)
+}
+
+/// Returns the request that makes the messages in a pop's response visible again soon, if their gRPC
+/// consumer has left while the leader was popping them.
+pub(super) fn give_back_request(
+    request: &RemotingCommand,
+    answer: &RemotingCommand,
+    responder: &Responder,
+) -> Option<RemotingCommand> {
+    if request.code != RequestCode::POP_MESSAGE || !responder.connection().has_ended() {
+        return None;
+    }
+    request.ext.get(field::GRPC_CONSUMER)?;
+    let group = request.header::<PopMessage>().ok()?.consumer_group;
+    let popped_ms = answer.header::<PopMessageResponse>().ok()?.popped_ms.unsigned_abs();
+    let records: Vec<_> = Records::new(&answer.body).map_while(Result::ok).collect();
+    let receipts = records.iter().map(|record| PopReceipt {
+        queue: record.queue_id().unsigned_abs(),
+        offset: record.queue_offset().unsigned_abs(),
+        popped_ms,
+        expiry_ms: None,
+    });
+    let receipts = Receipts { receipts: receipts.collect(), invisible_ms: GIVEN_BACK_MS };
+    Some(receipts.request(code::LEDGER_RENEW_POPS, &group, records.first()?.topic()))
 }
 
 impl Forwarder {
