@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use ledgermq_dledger::host_moved;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameLimits};
@@ -117,12 +118,13 @@ impl Link {
         let mut slot = self.open.lock().await;
         let allows_plain = self.dialer.allows_plain(Fallback::UnlessEnforced);
         slot.take_if(|open| open.frames.is_closed() || (open.plain_since.is_some() && !allows_plain));
+        // Boxing keeps the large future of a TLS handshake out of every waiting request.
         let Some(open) = slot.as_mut() else {
-            return Ok(slot.insert(self.connect(Fallback::UnlessEnforced).await?).clone());
+            return Ok(slot.insert(Box::pin(self.connect(Fallback::UnlessEnforced)).await?).clone());
         };
         if prefers_tls && self.dialer.has_keys() && open.plain_since.is_some_and(|at| at.elapsed() >= TLS_RETRY_PAUSE) {
             open.plain_since = Some(Instant::now());
-            *open = self.connect(Fallback::Never).await?;
+            *open = Box::pin(self.connect(Fallback::Never)).await?;
         }
         Ok(open.clone())
     }
@@ -138,13 +140,17 @@ impl Link {
             }
             LinkError::NotNode
         })?;
+        let connected = socket.peer_addr().map_err(|_| LinkError::NotSent)?.ip();
         let plain_since = (!socket.origin().is_node()).then(Instant::now);
         let (frames, to_write) = mpsc::channel(FRAMES_MAX);
         let waiting = PendingAnswers::default();
         let pumped = Arc::clone(&waiting);
         let address = self.address.clone();
         tokio::spawn(async move {
-            let ended = pump(socket, to_write, &pumped).await;
+            let ended = tokio::select! {
+                ended = pump(socket, to_write, &pumped) => ended,
+                () = host_moved(&address, connected) => Ok(()),
+            };
             tracing::debug!(%address, ?ended, "the connection for forwarded requests ended");
             // Dropping the senders reports `LinkError::Lost` to all waiting callers.
             pumped.lock().clear();
