@@ -167,13 +167,7 @@ impl AnswerAccount {
     /// Wraps a record so that it stays charged to the response budget until its last reference is
     /// dropped. Queueing it for sending does not charge it again.
     pub(crate) fn charged(self: &Arc<Self>, record: Bytes) -> Bytes {
-        Bytes::from_owner(ChargedRecord { _charge: self.charge(copied_bytes(&record)), record })
-    }
-
-    /// Wraps the body of another node's response, so that the body stays charged to the response
-    /// budget until its last reference is dropped.
-    pub(crate) fn charged_body(self: &Arc<Self>, body: Bytes) -> Bytes {
-        Bytes::from_owner(ChargedRecord { _charge: self.charge(body.len()), record: body })
+        self.charge(copied_bytes(&record)).attach(record)
     }
 
     /// Whether the connection's unread responses exceed its small guaranteed allowance while at
@@ -248,6 +242,13 @@ pub(crate) fn copied_bytes(record: &Bytes) -> usize {
 pub(crate) struct Charge {
     account: Arc<AnswerAccount>,
     bytes: usize,
+}
+
+impl Charge {
+    /// Wraps `bytes`, so that this charge lasts until their last reference is dropped.
+    pub(crate) fn attach(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(ChargedRecord { record: bytes, _charge: self })
+    }
 }
 
 impl Drop for Charge {

@@ -31,7 +31,7 @@ impl Sent {
             Outgoing::Completed(completed) => (completed.into_answer()?, Vec::new()),
         };
         if !command.body.is_empty() {
-            slices.insert(0, account.charged_body(std::mem::take(&mut command.body)));
+            slices.insert(0, account.charge(command.body.len()).attach(std::mem::take(&mut command.body)));
         }
         Some(Self { command, slices })
     }

@@ -114,7 +114,8 @@ impl Gateway {
         if R::IS_LONG_POLL && !account.admits(answer.body.len()) {
             return Err(Failure::new(Code::TooManyRequests, NO_ROOM_FOR_ANSWER));
         }
-        let answer = PassedAnswer::decode(account.charged_body(answer.body)).map_err(|_| malformed())?;
+        let answer =
+            PassedAnswer::decode(account.charge(answer.body.len()).attach(answer.body)).map_err(|_| malformed())?;
         match answer.failure_code {
             Some(code) => Err(Failure::new(code.try_into().unwrap_or(Code::InternalServerError), answer.failure_text)),
             None => R::response(answer.messages).ok_or_else(malformed),
