@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::failure::Failure;
 use super::remote_groups::RemoteGroups;
@@ -41,6 +41,13 @@ const AGE_MAX: Duration = Duration::from_secs(5);
 /// Maximum time that a route query waits for a topic's data to be fetched again, if older data is
 /// cached.
 const FRESH_WAIT: Duration = Duration::from_millis(500);
+
+/// Time for which the search for a topic is repeated while the name servers or other nodes do not
+/// respond. The clients' default timeout is 3 s.
+const SEARCH_WAIT: Duration = Duration::from_secs(2);
+
+/// Pause before such a search is repeated.
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// Timeout for asking another node to describe its Raft group.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -182,6 +189,13 @@ struct Look {
     is_enough: bool,
 }
 
+impl Look {
+    /// Whether a search can end: the topic is found, or a fetch has ended without finding it.
+    fn is_final(&self) -> bool {
+        self.is_usable || self.is_enough
+    }
+}
+
 /// How recent a call requires a topic's cached data to be. Older data is fetched again.
 #[derive(Clone, Copy)]
 enum Demand {
@@ -239,8 +253,17 @@ impl Topics {
     /// Waits until a topic is found. The topic counts as missing only after a fetch that began
     /// after this call, because a tool may just have created the topic.
     async fn search(self: &Arc<Self>, topic: &str) -> Result<Arc<TopicRoute>, Failure> {
-        let look =
-            self.look_until(topic, Demand::Since(Instant::now()), |look| look.is_usable || look.is_enough).await?;
+        let arrived = Instant::now();
+        let mut look = self.look_until(topic, Demand::Since(arrived), Look::is_final).await?;
+        // One slow response of a name server must not fail the start of a client.
+        while !look.is_usable && !look.route.is_complete {
+            let again = async {
+                tokio::time::sleep(SEARCH_PAUSE).await;
+                self.look_until(topic, Demand::Since(Instant::now()), Look::is_final).await
+            };
+            let Ok(next) = timeout_at(arrived + SEARCH_WAIT, again).await else { break };
+            look = next?;
+        }
         if look.is_usable {
             Ok(look.route)
         } else if look.route.is_complete {

@@ -28,7 +28,13 @@ fn check_refused<T>(scene: &Scene<'_>, what: &str, outcome: Result<T>, causes: &
 pub fn mistakes_are_named(scene: &Scene<'_>) -> Result<()> {
     scene.create("normal")?;
     let producer = scene.client(Kind::Producer)?;
-    let unknown = producer.send(&Draft::new("no-such-topic", "lost"));
+    // A node whose name server responds too late cannot know that a topic is missing, and asks the
+    // client to try again.
+    let mut unknown = Ok(());
+    scene.stage.await_that("the node has looked the unknown topic up", || {
+        unknown = producer.send(&Draft::new("no-such-topic", "lost")).map(drop);
+        Ok(!unknown.as_ref().is_err_and(|error| format!("{error:#}").contains("do not respond")))
+    })?;
     check_refused(scene, "a send to an unknown topic", unknown, &["No topic route info"])?;
     // Most clients learn the allowed message type from the topic's route, and refuse a message of
     // another type without asking the broker.
