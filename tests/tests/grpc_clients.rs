@@ -28,7 +28,7 @@ const FLOW: Scenario = ("flow", producing::no_message_is_lost);
 const RENEWAL: Scenario = ("renewal", consuming::a_slow_listener_keeps_its_message);
 const RIGHTS: Scenario = ("rights", refusals::users_stay_within_their_rights);
 
-const SCENARIOS: [(Runs, Clients, Scenario); 19] = [
+const SCENARIOS: [(Runs, Clients, Scenario); 20] = [
     (Runs::All, Clients::Any, ("receipts", consuming::a_receipt_stays_valid)),
     (Runs::All, Clients::Complete, ("push", consuming::a_listener_gets_every_message)),
     (Runs::All, Clients::Any, ("fifo-simple", consuming::a_simple_consumer_keeps_the_order)),
@@ -46,6 +46,7 @@ const SCENARIOS: [(Runs, Clients, Scenario); 19] = [
     (Runs::Drills, Clients::Complete, ("priorities", producing::urgent_messages_come_first)),
     (Runs::Drills, Clients::Rust, ("batch", producing::a_batch_is_stored_in_order)),
     (Runs::CalmDrills, Clients::Any, ("successor", producing::a_successor_answers_the_checks)),
+    (Runs::CalmDrills, Clients::Any, ("resend", consuming::a_resent_message_reaches_its_group)),
     (Runs::CalmDrills, Clients::Any, ("listing", consuming::operators_see_the_clients)),
     (Runs::CalmDrills, Clients::Any, ("mistakes", refusals::mistakes_are_named)),
 ];

@@ -150,7 +150,7 @@ async fn list(session: &Session, args: &ListArgs) -> Result<()> {
 }
 
 async fn replay(session: &Session, args: &ReplayArgs) -> Result<()> {
-    let again = Resender::new(session, Some(args.group.clone())).await?;
+    let again = Resender::new(session, Some(args.group.clone()))?;
     let replayed = if args.ids.is_empty() {
         replay_rest(session, &again, args).await?
     } else {

@@ -1,6 +1,6 @@
 //! `ledgermq admin message resend`: sends a stored message again, to all consumer groups or to one.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::Args;
 use ledgermq_client::{FoundMessage, Message, Producer, ProducerConfig, ReceivedMessage, SendReceipt};
 use ledgermq_protocol::message::properties::name;
@@ -65,7 +65,7 @@ pub(super) struct ResendArgs {
 
 /// Runs the subcommand.
 pub(super) async fn run(session: &Session, args: &ResendArgs) -> Result<()> {
-    let again = Resender::new(session, args.group.clone()).await?;
+    let again = Resender::new(session, args.group.clone())?;
     let mut sent = Vec::new();
     for id in &args.ids {
         let found = by_id(session, &args.topic, id).await?;
@@ -93,22 +93,22 @@ pub(super) struct Resender {
 }
 
 impl Resender {
-    pub(super) async fn new(session: &Session, group: Option<String>) -> Result<Self> {
-        if let Some(group) = &group {
-            // Skip the check if it fails: a user who may resend may lack the right to list a
-            // group's consumers.
-            ensure!(
-                !has_only_grpc_consumers(session, group).await.unwrap_or(false),
-                "all consumers of group {group} use gRPC, and would never receive a message that is resent to the \
-                 group alone: resend it to its whole topic with `admin message resend`, without --group"
-            );
-        }
+    pub(super) fn new(session: &Session, group: Option<String>) -> Result<Self> {
         Ok(Self { producer: session.client.producer(ProducerConfig::new(PRODUCER_GROUP))?, group })
     }
 
     pub(super) async fn send(&self, found: &FoundMessage) -> Result<SendReceipt> {
         let message = copy(&found.message, self.group.as_deref())?;
-        let sent = self.producer.send(&message).await;
+        // A gRPC consumer polls only the broker names that have its topic. So a copy for one group
+        // stays with the original, if the retry topic is there.
+        let retry_queues = match self.group {
+            Some(_) => self.producer.queues(message.topic()).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let sent = match retry_queues.iter().find(|queue| queue.broker_name == found.broker_name) {
+            Some(queue) => self.producer.send_to(&message, queue).await,
+            None => self.producer.send(&message).await,
+        };
         sent.with_context(|| format!("cannot resend message {}", found.message.id()))
     }
 
@@ -123,21 +123,6 @@ impl Resender {
     fn id(&self, found: &FoundMessage, receipt: &SendReceipt) -> String {
         if self.group.is_some() { found.message.id().into_owned() } else { receipt.unique_key.clone() }
     }
-}
-
-/// Whether a consumer group has connected consumers, and all of them use gRPC. Such consumers do
-/// not read the group's retry topic.
-async fn has_only_grpc_consumers(session: &Session, group: &str) -> Result<bool> {
-    let mut has_consumers = false;
-    for broker_name in session.broker_names().await? {
-        let Some(connected) = session.admin.consumers(&broker_name, group).await? else { continue };
-        let grpc_ids = session.admin.grpc_clients(&broker_name).await?;
-        if connected.connection_set.iter().any(|consumer| !grpc_ids.contains(&consumer.client_id)) {
-            return Ok(false);
-        }
-        has_consumers |= !connected.connection_set.is_empty();
-    }
-    Ok(has_consumers)
 }
 
 /// Returns the topic that a retried or dead-lettered message was originally sent to.

@@ -138,6 +138,21 @@ pub fn a_failed_message_ends_as_a_dead_letter(scene: &Scene<'_>) -> Result<()> {
     let is_exact = attempts[POISON] == [1, 2, 3] && attempts["flaky"] == [1, 2];
     let is_bounded = attempts.values().all(|numbers| numbers.is_sorted_by(|a, b| a < b) && numbers.len() <= 3);
     ensure!(is_exact || scene.stage.fault.is_some() && is_bounded, "the attempts were {attempts:?}");
+
+    scene.admin(&["dlq", "replay", "-g", scene.name])?;
+    consumer.consume([POISON]).map(drop)
+}
+
+/// `ledgermq admin message resend --group` must reach a gRPC consumer, with the message's topic and
+/// id, and with a receipt that the client can use.
+pub fn a_resent_message_reaches_its_group(scene: &Scene<'_>) -> Result<()> {
+    scene.create("normal")?;
+    let (producer, consumer) = (scene.client(Kind::Producer)?, scene.client(Kind::Simple)?);
+    let sent = producer.send(&Draft::new(scene.name, "twice"))?;
+    consumer.consume(["twice"])?;
+    scene.admin(&["message", "resend", &sent.id, "-t", scene.name, "-g", scene.name])?;
+    let again = consumer.consume(["twice"])?.remove(0);
+    ensure!((&*again.topic, &again.id, again.attempt) == (scene.name, &sent.id, 1), "the copy is {again:?}");
     Ok(())
 }
 
@@ -263,10 +278,6 @@ pub fn operators_see_the_clients(scene: &Scene<'_>) -> Result<()> {
         })
     };
     await_roles(&["consumer", "producer"])?;
-    // Replaying dead letters must be refused for a gRPC consumer group. Otherwise the replay would
-    // report success, although no consumer would receive the messages.
-    let refusal = scene.admin(&["dlq", "replay", "-g", scene.name]).err().context("the replay is not refused")?;
-    ensure!(format!("{refusal:#}").contains("use gRPC"), "the replay fails for another reason: {refusal:#}");
     consumer.close()?;
     await_roles(&["producer"])
 }
