@@ -58,7 +58,15 @@ pub fn address_of(listen: SocketAddr) -> Option<SocketAddr> {
 /// When the data folder cannot be written.
 pub fn reserve(config: &BrokerConfig) -> std::io::Result<()> {
     let binds = config.groups.iter().flat_map(GroupConfig::binds);
-    write_reserved(&config.data_dir, &binds.filter_map(|(_, listen)| address_of(listen)).collect())
+    reserve_for(&config.data_dir, binds.map(|(_, listen)| listen))
+}
+
+/// Like [`reserve`], for a node that will listen on the addresses `clients` and has no groups yet.
+///
+/// # Errors
+/// When the data folder cannot be written.
+pub fn reserve_for(data_dir: &Path, clients: impl IntoIterator<Item = SocketAddr>) -> std::io::Result<()> {
+    write_reserved(data_dir, &clients.into_iter().filter_map(address_of).collect())
 }
 
 /// Reads the recorded VIP addresses. A lost or damaged file only makes the node wait for the other

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use ledgermq_broker::config::{BrokerConfig, GrpcConfig};
+use ledgermq_broker::config::GrpcConfig;
 use ledgermq_client::Client;
 
 use super::certificates;
@@ -52,7 +52,7 @@ async fn start(
     let namesrvs: Vec<String> = file.namesrv.split(';').map(str::to_owned).collect();
     let admin = Client::new(identity::client_config(namesrvs))?.admin();
     // Start from node 1's config: settings such as retention must not depend on which node leads.
-    let mut config = BrokerConfig::load(&config_path(dir, 1))?;
+    let mut config = crate::config::listed(&config_path(dir, 1))?;
     config.node_id = id;
     config.data_dir = data_dir(dir, id);
     (config.raft_listen, config.http_listen) = (plan.raft(id), plan.http(id));
@@ -70,7 +70,7 @@ async fn start(
         let raft_id = invited.accept(&mut config, plan.client(id, n), None, plan.raft(id).to_string())?;
         joined.push((group.name.clone(), raft_id, plan.client(id, n)));
     }
-    plan.reserve_vip_ports(&config)?;
+    plan.reserve_vip_ports(id, &config.data_dir)?;
     write_config(&config_path(dir, id), &config)?;
     let pid = super::restart_node(dir, id).await?;
     Ok((pid, joined))

@@ -2,9 +2,9 @@
 //! cleanly.
 //!
 //! ```text
-//! dev ── plan ── birth (once per folder) ── supervisor ─┬─ namesrv
-//!                                             ▲         ├─ broker 1 … n
-//!   dev restart-node, drill ── control socket ┘         └─ cluster.json, once all groups serve
+//! dev ── plan ── configs (once per folder) ── supervisor ─┬─ namesrv
+//!                                               ▲         ├─ broker 1 … n, which found the cluster
+//!     dev restart-node, drill ── control socket ┘         └─ cluster.json, once all groups serve
 //! ```
 //! Each server is a separate process, so that it can receive a real SIGKILL. A dead node is
 //! restarted only on request, because automatic restarts would hide the effects that a fault drill
@@ -12,9 +12,9 @@
 //! the processes that the drill left stopped.
 
 pub(crate) mod add_node;
-mod birth;
 mod certificates;
 pub(crate) mod cluster_file;
+mod configs;
 pub(crate) mod control;
 mod layout;
 pub(crate) mod parent;
@@ -36,7 +36,7 @@ use ledgermq_security::tls::TlsMode;
 
 use crate::identity;
 use crate::terminal::say;
-use birth::{CreateOptions, Protection};
+use configs::{CreateOptions, Protection};
 use plan::{Hosts, Plan};
 use secrets::Secrets;
 
@@ -67,8 +67,8 @@ pub(crate) struct DevArgs {
     /// Size of a log segment in MiB, 1 to 1024 (only for a new cluster)
     #[arg(long, default_value_t = 64)]
     segment_mib: u64,
-    /// Set a key in every node's broker.toml, such as retention_bytes=100000000. May be repeated
-    /// (only for a new cluster)
+    /// Set a key in every node's broker.toml, such as retention_ms=2h. May be repeated (only for a
+    /// new cluster)
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
     /// Use TLS between the nodes, with a CA generated for this cluster (only for a new cluster)
@@ -226,7 +226,7 @@ async fn run_cluster(args: DevArgs) -> Result<()> {
         Some(plan) => (plan, false),
         None => {
             let (nodes, groups) = (args.nodes.unwrap_or(3), args.groups.unwrap_or(3));
-            let mut plan = Plan::draw(args.namesrvs.unwrap_or(1), nodes, groups, args.base_port.unwrap_or(9876))?;
+            let mut plan = Plan::new(args.namesrvs.unwrap_or(1), nodes, groups, args.base_port.unwrap_or(9876))?;
             let under = args.under.iter().flat_map(|command| command.split_whitespace()).map(str::to_owned).collect();
             plan.hosts = Hosts { node: args.host, namesrv: args.namesrv_host, under };
             plan.hosts.validate()?;
@@ -268,7 +268,7 @@ async fn run_cluster(args: DevArgs) -> Result<()> {
             (false, _, true) => Protection::PeerTls,
             (false, _, false) => Protection::None,
         };
-        birth::create(
+        configs::write_seeded(
             &dir,
             &plan,
             &CreateOptions { segment_mib: args.segment_mib, protection, settings: args.settings },
@@ -281,7 +281,7 @@ async fn run_cluster(args: DevArgs) -> Result<()> {
     let plant = args.plant;
     #[cfg(not(feature = "planted-bugs"))]
     let plant = None;
-    supervisor::Supervisor::start(dir, plan, is_new, plant)?.run().await
+    supervisor::Supervisor::start(dir, plan, plant)?.run().await
 }
 
 /// Locks the folder, so that only one supervisor uses it. The kernel releases the lock when the

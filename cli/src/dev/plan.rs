@@ -1,10 +1,10 @@
-//! The plan of a local cluster: its folders, ports and identities, all derived from `DIR/dev.json`.
+//! The plan of a local cluster: its folders and ports, all derived from `DIR/dev.json`.
 //!
 //! ```text
-//! DIR/dev.json          the plan; written last, so the cluster exists only if this file does
+//! DIR/dev.json          the plan; the cluster exists only if this file does
 //! DIR/cluster.json      the running cluster (cluster_file.rs)
 //! DIR/namesrv.log       log of the first name server; namesrv-2.log of the second, …
-//! DIR/node-1/broker.toml  broker.log  data/
+//! DIR/node-1/broker.toml  broker.toml.born  broker.log  data/
 //! ```
 //! `layout.rs` assigns a local cluster's ports. `secrets.rs` manages the additional files of a
 //! cluster created with `--secure`.
@@ -14,10 +14,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_broker::config::{BrokerConfig, FlushMode, GroupConfig, GrpcConfig, Limits, MemberConfig};
+use ledgermq_broker::config::group_name;
 use ledgermq_broker::node::vip;
 use ledgermq_security::whole_file::{self, Readers};
-use ledgermq_security::{AclConfig, AuditConfig};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -41,9 +40,6 @@ pub(crate) const GROUPS_MAX: u64 = 8;
 /// Maximum number of name servers. A broker registers with all of them.
 pub(crate) const NAMESRVS_MAX: u64 = 8;
 
-/// Name of the RocketMQ cluster.
-const CLUSTER_NAME: &str = "DefaultCluster";
-
 /// Definition of a local cluster, stored in `dev.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -54,8 +50,8 @@ pub(crate) struct Plan {
     /// that release rejects unknown keys.
     #[serde(default, skip_serializing_if = "Layout::is_packed")]
     pub(crate) layout: Layout,
-    /// Identity of the cluster.
-    pub(crate) cluster_id: Uuid,
+    /// Identity of the cluster, or `None` until all nodes have founded the cluster.
+    pub(crate) cluster_id: Option<Uuid>,
     /// Number of name servers. A `dev.json` of an earlier version lacks the key and means one name
     /// server.
     #[serde(default = "one")]
@@ -135,15 +131,16 @@ impl Hosts {
 pub(crate) struct GroupPlan {
     /// Broker name of the Raft group.
     pub(crate) name: String,
-    /// Unique id of the Raft group.
-    pub(crate) id: Uuid,
-    /// Unique ids of the Raft group's initial replicas, in the order of their node ids.
+    /// Unique id of the Raft group, or `None` until all nodes have founded the cluster.
+    pub(crate) id: Option<Uuid>,
+    /// Unique ids of the Raft group's initial replicas, in the order of their node ids. The list is
+    /// empty until all nodes have founded the cluster.
     pub(crate) replicas: Vec<Uuid>,
 }
 
 impl Plan {
-    /// Generates the definition of a new local cluster, with fresh ids.
-    pub(crate) fn draw(namesrvs: u64, nodes: u64, groups: u64, base_port: u16) -> Result<Plan> {
+    /// Returns the definition of a new local cluster. Its nodes draw the ids when they found it.
+    pub(crate) fn new(namesrvs: u64, nodes: u64, groups: u64, base_port: u16) -> Result<Plan> {
         ensure!((1..=NAMESRVS_MAX).contains(&namesrvs), "--namesrvs is {namesrvs}: expected 1 to {NAMESRVS_MAX}");
         ensure!((1..=NODES_MAX).contains(&nodes), "--nodes is {nodes}: expected 1 to {NODES_MAX}");
         ensure!((1..=GROUPS_MAX).contains(&groups), "--groups is {groups}: expected 1 to {GROUPS_MAX}");
@@ -154,20 +151,16 @@ impl Plan {
             "--base-port is {base_port}: expected 1024 to {}, because the cluster uses {span} ports from there on",
             u16::MAX - span + 1
         );
-        let group = |n: u64| GroupPlan {
-            name: broker_name(n),
-            id: Uuid::new_v4(),
-            replicas: (0..nodes).map(|_| Uuid::new_v4()).collect(),
-        };
+        let group = |n| GroupPlan { name: group_name(n), id: None, replicas: Vec::new() };
         Ok(Plan {
             base_port,
             layout,
-            cluster_id: Uuid::new_v4(),
+            cluster_id: None,
             namesrvs,
             nodes,
             added: Vec::new(),
             removed: Vec::new(),
-            groups: (0..groups).map(group).collect(),
+            groups: (0..groups as usize).map(group).collect(),
             hosts: Hosts::default(),
         })
     }
@@ -234,7 +227,7 @@ impl Plan {
 
     /// Like [`Self::grpc`], but the `[grpc]` table in the node's config takes precedence.
     pub(crate) fn grpc_in_force(&self, dir: &Path, node: u64) -> Option<SocketAddr> {
-        let table = BrokerConfig::load(&config_path(dir, node)).map(|config| config.grpc).unwrap_or_default();
+        let table = crate::config::listed(&config_path(dir, node)).map(|config| config.grpc).unwrap_or_default();
         table.listen.or_else(|| self.grpc(node)).filter(|_| table.enabled)
     }
 
@@ -266,57 +259,9 @@ impl Plan {
         (last < NODES_MAX).then_some(last + 1).filter(has_ports)
     }
 
-    /// Builds the config of one of the nodes that the cluster is created with.
-    pub(crate) fn broker_config(&self, dir: &Path, node: u64) -> BrokerConfig {
-        let groups = self.groups.iter().enumerate().map(|(n, group)| GroupConfig {
-            name: group.name.clone(),
-            id: group.id,
-            raft_id: node,
-            listen: self.client(node, n),
-            advertise: None,
-            preferred_leader: Some(n as u64 % self.nodes + 1),
-            flush: None,
-            listeners: BTreeMap::new(),
-            members: self.members(n),
-        });
-        BrokerConfig {
-            cluster: CLUSTER_NAME.to_owned(),
-            cluster_id: self.cluster_id,
-            node_id: node,
-            data_dir: data_dir(dir, node),
-            raft_listen: self.raft(node),
-            http_listen: self.http(node),
-            namesrv: self.namesrv_ids().map(|n| self.namesrv(n).to_string()).collect(),
-            flush: FlushMode::Sync,
-            auto_create_topics: true,
-            disk_keep_bytes: 0,
-            retention_ms: RETENTION_MS,
-            retention_bytes: 0,
-            retention_forced: true,
-            delay_max_ms: DELAY_MAX_MS,
-            message_max_bytes: MESSAGE_MAX_BYTES,
-            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
-            transaction_check_interval_ms: TRANSACTION_CHECK_INTERVAL_MS,
-            transaction_check_max: TRANSACTION_CHECK_MAX,
-            lag_hold_bytes: LAG_HOLD_BYTES,
-            lag_hold_ms: LAG_HOLD_MS,
-            snapshot_linger_ms: SNAPSHOT_LINGER_MS,
-            drain_linger_ms: DRAIN_LINGER_MS,
-            insecure: self.hosts.exposed(),
-            drills: true,
-            vip_channel: true,
-            peer_tls: None,
-            cluster_secret: None,
-            cluster_secret_file: None,
-            acl: AclConfig::default(),
-            tls: None,
-            audit: AuditConfig::default(),
-            // The gRPC address stays out of the config, because older releases refuse that key. The
-            // supervisor passes the address at each start instead.
-            grpc: GrpcConfig::default(),
-            limits: Limits::default(),
-            groups: groups.collect(),
-        }
+    /// Whether all nodes have founded the cluster.
+    pub(crate) fn is_founded(&self) -> bool {
+        self.cluster_id.is_some()
     }
 
     /// Updates the absolute paths in the nodes' configs after the cluster's folder was moved or
@@ -325,7 +270,7 @@ impl Plan {
         for node in self.node_ids() {
             let path = config_path(dir, node);
             // Skip a missing or invalid config: the node reports that itself at start.
-            let Ok(mut config) = BrokerConfig::load(&path) else { continue };
+            let Ok(mut config) = crate::config::listed(&path) else { continue };
             let Some(old) = config.data_dir.ancestors().nth(2).map(Path::to_owned) else { continue };
             if old == dir || config.data_dir != data_dir(&old, node) {
                 continue;
@@ -386,21 +331,12 @@ impl Plan {
 
     /// Marks a new node's VIP ports as reserved for it, unless the cluster has the port layout of
     /// release 0.1.0, which leaves no room for them.
-    pub(crate) fn reserve_vip_ports(&self, config: &BrokerConfig) -> Result<()> {
+    pub(crate) fn reserve_vip_ports(&self, node: u64, data_dir: &Path) -> Result<()> {
         if self.layout.is_packed() {
             return Ok(());
         }
-        vip::reserve(config).with_context(|| format!("cannot write to {}", config.data_dir.display()))
-    }
-
-    fn members(&self, group: usize) -> Vec<MemberConfig> {
-        let member = |node: u64| MemberConfig {
-            raft_id: node,
-            replica: self.groups[group].replicas[usize::try_from(node - 1).expect("at most 9 nodes")],
-            raft: self.raft(node).to_string(),
-            broker: self.client(node, group).to_string(),
-        };
-        (1..=self.nodes).map(member).collect()
+        let clients = (0..self.groups.len()).map(|group| self.client(node, group));
+        vip::reserve_for(data_dir, clients).with_context(|| format!("cannot write to {}", data_dir.display()))
     }
 
     fn node_port(&self, node: u64, slot: u16) -> SocketAddr {
@@ -409,33 +345,6 @@ impl Plan {
         SocketAddr::new(host, self.base_port + self.layout.span(node - 1, self.groups.len()) + slot)
     }
 }
-
-/// Number of bytes by which a Raft member may lag before the leader stops keeping old messages for
-/// it. This and the time limit below are the broker's defaults.
-const LAG_HOLD_BYTES: u64 = 20 << 30;
-const LAG_HOLD_MS: u64 = 3_600_000;
-
-/// Longest delay of a message: 40 days, the broker's default.
-const DELAY_MAX_MS: u64 = 40 * 86_400_000;
-
-/// Maximum size of a message body: the broker's default.
-const MESSAGE_MAX_BYTES: u64 = 4 << 20;
-
-/// Age in ms at which an undecided half message is first checked with its producer. This and the
-/// other transaction settings are the broker's defaults.
-const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
-const TRANSACTION_CHECK_INTERVAL_MS: u64 = 30_000;
-const TRANSACTION_CHECK_MAX: u32 = 15;
-
-/// How long the files of a snapshot are kept, in ms: the broker's default.
-const SNAPSHOT_LINGER_MS: u64 = 30_000;
-
-/// Retention time: the production default.
-const RETENTION_MS: u64 = 72 * 3_600_000;
-
-/// Maximum time that a node keeps forwarding client requests after SIGTERM. It is the production
-/// default, so that a drill shows the real behaviour.
-const DRAIN_LINGER_MS: u64 = 35_000;
 
 fn one() -> u64 {
     1
@@ -456,12 +365,6 @@ pub(crate) fn config_path(dir: &Path, node: u64) -> PathBuf {
     node_dir(dir, node).join("broker.toml")
 }
 
-/// Returns the name of the `n`-th group: `broker-a`, `broker-b`, …
-fn broker_name(n: u64) -> String {
-    let letter = char::from(b'a' + u8::try_from(n).expect("at most 8 groups"));
-    format!("broker-{letter}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -472,7 +375,7 @@ mod tests {
         for (nodes, groups, span) in
             [(NODES_MAX, 4, PORT_SPAN), (5, GROUPS_MAX, PORT_SPAN), (NODES_MAX, GROUPS_MAX, 172)]
         {
-            check_span(&Plan::draw(NAMESRVS_MAX, nodes, groups, 20_000).unwrap(), span);
+            check_span(&Plan::new(NAMESRVS_MAX, nodes, groups, 20_000).unwrap(), span);
         }
     }
 
@@ -481,13 +384,13 @@ mod tests {
     #[test]
     fn every_node_has_a_grpc_port_unless_the_name_servers_need_it() {
         for groups in 1..=GROUPS_MAX {
-            let plan = Plan::draw(1, NODES_MAX, groups, 20_000).unwrap();
+            let plan = Plan::new(1, NODES_MAX, groups, 20_000).unwrap();
             assert!(plan.node_ids().all(|node| plan.grpc(node).is_some()));
             check_span(&plan, 172);
         }
         let ports = |plan: Plan| [1, 2, 3].map(|node| plan.grpc(node).map(|address| address.port()));
-        assert_eq!(ports(Plan::draw(1, 3, 3, 9_876).unwrap()), [Some(9_895), Some(9_905), Some(9_915)]);
-        assert_eq!(ports(Plan::draw(8, 3, 4, 20_000).unwrap()), [Some(20_009), Some(20_008), None]);
+        assert_eq!(ports(Plan::new(1, 3, 3, 9_876).unwrap()), [Some(9_895), Some(9_905), Some(9_915)]);
+        assert_eq!(ports(Plan::new(8, 3, 4, 20_000).unwrap()), [Some(20_009), Some(20_008), None]);
     }
 
     fn check_span(plan: &Plan, span: u16) {
@@ -509,7 +412,7 @@ mod tests {
     /// them. Its `dev.json` must also stay readable for that release.
     #[test]
     fn an_earlier_cluster_keeps_its_ports_and_its_plan() {
-        let mut json = serde_json::to_value(Plan::draw(1, 3, GROUPS_MAX, 20_000).unwrap()).unwrap();
+        let mut json = serde_json::to_value(Plan::new(1, 3, GROUPS_MAX, 20_000).unwrap()).unwrap();
         json.as_object_mut().unwrap().remove("layout").unwrap();
         let plan: Plan = serde_json::from_value(json.clone()).unwrap();
         let ports = [plan.raft(4), plan.http(4), plan.client(4, 0), plan.client(4, 7)].map(|address| address.port());
@@ -522,32 +425,14 @@ mod tests {
     /// the README and scripts rely on them.
     #[test]
     fn http_and_the_first_group_keep_their_ports() {
-        let plan = Plan::draw(1, 3, 3, 9_876).unwrap();
+        let plan = Plan::new(1, 3, 3, 9_876).unwrap();
         assert_eq!((plan.http(1).port(), plan.client(4, 0).port()), (9_887, 9_918));
-    }
-
-    /// Every node must accept the config that `dev` writes for it.
-    #[test]
-    fn the_written_configs_are_valid_and_agree() {
-        let plan = Plan::draw(2, 3, 2, 20_000).unwrap();
-        for node in plan.node_ids() {
-            let config = plan.broker_config(Path::new("/tmp/x"), node);
-            config.validate().unwrap();
-            for (n, group) in config.groups.iter().enumerate() {
-                assert_eq!(group.members, plan.broker_config(Path::new("/tmp/x"), 1).groups[n].members);
-                let own = group.member(node).unwrap();
-                assert_eq!(
-                    (own.raft.clone(), own.broker.clone()),
-                    (config.raft_listen.to_string(), group.listen.to_string())
-                );
-            }
-        }
     }
 
     /// A removed node must not start again, and its id must not be reused.
     #[test]
     fn nodes_come_and_go() {
-        let mut plan = Plan::draw(1, 3, 1, 20_000).unwrap();
+        let mut plan = Plan::new(1, 3, 1, 20_000).unwrap();
         assert_eq!(plan.next_node(), Some(4));
         plan.added.push(4);
         plan.removed.extend([2, 4]);
@@ -555,19 +440,8 @@ mod tests {
         assert_eq!(plan.next_node(), Some(5));
         plan.added.push(9);
         assert_eq!(plan.next_node(), None);
-        let at_the_end = Plan::draw(1, 5, GROUPS_MAX, u16::MAX - 99).unwrap();
+        let at_the_end = Plan::new(1, 5, GROUPS_MAX, u16::MAX - 99).unwrap();
         assert_eq!(at_the_end.next_node(), None);
-    }
-
-    /// The groups' preferred leaders must be spread over the nodes.
-    #[test]
-    fn the_groups_prefer_different_nodes() {
-        let plan = Plan::draw(1, 3, 3, 20_000).unwrap();
-        for node in plan.node_ids() {
-            let config = plan.broker_config(Path::new("/tmp/x"), node);
-            let preferred: Vec<_> = config.groups.iter().map(|group| group.preferred_leader).collect();
-            assert_eq!(preferred, [Some(1), Some(2), Some(3)]);
-        }
     }
 
     /// A written `dev.json` must read back unchanged, or a stopped cluster could not restart.
@@ -575,7 +449,7 @@ mod tests {
     fn a_plan_is_read_back() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(Plan::read(dir.path()).unwrap(), None);
-        let plan = Plan::draw(1, 3, 1, 20_000).unwrap();
+        let plan = Plan::new(1, 3, 1, 20_000).unwrap();
         plan.write(dir.path()).unwrap();
         assert_eq!(Plan::read(dir.path()).unwrap(), Some(plan));
     }
@@ -592,7 +466,7 @@ mod tests {
             (1, 3, 1, 65_500, "--base-port"),
             (1, 9, 8, 65_400, "--base-port"),
         ] {
-            let error = Plan::draw(namesrvs, nodes, groups, base_port).unwrap_err();
+            let error = Plan::new(namesrvs, nodes, groups, base_port).unwrap_err();
             assert!(error.to_string().contains(flag), "{error}");
         }
     }
@@ -601,19 +475,17 @@ mod tests {
     /// wrapper command.
     #[test]
     fn nodes_can_have_hosts_of_their_own() {
-        let mut plan = Plan::draw(1, 3, 1, 20_000).unwrap();
+        let mut plan = Plan::new(1, 3, 1, 20_000).unwrap();
         plan.hosts = Hosts {
             node: Some("10.1.{node}.7".into()),
             namesrv: Some("10.1.0.9".parse().unwrap()),
             under: ["ip", "netns", "exec", "host-{node}"].map(String::from).to_vec(),
         };
         plan.hosts.validate().unwrap();
-        let config = plan.broker_config(Path::new("/tmp/x"), 2);
-        assert_eq!(config.raft_listen.to_string(), "10.1.2.7:20028");
-        assert_eq!(config.groups[0].member(3).unwrap().broker, "10.1.3.7:20032");
-        assert_eq!(config.namesrv, ["10.1.0.9:20000"]);
-        assert!(config.insecure, "a non-loopback address requires the insecure setting");
-        config.validate().unwrap();
+        assert_eq!(plan.raft(2).to_string(), "10.1.2.7:20028");
+        assert_eq!(plan.client(3, 0).to_string(), "10.1.3.7:20032");
+        assert_eq!(plan.namesrv_list(), "10.1.0.9:20000");
+        assert!(plan.hosts.exposed());
         assert_eq!(plan.hosts.under(3)[3], "host-3");
         plan.check_ports().unwrap_err();
         let wrong = Hosts { node: Some("host-{node}".into()), ..Hosts::default() };
@@ -625,7 +497,7 @@ mod tests {
     /// that needs it.
     #[test]
     fn a_taken_port_is_named() {
-        let plan = Plan::draw(1, 1, 1, 23_400).unwrap();
+        let plan = Plan::new(1, 1, 1, 23_400).unwrap();
         let taken = plan.http(1);
         let _other = TcpListener::bind(taken);
         let error = plan.check_ports().unwrap_err();

@@ -14,7 +14,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use ledgermq_broker::config::BrokerConfig;
+use ledgermq_security::tls::{TlsConfig, TlsMode};
 use ledgermq_security::{Mode, secret};
+use uuid::Uuid;
 
 use super::certificates;
 use crate::identity::{self, CredentialsFile};
@@ -67,16 +69,35 @@ impl Secrets<'_> {
         }
     }
 
+    /// Returns the keys of a seeded config that make a node use the secrets in this folder, and
+    /// enforce rights from its first start. `mode` is the TLS mode for clients.
+    pub(super) fn node_keys(self, mode: TlsMode) -> serde_json::Value {
+        let (cert, key) = self.server_files();
+        serde_json::json!({
+            "insecure": false,
+            "cluster_secret_file": self.cluster_secret(),
+            "acl": { "initial_mode": Mode::Enforce, "first_password_file": self.credentials() },
+            "tls": { "mode": mode, "cert": cert, "key": key },
+        })
+    }
+
     /// Writes the name servers' config for a secure cluster. The TLS settings are copied from the
     /// node config `like`.
     pub(crate) fn configure_namesrvs(self, like: &BrokerConfig) -> Result<()> {
+        self.write_namesrv_config(Some(like.cluster_id), like.tls.as_ref())
+    }
+
+    /// Writes the name servers' config. A cluster has no id until its nodes have founded it.
+    pub(super) fn write_namesrv_config(self, cluster_id: Option<Uuid>, tls: Option<&TlsConfig>) -> Result<()> {
         // Write only the keys that secure the name servers. All other keys then follow the defaults
         // of whichever release reads the file.
-        let keys = serde_json::json!({
-            "cluster_secret_file": self.cluster_secret(),
-            "acl": { "secured": true, "cluster_id": like.cluster_id },
-            "tls": like.tls,
-        });
+        let mut keys = serde_json::json!({ "cluster_secret_file": self.cluster_secret(), "acl": { "secured": true } });
+        if let Some(cluster_id) = cluster_id {
+            keys["acl"]["cluster_id"] = serde_json::json!(cluster_id);
+        }
+        if let Some(tls) = tls {
+            keys["tls"] = serde_json::json!(tls);
+        }
         let text = toml::to_string(&keys).context("cannot encode the config of the name servers")?;
         certificates::write_private(&self.namesrv_config(), &text)
     }

@@ -17,6 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
 use super::cluster_file::{ClusterFile, NodeEntry};
+use super::configs;
 use super::control::{ControlServer, PendingRequest, Reply, Request};
 use super::plan::{NODES_MAX, Plan, config_path, data_dir, node_dir};
 use super::secrets::{FIRST_USER, Secrets};
@@ -71,6 +72,8 @@ impl std::fmt::Display for Role {
 /// An event for the supervisor.
 enum SupervisorEvent {
     Ended(Role, u32, std::io::Result<ExitStatus>),
+    /// Every node of a new cluster has stored its identity.
+    Founded,
     Leaders(BTreeMap<String, String>),
     /// The node with this id and pid has opened its logs and ports.
     Up(u64, u32),
@@ -92,7 +95,7 @@ struct Starting {
 pub(super) struct Supervisor {
     dir: PathBuf,
     plan: Plan,
-    /// Whether the cluster was created by this invocation of `ledgermq dev`.
+    /// Whether the nodes found the cluster during this run of `ledgermq dev`.
     is_new: bool,
     plant: Option<&'static str>,
     control: ControlServer,
@@ -113,15 +116,15 @@ pub(super) struct Supervisor {
 
 impl Supervisor {
     /// Creates the supervisor and its control socket. No process is started yet.
-    pub(super) fn start(dir: PathBuf, plan: Plan, is_new: bool, plant: Option<&'static str>) -> Result<Supervisor> {
+    pub(super) fn start(dir: PathBuf, plan: Plan, plant: Option<&'static str>) -> Result<Supervisor> {
         let control = ControlServer::listen(&dir)?;
         // A small channel is enough: each process and each polling task has only a few events in
         // flight.
         let (tell, happened) = mpsc::channel(64);
         Ok(Supervisor {
             dir,
+            is_new: !plan.is_founded(),
             plan,
-            is_new,
             plant,
             control,
             running: BTreeMap::new(),
@@ -169,6 +172,9 @@ impl Supervisor {
                 self.started += 1;
             }
         }
+        if self.is_new {
+            tokio::spawn(watch_birth(configs::identity_files(&self.dir, &self.plan)?, self.tell.clone()));
+        }
         let probe = LeaderProbe::new(&self.plan.namesrv_list())?;
         tokio::spawn(watch_leaders(probe, self.tell.clone()));
         let deadline = tokio::time::sleep(START_TIMEOUT);
@@ -188,6 +194,10 @@ impl Supervisor {
     fn handle(&mut self, happened: SupervisorEvent) -> Result<()> {
         match happened {
             SupervisorEvent::Ended(role, pid, status) => self.handle_end(role, pid, status),
+            SupervisorEvent::Founded => {
+                configs::write_listed(&self.dir, &mut self.plan)?;
+                self.announce_if_ready()
+            }
             SupervisorEvent::Leaders(leaders) => self.handle_leaders(leaders),
             SupervisorEvent::Up(id, pid) => {
                 if let Some(starting) = self.starting_as(id, pid) {
@@ -270,8 +280,12 @@ impl Supervisor {
             }
         }
         self.leaders = leaders;
+        self.announce_if_ready()
+    }
+
+    fn announce_if_ready(&mut self) -> Result<()> {
         let served = self.plan.groups.iter().all(|group| self.leaders.contains_key(&group.name));
-        if served && !self.serving {
+        if served && self.plan.is_founded() && !self.serving {
             self.serving = true;
             self.write_cluster_file()?;
             self.announce();
@@ -624,6 +638,14 @@ async fn watch_start(id: u64, pid: u32, http: SocketAddr, patience: Duration, te
     let _ = tell.send(SupervisorEvent::Up(id, pid)).await;
 }
 
+/// Reports when all these identity files exist.
+async fn watch_birth(identity_files: Vec<PathBuf>, tell: mpsc::Sender<SupervisorEvent>) {
+    while !identity_files.iter().all(|file| matches!(file.try_exists(), Ok(true))) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let _ = tell.send(SupervisorEvent::Founded).await;
+}
+
 /// Polls the name server and reports every change in the groups' leader addresses.
 async fn watch_leaders(probe: LeaderProbe, tell: mpsc::Sender<SupervisorEvent>) {
     let mut known = BTreeMap::new();
@@ -673,8 +695,8 @@ mod tests {
     /// and still be awaited.
     #[tokio::test]
     async fn a_late_node_is_reported_and_still_awaited() {
-        let (dir, plan) = (tempfile::tempdir().unwrap(), Plan::draw(1, 1, 1, 20_000).unwrap());
-        let mut supervisor = Supervisor::start(dir.path().to_owned(), plan, false, None).unwrap();
+        let (dir, plan) = (tempfile::tempdir().unwrap(), Plan::new(1, 1, 1, 20_000).unwrap());
+        let mut supervisor = Supervisor::start(dir.path().to_owned(), plan, None).unwrap();
         let (pid, (answer, mut reply)) = (u32::MAX, oneshot::channel());
         supervisor.serving = true;
         supervisor.running.insert(Role::Node(1), pid);
