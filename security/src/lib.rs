@@ -23,6 +23,7 @@ mod audit;
 mod caller;
 mod change;
 mod config;
+pub mod encoding;
 mod guard;
 mod need;
 pub mod plain_acl;

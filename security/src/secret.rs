@@ -8,6 +8,8 @@ use ledgermq_protocol::base64;
 use ring::rand::{SecureRandom, SystemRandom};
 use thiserror::Error;
 
+use crate::encoding::decode;
+
 pub use ledgermq_protocol::acl::Password as Secret;
 
 /// The environment variable that holds the cluster secret.
@@ -92,14 +94,24 @@ pub(crate) fn from_environment(variable: &str) -> Option<Secret> {
 /// Reads a file that holds a secret. Line breaks at its end are not part of the secret.
 ///
 /// # Errors
-/// Fails if the file is unreadable, empty, too large or not UTF-8.
+/// Fails if the file is unreadable, empty, too large, or neither UTF-8 nor UTF-16.
 pub fn read(path: &Path) -> Result<Secret, SecretError> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| SecretError::file(path, error))?;
-    if text.len() as u64 > FILE_BYTES_MAX {
+    if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(SecretError::contents(path, "the file is larger than 64 KiB"));
+    }
+    let text = decode(bytes).map_err(|error| SecretError::file(path, error))?;
+    // The mark must stay. Running clusters have derived their keys from it, and other keys could
+    // not decrypt the stored passwords.
+    if text.starts_with('\u{feff}') && path.extension().is_none_or(|extension| extension != "toml") {
+        tracing::warn!(
+            "{} starts with a byte order mark, which counts as part of the secret. Unless the secret is already in \
+             use, save the file as UTF-8 without BOM",
+            path.display()
+        );
     }
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(SecretError::contents(path, "the file is empty")),
@@ -121,6 +133,21 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    /// PowerShell's `>` writes UTF-16, which must give the same secret as UTF-8. A byte order mark
+    /// in UTF-8 must stay in the secret, because running clusters have derived their keys from it.
+    #[test]
+    fn files_from_windows_give_stable_secrets() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let secret_of = |bytes: Vec<u8>| {
+            fs::write(&file, bytes).unwrap();
+            read(file.path()).unwrap().expose().to_owned()
+        };
+        let text = "\u{feff}pässword\r\n";
+        assert_eq!(secret_of(text.encode_utf16().flat_map(u16::to_le_bytes).collect()), "pässword");
+        assert_eq!(secret_of(text.encode_utf16().flat_map(u16::to_be_bytes).collect()), "pässword");
+        assert_eq!(secret_of(text.into()), "\u{feff}pässword");
+    }
 
     /// The cluster secret must be the same whether it comes from the config or from a file with a
     /// trailing line break. Otherwise nodes would refuse each other.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use ledgermq_protocol::acl::Password;
+use ledgermq_security::encoding::decode;
 use ledgermq_security::whole_file;
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +46,7 @@ impl CredentialsFile {
 
     /// Reads a credentials file, and resolves the paths in it.
     pub(crate) fn read(path: &Path) -> Result<CredentialsFile> {
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let text = std::fs::read(path).and_then(decode).with_context(|| format!("cannot read {}", path.display()))?;
         // Do not pass on the TOML parser's error: it quotes the faulty line or value, which may be
         // the password.
         let mut file: CredentialsFile = toml::from_str(&text).map_err(|error| {
