@@ -29,6 +29,7 @@ use ledgermq_security::secret;
 
 pub(crate) use self::advice::{advice, is_denied, with_advice};
 pub(crate) use self::file::{CredentialsFile, FILE_NAME};
+use crate::terminal::note;
 
 /// The user and TLS options that take a value. `ledgermq admin` needs this list to find its
 /// subcommand on the command line.
@@ -105,6 +106,14 @@ impl IdentityArgs {
             named_file(variable("LEDGERMQ_CREDENTIALS").map(PathBuf::from))?,
             dir.map(CredentialsFile::of_cluster).transpose()?.flatten(),
         ];
+        if let [None, None, Some(user), Some(other), _] = sources.each_ref().map(|it| it.as_ref()?.user.as_deref())
+            && user != other
+        {
+            note(format_args!(
+                "warning: LEDGERMQ_USER names the user {user}, and overrides the user {other} of \
+                 LEDGERMQ_CREDENTIALS. Unset one of the two variables"
+            ));
+        }
         Ok(sources.into_iter().flatten().collect())
     }
 
