@@ -8,6 +8,7 @@ use ledgermq_protocol::settings_text::Settings;
 use serde_json::json;
 
 use super::Session;
+use crate::config::plain_setting;
 use crate::spelling::nearest;
 use crate::terminal::{Spare, confirm, say, show_narrow};
 
@@ -21,8 +22,9 @@ const RETENTION: &str = "ledgermq.retention_";
 /// Arguments of `admin config`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ConfigArgs {
-    /// Settings to change, as KEY=VALUE with keys as in broker.toml. `KEY=` restores the value from
-    /// broker.toml. If none are given, the current settings are shown
+    /// Settings to change, as KEY=VALUE with keys as in broker.toml, such as retention_ms=72h.
+    /// `KEY=` restores the value from broker.toml. If none are given, the current settings are
+    /// shown
     changes: Vec<String>,
     /// Show or change the settings of this Raft group only [default: all groups]
     #[arg(short, long, value_name = "BROKER_NAME")]
@@ -40,7 +42,9 @@ pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
     let admin = &session.admin;
     let change = |text: &String| {
         let (key, value) = text.split_once('=').ok_or_else(|| anyhow!("expected KEY=VALUE, got {text:?}"))?;
-        Ok((format!("{OWN}{key}"), value.to_owned()))
+        // Brokers store the text in the log, and older releases read only plain numbers.
+        let (key, value) = plain_setting(key, value)?;
+        Ok((format!("{OWN}{key}"), value))
     };
     let changes = args.changes.iter().map(change).collect::<Result<Settings>>()?;
     let mut groups = session.broker_names().await?;
