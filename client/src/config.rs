@@ -1,5 +1,6 @@
 //! Client configuration: name server addresses, timeouts and intervals.
 
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use crate::error::{ConfigError, PORT_MISSING};
@@ -168,6 +169,11 @@ impl ClientConfig {
         }
         for addr in &self.namesrvs {
             let parts = addr.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+            // In `fd00::1`, the last number is no port.
+            if parts.is_some_and(|(host, _)| host.ends_with(':') && host.parse::<Ipv6Addr>().is_err()) {
+                let mend = "give an IPv6 address in brackets and with its port, as in [::1]:9876";
+                return Err(ConfigError::Value { key: "namesrvs", value: addr.clone(), mend });
+            }
             if parts.is_none() {
                 let mend = if addr.contains(':') || addr.is_empty() { "give host:port" } else { PORT_MISSING };
                 return Err(ConfigError::Value { key: "namesrvs", value: addr.clone(), mend });

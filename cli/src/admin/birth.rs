@@ -15,7 +15,7 @@
 //! with them.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ use uuid::Uuid;
 use super::create::create_replica;
 use super::join::write_config;
 use super::vip_clashes::Listeners;
-use crate::broker::read_config;
+use crate::config;
 use crate::dev::secrets::{FIRST_USER, Secrets};
 use crate::terminal::{note, say};
 
@@ -181,12 +181,18 @@ fn check_may_get_secrets(old: &BrokerConfig) -> Result<()> {
 
 impl Plan {
     fn read(path: &Path) -> Result<Plan> {
-        let plan: Plan = read_config(path)?;
+        let plan: Plan = config::read(path)?;
         let (nodes, groups) = (plan.nodes.len(), plan.groups.len());
         ensure!((1..=MEMBERS_MAX).contains(&nodes), "the plan has {nodes} nodes: expected 1 to {MEMBERS_MAX}");
         ensure!((1..=GROUPS_MAX).contains(&groups), "the plan has {groups} groups: expected 1 to {GROUPS_MAX}");
         ensure!((1..=1024).contains(&plan.segment_mib), "segment_mib is {}: expected 1 to 1024", plan.segment_mib);
         Ok(plan)
+    }
+
+    /// Returns the wildcard address with `port`. It takes IPv6 too if any node's host needs that.
+    fn everywhere(&self, port: u16) -> SocketAddr {
+        let has_ipv6 = self.nodes.iter().any(|node| node.host.contains(':'));
+        if has_ipv6 { (Ipv6Addr::UNSPECIFIED, port).into() } else { (Ipv4Addr::UNSPECIFIED, port).into() }
     }
 
     /// Creates all nodes. The configs are written last, so that no broker can start on the
@@ -240,7 +246,9 @@ impl Plan {
         let (Some(secrets), Some(first)) = (self.secrets(), configs.first()) else { return Ok(()) };
         let addresses = self.nodes.iter().flat_map(|node| node.listeners.values()).chain(&first.namesrv);
         let hosts = addresses.filter_map(|address| Some(address.rsplit_once(':')?.0.trim_matches(['[', ']'])));
-        secrets.certify(hosts.chain(self.nodes.iter().map(|node| node.host.as_str())).map(str::to_owned))?;
+        secrets.certify(
+            hosts.chain(self.nodes.iter().map(|node| node.host.trim_matches(['[', ']']))).map(str::to_owned),
+        )?;
         secrets.configure_namesrvs(first)
     }
 
@@ -251,14 +259,14 @@ impl Plan {
         let member = |(raft_id, node): (u64, &NodePlan)| MemberConfig {
             raft_id,
             replica: Uuid::new_v4(),
-            raft: format!("{}:{RAFT_PORT}", node.host),
-            broker: format!("{}:{port}", node.host),
+            raft: node.address(RAFT_PORT),
+            broker: node.address(port),
         };
         GroupConfig {
             name: self.groups[group].clone(),
             id: Uuid::new_v4(),
             raft_id: 1,
-            listen: everywhere(port),
+            listen: self.everywhere(port),
             advertise: None,
             preferred_leader: Some((group % self.nodes.len()) as u64 + 1),
             flush: None,
@@ -274,7 +282,7 @@ impl Plan {
         for (at, name) in self.groups.iter().enumerate() {
             let Some(group) = groups.iter_mut().find(|group| group.name == *name) else { continue };
             let port = group_port(at);
-            group.advertise = Some(format!("{}:{port}", node.host));
+            group.advertise = Some(node.address(port));
             let listener = |(n, (name, first)): (u16, (&String, &String))| {
                 let told = match first.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>())) {
                     Some((host, Ok(first))) => format!("{host}:{}", first.saturating_add(port - GROUP_PORT)),
@@ -282,7 +290,7 @@ impl Plan {
                     // the key.
                     _ => first.clone(),
                 };
-                let listen = everywhere(port.saturating_add(n.saturating_mul(LISTENER_STEP)));
+                let listen = self.everywhere(port.saturating_add(n.saturating_mul(LISTENER_STEP)));
                 (name.clone(), ListenerConfig { listen, advertise: told })
             };
             group.listeners = (1..).zip(&node.listeners).map(listener).collect();
@@ -297,13 +305,13 @@ impl Plan {
         let data_dir = node.folder.join("data");
         let data_dir =
             data_dir.to_str().with_context(|| format!("the path {} is not valid UTF-8", node.folder.display()))?;
-        let mut keys = self.settings.clone();
+        let mut keys = config::settings(self.settings.clone()).context("cannot use [settings]")?;
         for (key, value) in [
             ("cluster_id", cluster_id.to_string().into()),
             ("node_id", toml::Value::Integer(n as i64 + 1)),
             ("data_dir", data_dir.into()),
-            ("raft_listen", everywhere(RAFT_PORT).to_string().into()),
-            ("http_listen", everywhere(HTTP_PORT).to_string().into()),
+            ("raft_listen", self.everywhere(RAFT_PORT).to_string().into()),
+            ("http_listen", self.everywhere(HTTP_PORT).to_string().into()),
             ("groups", toml::Value::Array(Vec::new())),
         ] {
             ensure!(
@@ -325,11 +333,16 @@ impl Plan {
 }
 
 impl NodePlan {
+    /// Returns `host:port` for one of the node's ports.
+    fn address(&self, port: u16) -> String {
+        format!("{}:{port}", bracketed(&self.host))
+    }
+
     /// Replaces the host in each listener's address.
     fn publish_at(&mut self, host: &str) {
         for address in self.listeners.values_mut() {
             if let Some((_, port)) = address.rsplit_once(':') {
-                *address = format!("{host}:{port}");
+                *address = format!("{}:{port}", bracketed(host));
             }
         }
     }
@@ -337,7 +350,7 @@ impl NodePlan {
     fn look(&self) -> Result<NodeFolder> {
         let path = self.folder.join("broker.toml");
         if path.try_exists().with_context(|| format!("cannot read {}", path.display()))? {
-            return Ok(NodeFolder::Node(Box::new(read_config(&path)?)));
+            return Ok(NodeFolder::Node(Box::new(config::read(&path)?)));
         }
         if self.folder.join("data").try_exists().with_context(|| format!("cannot read {}", self.folder.display()))? {
             bail!(
@@ -354,8 +367,9 @@ fn group_port(group: usize) -> u16 {
     GROUP_PORT + GROUP_STEP * u16::try_from(group).expect("at most 16 groups")
 }
 
-fn everywhere(port: u16) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))
+/// Returns a host as it stands before a port: an IPv6 address gets brackets.
+fn bracketed(host: &str) -> String {
+    if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_owned() }
 }
 
 #[cfg(test)]
@@ -438,10 +452,10 @@ mod tests {
     }
 
     /// Old RocketMQ clients must reach the VIP ports of the Docker Compose cluster, both from its
-    /// network and from its host.
+    /// network and from its host. That cluster also adopts the volumes of this plan.
     #[test]
     fn the_compose_cluster_has_room_for_each_vip_port_and_maps_it() {
-        let plan: Plan = toml::from_str(include_str!("../../../docker/cluster.toml")).unwrap();
+        let plan: Plan = toml::from_str(include_str!("../../../tests/data/birth-plan.toml")).unwrap();
         let compose = include_str!("../../../docker-compose.yml");
         let public = include_str!("../../../docker/public.yml").replace("${LEDGERMQ_HOST}", "127.0.0.1");
         let config = |n: usize| {
