@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use ledgermq_dledger::{Membership, RaftId};
 use ledgermq_protocol::extension::{ListenerAddresses, field};
@@ -28,10 +29,31 @@ pub struct Identity {
     pub peer: String,
     /// The resolved advertised address. It is written into the records that this replica stores as
     /// leader, and into their message ids.
-    pub store_host: SocketAddr,
+    pub store_host: StoreHost,
     /// Client addresses of all members, including this one. They come from the config until the log
     /// records them.
     pub members: Members,
+}
+
+/// A replica's resolved advertised address. All clones follow when its host name moves.
+#[derive(Debug, Clone)]
+pub struct StoreHost(Arc<RwLock<SocketAddr>>);
+
+impl StoreHost {
+    /// Returns the current address.
+    pub fn get(&self) -> SocketAddr {
+        *self.0.read()
+    }
+
+    pub(crate) fn set(&self, address: SocketAddr) {
+        *self.0.write() = address;
+    }
+}
+
+impl<A: Into<SocketAddr>> From<A> for StoreHost {
+    fn from(address: A) -> Self {
+        Self(Arc::new(RwLock::new(address.into())))
+    }
 }
 
 /// The members' client addresses, by Raft id.

@@ -177,7 +177,7 @@ impl Keeper {
             return Ok(None);
         }
         for change in user.map(Change::CreateUser).into_iter().chain([Change::SetMode(mode)]) {
-            self.guard().audit().changed(&Caller::Node, identity.store_host.ip(), &change, first.version());
+            self.guard().audit().changed(&Caller::Node, identity.store_host.get().ip(), &change, first.version());
         }
         self.exchange.in_force.adopt(first).await;
         self.exchange.with_all(self.peers().known()).await;

@@ -63,19 +63,6 @@ impl BrokerConfig {
         let default = SocketAddr::new(self.groups.first()?.listen.ip(), GRPC_PORT);
         self.grpc.enabled.then(|| self.grpc.listen.unwrap_or(default))
     }
-
-    /// Returns the `host:port` that routes name for this node, whose gRPC port is bound to `bound`.
-    pub fn grpc_advertised(&self, bound: SocketAddr) -> String {
-        match (&self.grpc.advertise, self.groups.first()) {
-            (Some(advertised), _) => advertised.clone(),
-            (None, Some(group)) if bound.ip().is_unspecified() => {
-                let advertised = group.advertised();
-                let host = advertised.rsplit_once(':').map_or(&*advertised, |(host, _)| host);
-                format!("{host}:{}", bound.port())
-            }
-            (None, _) => bound.to_string(),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -99,15 +86,11 @@ mod tests {
 
     #[test]
     fn the_addresses_follow_those_of_the_first_group() {
-        let addresses = |text: &str| {
-            let config = parse(text).unwrap();
-            config.grpc_listen().map(|listen| format!("{listen} {}", config.grpc_advertised(listen)))
-        };
-        assert_eq!(addresses(GOOD).unwrap(), "127.0.0.1:8081 127.0.0.1:8081");
+        let addresses = |text: &str| parse(text).unwrap().grpc_listen().map(|listen| listen.to_string());
+        assert_eq!(addresses(GOOD).unwrap(), "127.0.0.1:8081");
         let wildcard = "listen = \"0.0.0.0:10911\"\nadvertise = \"broker-1:10911\"";
         let open = with("insecure = true").replacen("listen = \"127.0.0.1:10911\"", wildcard, 1);
-        assert_eq!(addresses(&open).unwrap(), "0.0.0.0:8081 broker-1:8081");
-        assert_eq!(addresses(&with("grpc.advertise = \"host:2\"")).unwrap(), "127.0.0.1:8081 host:2");
+        assert_eq!(addresses(&open).unwrap(), "0.0.0.0:8081");
         assert_eq!(addresses(&with("grpc.enabled = false")), None);
     }
 

@@ -59,6 +59,8 @@ pub(crate) async fn accept<Task: Future<Output = ()> + Send + 'static>(
             accepted = listener.accept() => match accepted {
                 Ok((socket, peer)) => {
                     let id = next_id();
+                    // A listener on `[::]` reports an IPv4 client as `::ffff:10.0.0.1`.
+                    let peer = std::net::SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let answers = Arc::clone(&settings.connection.answers);
                     let connection = Connection::of_node(id, peer, settings.connection.unread_bytes_max, answers);
                     let place = settings.places.take(&connection).await;

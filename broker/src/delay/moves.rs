@@ -5,7 +5,6 @@
 //! proposing, the leader verifies that each delayed or half message is still pending.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -20,6 +19,7 @@ use ledgermq_protocol::names;
 
 use crate::apply::{KeyIndex, TimerRows};
 use crate::command::TimerRef;
+use crate::identity::StoreHost;
 use crate::plant::{self, Bug};
 use crate::stamp::{Purpose, TimerItem, TimerMove};
 use crate::store::KvError;
@@ -56,7 +56,7 @@ pub struct WaitingMessages {
     /// The replica's applied in-memory state, used to look up topics.
     pub tables: Arc<Tables>,
     /// Address written as the store host of delivered messages.
-    pub store_host: SocketAddr,
+    pub store_host: StoreHost,
 }
 
 /// The result of a search for delayed messages that are due.
@@ -241,7 +241,7 @@ impl WaitingMessages {
             sys_flag: waiting.sys_flag(),
             born_timestamp_ms: waiting.born_timestamp_ms(),
             born_host: waiting.born_host(),
-            store_host: self.store_host,
+            store_host: self.store_host.get(),
             reconsume_times: waiting.reconsume_times(),
             prepared_transaction_offset: 0,
             body: waiting.body(),

@@ -40,7 +40,7 @@ pub(crate) async fn publish(gateway: Arc<Gateway>, slot: usize) {
     while roles.wait_for(|role| role.serves()).await.is_ok() {
         let mut pause = PAUSE_MIN;
         while replica.serves() {
-            record(group, gateway.advertised()).await;
+            record(group, gateway.advertised().as_deref()).await;
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

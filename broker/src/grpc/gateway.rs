@@ -1,6 +1,7 @@
 //! The state that all gRPC calls of a node share. A call finds its Raft group here: on this node,
 //! or on other nodes.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use ledgermq_security::{Guard, Need};
@@ -48,8 +49,18 @@ impl Gateway {
 
     /// Returns the node's gRPC address, which is empty if the node has no gRPC port. Returns `None`
     /// while the port stays closed because a Raft group's data format level is too low.
-    pub(super) fn advertised(&self) -> Option<&str> {
-        self.advertised.get().map(String::as_str)
+    ///
+    /// A wildcard host gives way to the first group's current IP address. Clients accept a route
+    /// with several addresses only if all are IP addresses.
+    pub(crate) fn advertised(&self) -> Option<String> {
+        let advertised = self.advertised.get()?;
+        Some(match advertised.parse::<SocketAddr>() {
+            Ok(bound) if bound.ip().is_unspecified() => {
+                let own = self.groups[0].replica().identity().store_host.get();
+                SocketAddr::new(own.ip(), bound.port()).to_string()
+            }
+            _ => advertised.clone(),
+        })
     }
 
     /// Returns the Raft group with this broker name, if this node has a replica of it. A call for

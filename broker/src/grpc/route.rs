@@ -126,7 +126,7 @@ async fn endpoints_of(gateway: &Gateway, takes_several: bool, group: &GroupQueue
     let chosen = description.and_then(|description| choose(&description, takes_several));
     // If no member of the Raft group has a gRPC port, the route names this node, which forwards the
     // calls.
-    let own = || endpoints(&[gateway.advertised()?]);
+    let own = || endpoints(&[&gateway.advertised()?]);
     chosen.or_else(own).ok_or_else(|| {
         Failure::new(Code::HaNotAvailable, format!("no member of {} has a gRPC port: set grpc.enabled", group.name))
     })
@@ -156,7 +156,9 @@ fn parse(address: &str) -> Option<(AddressScheme, pb::Address)> {
         Ok(SocketAddr::V6(address)) => (AddressScheme::IPv6, address.ip().to_string(), address.port()),
         Err(_) => {
             let (host, port) = address.rsplit_once(':')?;
-            (AddressScheme::DomainName, host.to_owned(), port.parse().ok()?)
+            // RocketMQ writes IPv6 addresses without brackets too.
+            let scheme = if host.contains(':') { AddressScheme::IPv6 } else { AddressScheme::DomainName };
+            (scheme, host.to_owned(), port.parse().ok()?)
         }
     };
     Some((scheme, pb::Address { host, port: port.into() }))

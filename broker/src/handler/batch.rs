@@ -55,7 +55,7 @@ pub(super) fn prepare(
             sys_flag: header.sys_flag,
             born_timestamp_ms: header.born_timestamp_ms,
             born_host,
-            store_host: replica.identity().store_host,
+            store_host: replica.identity().store_host.get(),
             reconsume_times: header.reconsume_times.unwrap_or(0),
             prepared_transaction_offset: 0,
             body: element.body,

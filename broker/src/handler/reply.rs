@@ -122,7 +122,7 @@ fn prepare(replica: &Replica, request: &RemotingCommand, responder: &Responder) 
         reconsume_times: reply.reconsume_times,
         unit_mode: reply.unit_mode,
         born_host: responder.client().to_string(),
-        store_host: replica.identity().store_host.to_string(),
+        store_host: replica.identity().store_host.get().to_string(),
         store_timestamp_ms: now_ms,
     };
     let request = RemotingCommand::request(RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT, 0)

@@ -163,7 +163,7 @@ pub(super) fn copy_to(
         sys_flag: record.sys_flag(),
         born_timestamp_ms: record.born_timestamp_ms(),
         born_host: record.born_host(),
-        store_host: replica.identity().store_host,
+        store_host: replica.identity().store_host.get(),
         reconsume_times,
         prepared_transaction_offset: 0,
         body: record.body(),

@@ -26,7 +26,7 @@ pub(super) async fn shown_host(replica: &Replica, request: &RemotingCommand) -> 
     let identity = replica.identity();
     let leader = replica.role().leader.filter(|_| request.language == Language::Java)?;
     if leader == identity.raft_id {
-        return Some(identity.store_host);
+        return Some(identity.store_host.get());
     }
     let address = identity.address_of(leader)?;
     let _turn = tokio::time::timeout(RESOLVER_WAIT, RESOLVER.acquire()).await.ok()?;

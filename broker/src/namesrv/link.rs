@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use ledgermq_dledger::host_moved;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameLimits};
 use ledgermq_security::tls::{Dialer, Fallback, Stream};
 use thiserror::Error;
+use tokio::task::JoinSet;
 
 use crate::log_gate::LogGate;
 
@@ -25,6 +27,8 @@ pub(crate) enum NameServerError {
     Io(#[from] std::io::Error),
     #[error("no response within {} ms", REQUEST_TIMEOUT.as_millis())]
     Timeout,
+    #[error("the host name has a new address")]
+    Moved,
     #[error("the response is not a valid Remoting frame: {0}")]
     Frame(#[from] frame::FrameError),
     #[error("the broker's registration is too large to send to the name server: {0}")]
@@ -40,6 +44,8 @@ pub(crate) struct Link {
     /// The dialer and the name server's address, kept to log one warning that this connection is
     /// plain text. `None` after that warning, or with TLS.
     unreported: Option<(Dialer, String)>,
+    /// The task that ends when the name server's host name leads to another address.
+    moved: JoinSet<()>,
     buffer: BytesMut,
     opaque: i32,
 }
@@ -51,7 +57,9 @@ impl Link {
         let socket = connected.map_err(NameServerError::Connect)?;
         let unreported = (!socket.origin().is_node()).then(|| (dialer.clone(), address.to_owned()));
         let is_fallback = dialer.has_keys() && !socket.origin().is_node();
-        Ok(Self { socket, is_fallback, unreported, buffer: BytesMut::new(), opaque: 0 })
+        let (mut moved, address, connected) = (JoinSet::new(), address.to_owned(), socket.peer_addr()?.ip());
+        moved.spawn(async move { host_moved(&address, connected).await });
+        Ok(Self { socket, is_fallback, unreported, moved, buffer: BytesMut::new(), opaque: 0 })
     }
 
     /// Whether the name server has proved that it belongs to the cluster.
@@ -82,6 +90,9 @@ impl Link {
     }
 
     pub(crate) async fn ask(&mut self, mut request: RemotingCommand) -> Result<RemotingCommand, NameServerError> {
+        if self.moved.try_join_next().is_some() || self.moved.is_empty() {
+            return Err(NameServerError::Moved);
+        }
         self.report_plain_text();
         self.opaque = self.opaque.wrapping_add(1);
         request.opaque = self.opaque;

@@ -16,14 +16,13 @@ use crate::command::GRPC_LEVEL;
 use crate::config::{BrokerConfig, ConfigError};
 use crate::connection::accept::ServerSettings;
 use crate::grpc::{self, Gateway, Metrics, Server};
-use crate::identity::resolve;
 use crate::server::dispatch::Dispatch;
 
 /// The gRPC ports of a node, bound but not yet listening.
 pub(super) struct GrpcPorts {
     main: Port,
     external: Option<Port>,
-    /// The `host:port` under which routes list this node.
+    /// The `host:port` under which routes list this node. The gateway replaces a wildcard host.
     advertised: String,
     tls: GrpcAcceptor,
 }
@@ -33,7 +32,7 @@ impl GrpcPorts {
     ///
     /// # Errors
     /// Fails if a port that the config names is in use, or if no TLS certificate can be created.
-    pub(super) async fn take(config: &BrokerConfig, acceptor: &Acceptor) -> Result<Option<Self>, StartError> {
+    pub(super) fn take(config: &BrokerConfig, acceptor: &Acceptor) -> Result<Option<Self>, StartError> {
         let Some(address) = config.grpc_listen() else { return Ok(None) };
         let main = match Port::take("grpc.listen", address) {
             Err(error) if config.grpc.listen.is_none() => {
@@ -44,13 +43,7 @@ impl GrpcPorts {
         };
         let external = config.grpc.external_listen.map(|address| Port::take("grpc.external_listen", address));
         let external = external.transpose()?;
-        let mut advertised = config.grpc_advertised(main.address());
-        // Clients accept a route with several addresses only if all are IP addresses.
-        if config.grpc.advertise.is_none()
-            && let Ok(resolved) = resolve(&advertised).await
-        {
-            advertised = resolved.to_string();
-        }
+        let advertised = config.grpc.advertise.clone().unwrap_or_else(|| main.address().to_string());
         Ok(Some(Self { main, external, advertised, tls: acceptor.for_grpc().map_err(ConfigError::from)? }))
     }
 
@@ -65,7 +58,7 @@ impl GrpcPorts {
         let listeners = listen().inspect_err(warn_of).ok();
         server.gateway.advertise(listeners.is_some().then(|| advertised.clone()));
         let (main, external) = listeners?;
-        tracing::info!(%address, advertised, "the gRPC port is open");
+        tracing::info!(%address, advertised = server.gateway.advertised(), "the gRPC port is open");
         Some(server.serve(main, external, tls, stop))
     }
 }

@@ -101,7 +101,7 @@ impl WaitingMessages {
                 let bytes = self.record(names::HALF_TOPIC, found.place)?;
                 let waits = RecordRef::decode(&bytes).ok()?;
                 let HalfMessage { topic, queue, record, .. } =
-                    own(&waits, found, sys_flag::TRANSACTION_COMMIT, self.store_host)?;
+                    own(&waits, found, sys_flag::TRANSACTION_COMMIT, self.store_host.get())?;
                 (Purpose::Commit, TimerMove::new(timer, self.shared_name(topic), queue, record))
             }
         };

@@ -2,19 +2,20 @@
 //! handshake, hands the socket to the raft loop, and reconnects when the loop drops the socket.
 
 use std::io;
+use std::net::{Shutdown, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::LANES;
+use super::{LANES, host_moved};
 use crate::doorbell::Inbox;
 use crate::inbox::LoopEvent;
 use crate::peer::{Handover, Lane, LocalNode, PeerStream, handshake, tls};
@@ -57,6 +58,7 @@ pub(super) async fn run(
             Ok(stream) => {
                 pause = *pauses.start();
                 refused = None;
+                let by_name = place.parse::<SocketAddr>().is_err().then(|| stream.socket().try_clone().ok()).flatten();
                 let (ended, has_ended) = oneshot::channel();
                 let handover = Handover::Dialled { peer, lane, place: place.clone(), stream, ended };
                 if events.try_send(LoopEvent::Connected(Box::new(handover))).is_err() {
@@ -64,7 +66,10 @@ pub(super) async fn run(
                 }
                 // Wait until the raft loop drops the connection, and with it the sender of this
                 // channel. No value is ever sent.
-                let _ = has_ended.await;
+                tokio::select! {
+                    _ = has_ended => {}
+                    () = close_if_moved(&place, by_name) => {}
+                }
                 rest(pause, &news).await;
             }
             Err(error) => {
@@ -78,6 +83,9 @@ pub(super) async fn run(
                 if error.kind() == io::ErrorKind::PermissionDenied && refused.as_ref() != Some(&text) {
                     tracing::error!(peer = %place, reason = %text, "peer refuses this node");
                     refused = Some(text);
+                } else if error.kind() == io::ErrorKind::NotFound && lane == Lane::Control && refused.is_none() {
+                    tracing::warn!(peer = %place, reason = %text, "the peer's name does not resolve: trying again");
+                    refused = Some(text);
                 }
                 rest(pause, &news).await;
                 // Alternate between the peer's known address and the one that it announced, because
@@ -87,6 +95,19 @@ pub(super) async fn run(
         }
         pause = (pause * 2).min(*pauses.end());
     }
+}
+
+/// Shuts `socket` down once the host name in `place` leads elsewhere. The raft loop then drops the
+/// connection. Never returns.
+async fn close_if_moved(place: &str, socket: Option<std::net::TcpStream>) {
+    if let Some(socket) = socket
+        && let Ok(connected) = socket.peer_addr()
+    {
+        host_moved(place, connected.ip()).await;
+        // A failure means that the connection has ended already.
+        let _ = socket.shutdown(Shutdown::Both);
+    }
+    std::future::pending().await
 }
 
 /// Waits before the next attempt. Returns at once if the peer dials this node, because it is then
@@ -140,7 +161,11 @@ fn late(_: Elapsed) -> io::Error {
 }
 
 async fn dial(address: &str) -> io::Result<TcpStream> {
-    let stream = timeout(handshake::TIMEOUT, TcpStream::connect(address)).await.map_err(late)??;
+    let connect = async {
+        let found = lookup_host(address).await.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
+        TcpStream::connect(found.collect::<Vec<_>>().as_slice()).await
+    };
+    let stream = timeout(handshake::TIMEOUT, connect).await.map_err(late)??;
     stream.set_nodelay(true)?;
     super::detect_dead_peer(&stream)?;
     Ok(stream)

@@ -17,6 +17,7 @@
 
 #[cfg(test)]
 mod cluster_keys_tests;
+mod host_name;
 mod incoming;
 mod link;
 mod links;
@@ -35,6 +36,7 @@ use std::time::Duration;
 
 use rustix::net::sockopt;
 
+pub use host_name::host_moved;
 pub(crate) use link::connect_for_files;
 pub(crate) use links::Links;
 pub(crate) use listener::listen;

@@ -86,6 +86,14 @@ impl Stream {
         &self.origin
     }
 
+    /// Returns the address of the connection's other end.
+    ///
+    /// # Errors
+    /// Fails if the connection has ended.
+    pub fn peer_addr(&self) -> io::Result<std::net::SocketAddr> {
+        self.writer.socket.peer_addr()
+    }
+
     /// Splits the stream, so that one task can read while another writes.
     pub fn into_parts(self) -> (ReadHalf, WriteHalf, Origin) {
         (self.reader, self.writer, self.origin)

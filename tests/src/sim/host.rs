@@ -517,7 +517,7 @@ impl Host for BrokerHost {
             rows: machine.timers(),
             log: place.view.clone(),
             tables: Arc::clone(&tables),
-            store_host: operations::STORE_HOST,
+            store_host: operations::STORE_HOST.into(),
         };
         self.planners.insert(place.node, Planner::new(waiting.clone()));
         self.waiting.insert(place.node, waiting);

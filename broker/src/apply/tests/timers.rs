@@ -334,7 +334,7 @@ fn a_delayed_message_dies_with_the_topic_that_it_was_sent_to() {
         rows: machine.timers(),
         log: log.view(),
         tables: machine.tables(),
-        store_host: "127.0.0.1:2".parse().unwrap(),
+        store_host: ([127, 0, 0, 1], 2).into(),
     };
     for carries in [false, true] {
         let (mut machine, mut log) = three();

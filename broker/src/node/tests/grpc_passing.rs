@@ -193,7 +193,7 @@ async fn routes_follow_the_name_server_and_outlast_it() {
     assert_eq!(route(&mut client, "Missing").await, Err(Code::HaNotAvailable));
     // Create a topic on the near node, so that its next route query tries the name server again
     // instead of using the cache.
-    Client::connect(near.replicas[0].identity().store_host).await.change(create_topic("Near")).await;
+    Client::connect(near.replicas[0].identity().store_host.get()).await.change(create_topic("Near")).await;
     assert_eq!(route(&mut client, "T").await, before);
     assert_eq!(route(&mut client, "Near").await.unwrap().len(), 2);
     assert_eq!(send(&mut client, "without a name server").await, Ok(()));
