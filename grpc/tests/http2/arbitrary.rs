@@ -1,5 +1,6 @@
 //! Runs the fuzzer's checks on generated frames and on the fuzzer's seeds.
 
+use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
@@ -25,8 +26,8 @@ fn likely_frame() -> impl Strategy<Value = Option<Vec<u8>>> {
 proptest! {
     #[test]
     fn likely_frames_with_some_damage_obey_the_law(
-        frames in prop::collection::vec(likely_frame(), 0..60),
-        damage in prop::collection::vec(any::<(Index, Index, u8)>(), 0..3),
+        frames in vec(likely_frame(), 0..60),
+        damage in vec(any::<(Index, Index, u8)>(), 0..3),
     ) {
         let mut opened = (1..).step_by(2).map(open);
         let mut all: Vec<_> = opened.by_ref().take(6).collect();
@@ -41,14 +42,14 @@ proptest! {
 
     #[test]
     fn arbitrary_frames_obey_the_law(
-        frames in prop::collection::vec((0..11_u8, any::<u8>(), 0..4_u32, prop::collection::vec(any::<u8>(), 0..10)), 1..4),
+        frames in vec((0..11_u8, any::<u8>(), 0..4_u32, vec(any::<u8>(), 0..10)), 1..4),
     ) {
         let frames = frames.iter().flat_map(|(kind, flags, stream, payload)| frame(*kind, *flags, *stream, payload));
         law::check(&open(1).into_iter().chain(frames).collect::<Vec<_>>());
     }
 
     #[test]
-    fn arbitrary_header_blocks_obey_the_law(block in prop::collection::vec(any::<u8>(), 0..40)) {
+    fn arbitrary_header_blocks_obey_the_law(block in vec(any::<u8>(), 0..40)) {
         law::check(&frame(HEADERS, END_HEADERS, 5, &[POST, &block].concat()));
     }
 }
