@@ -84,6 +84,39 @@ fn the_compose_cluster_loses_nothing() {
     report(&format!("drill: {}", words.lines().rfind(|line| line.ends_with(" lost")).unwrap()));
 }
 
+/// The manual's commands must turn three fresh Debian machines into a cluster, even if a node dies
+/// during the birth. The cluster must then survive an upgrade, a power cut and a lost machine.
+#[test]
+#[ignore = "drill: boots Debian machines with systemd"]
+fn the_packaged_cluster_loses_nothing() {
+    let _alone = alone::share().unwrap();
+    let (is_green, words) = run("package-test.sh", &program::ledgermq().unwrap(), &["--kill", "--late", "20"]);
+    assert!(is_green, "{words}");
+    report(&format!("drill: {}", words.lines().rfind(|line| line.ends_with(" lost")).unwrap()));
+}
+
+/// The Helm chart must found, upgrade and repair a cluster on a real Kubernetes.
+#[test]
+#[ignore = "drill: runs a Kubernetes cluster for some minutes"]
+fn the_helm_chart_loses_nothing() {
+    let _alone = alone::hold().unwrap();
+    let (is_green, words) = run("helm-test.sh", &program::ledgermq().unwrap(), &[]);
+    assert!(is_green, "{words}");
+    report(&format!("drill: {}", words.lines().find(|line| line.ends_with(" lost")).unwrap()));
+}
+
+/// A real Prometheus with the shipped rules must report each fault of `ledgermq drill all`, and
+/// nothing else.
+#[test]
+#[ignore = "drill: holds each fault for half a minute"]
+fn every_fault_raises_its_alert() {
+    let _alone = alone::hold().unwrap();
+    let (port, _ports) = cluster::claim_ports().unwrap();
+    let (is_green, words) = run("alerts-test.sh", &program::ledgermq().unwrap(), &["--base-port", &port.to_string()]);
+    assert!(is_green, "{words}");
+    report(&format!("drill: {}", words.lines().rfind(|line| line.ends_with(" no false alarm")).unwrap()));
+}
+
 /// The decoders must survive fuzzed input beyond the stored seeds.
 #[test]
 #[ignore = "drill: needs a build of its own; the tests replay the seeds"]

@@ -84,6 +84,6 @@ mod tests {
 
         std::fs::remove_dir_all(&folder).unwrap();
         assert!(run_for("192.0.2.7").unwrap_err().to_string().contains("restore that folder"));
-        assert!(!folder.exists());
+        assert!(!folder.try_exists().unwrap());
     }
 }

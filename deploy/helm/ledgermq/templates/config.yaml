@@ -1,0 +1,18 @@
+{{- $name := include "ledgermq.name" . }}
+{{- if lt (int .Values.replicas) (int .Values.birth.seeds) }}
+{{- fail "replicas is below birth.seeds: the seeds are the first pods, and all of them must run" }}
+{{- end }}
+{{- $birth := merge (dict "clusterDomain" .Values.clusterDomain) .Values.birth | toJson }}
+{{- $founded := dig "data" "birth.json" $birth (lookup "v1" "ConfigMap" .Release.Namespace $name) }}
+{{- if ne $birth $founded }}
+{{- fail (printf "birth and clusterDomain can never change: the cluster was founded with %s. To add nodes, raise only replicas" $founded) }}
+{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ledgermq.labels" (list . "config") | nindent 4 }}
+data:
+  birth.json: {{ quote $birth }}
+  ledgermq.toml: | {{- include "ledgermq.nodeConfig" . | nindent 4 }}
+  namesrv.toml: | {{- include "ledgermq.namesrvConfig" . | nindent 4 }}

@@ -1,0 +1,138 @@
+# The values of the chart. docs/kubernetes.md explains each step.
+
+image:
+  # LedgerMQ publishes no image. Build one from the Dockerfile, and push it to your registry.
+  repository: ledgermq
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets for a private registry.
+  pullSecrets: []
+
+# What the first installation founds. These values can never change.
+birth:
+  # The cluster's name, as `mqadmin clusterList` shows it.
+  cluster: DefaultCluster
+  # The first pods, which found the cluster. Each holds a replica of every group.
+  seeds: 3
+  # The number of Raft groups: broker-a, broker-b, and so on.
+  groups: 3
+  # The size of a log segment. A node keeps two segments per group free, plus 256 MiB.
+  segmentMiB: 64
+
+# The number of nodes, at least birth.seeds. A further node waits until you let it join.
+replicas: 3
+
+# Further lines for each node's config: see docs/configuration.md. Write the keys of `acl`, `tls`
+# and `grpc` with dots, as in `grpc.enabled = false`, because the chart has begun those tables.
+settings: |
+  retention_ms = "72h"
+
+storage:
+  data:
+    size: 20Gi
+    # Default: the Kubernetes cluster's default class. The disk must honour fdatasync.
+    className: ""
+  # The mark tells a node with an empty data volume that the node has lost its data. It needs only
+  # a few bytes, but some providers have no smaller volumes.
+  mark:
+    size: 1Gi
+    className: ""
+
+resources:
+  requests: { cpu: 500m, memory: 1Gi }
+  # Caches and requests take up to about 500 MiB. The rest serves as page cache for the log. A CPU
+  # limit would delay Raft's heartbeats.
+  limits: { memory: 2Gi }
+
+# The chart generates each Secret that is not named here. It keeps them over upgrades, and after
+# `helm uninstall`. Name all three if a tool renders the chart with `helm template`, which would
+# generate new secrets each time.
+secrets:
+  # Has the key `cluster-secret`: at least 24 random bytes.
+  cluster: ""
+  # Has the key `password`, for the user `admin`. The checks of an upgrade sign with it.
+  admin: ""
+  # Has the keys `tls.crt`, `tls.key` and `ca.crt`. docs/kubernetes.md lists the hosts to name.
+  tls: ""
+
+tls:
+  # `permissive` serves TLS and plain text. `required` serves only TLS.
+  mode: permissive
+  # Further host names and IP addresses for the generated certificate.
+  extraHosts: []
+
+# The listener for clients outside Kubernetes.
+external:
+  enabled: false
+  # NodePort or LoadBalancer. Each node gets a Service, and so do the name servers and gRPC.
+  type: NodePort
+  # The host that clients are told for a node. $(HOST_IP) is the address of the pod's machine, and
+  # $(POD_NAME) is the pod's name. Load balancers need a name such as $(POD_NAME).mq.example.com.
+  host: $(HOST_IP)
+  # The first two digits of all node ports. With 30, the name servers have 30976, and gRPC has
+  # 30981. The groups of pod 0 have 30011, 30021, and so on. Those of pod 1 start at 30111.
+  nodePortPrefix: 30
+  # `Local` keeps the clients' addresses, for rights that are limited by `--from`.
+  trafficPolicy: Cluster
+  # Annotations of these Services. In a value, $(POD_NAME) stands for the name of a node's pod, or
+  # else for the name of the StatefulSet with `-namesrv` or `-grpc`.
+  annotations: {}
+
+rollout:
+  # Whether an upgrade stops while a Raft group lacks a member. Turn this off only for an upgrade
+  # that repairs the missing member.
+  needsAllMembers: true
+  # How long `helm upgrade` waits for missing members before it fails.
+  waitSeconds: 60
+
+# Each is `required` or `preferred`. Two nodes on one machine can fail together, and stop all groups.
+spread:
+  machines: required
+  zones: preferred
+
+namesrv:
+  replicas: 3
+  # Further lines for each name server's config.
+  settings: ""
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { memory: 256Mi }
+
+# A ServiceMonitor for the Prometheus Operator, whose resource definitions must be installed.
+serviceMonitor:
+  enabled: false
+  interval: 5s
+  labels: {}
+
+# Seconds from SIGTERM to SIGKILL. A node hands over, and forwards requests for up to 35 s.
+terminationGracePeriodSeconds: 45
+
+# The DNS domain of the Kubernetes cluster. It is part of the seeds, and can never change.
+clusterDomain: cluster.local
+
+# Set this if the pods have only IPv6 addresses.
+ipv6: false
+
+# Further variables of the nodes, in the form of a container's `env`.
+extraEnv: []
+
+# These apply to the nodes and the name servers.
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+
+securityContext:
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: { drop: [ALL] }

@@ -1,0 +1,201 @@
+#!/usr/bin/env bash
+# Tests the Helm chart on a real Kubernetes cluster of one machine: birth, clients inside and outside,
+# a rolling upgrade under load, upgrades while a member is missing, a lost volume, and a fourth node.
+# Exit status 0 only if every step works, and no acknowledged message is lost.
+#
+#   scripts/helm-test.sh
+#
+# The cluster runs in private namespaces and ends with the script. No image is pulled: the program
+# comes from LEDGERMQ_BIN, or is built on the host. The script needs root.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/containers.sh
+. scripts/kubernetes.sh
+
+chart=deploy/helm/ledgermq
+
+### Outside the namespaces: install, build, and check the templates.
+
+if [ $# -eq 0 ]; then
+    setup_kubernetes
+    helm lint --quiet --strict "$chart"
+    helm lint --quiet --strict "$chart" --set external.enabled=true,serviceMonitor.enabled=true
+    says "replicas is below" helm template "$chart" --set replicas=2 || fail "fewer pods than seeds are accepted"
+    says "replica'? .*not allowed" helm template "$chart" --set replica=5 || fail "a misspelt value is accepted"
+    find_program
+    run_inside "$@"
+fi
+
+### Inside the namespaces, as their first process.
+
+work=$1 program=$2
+
+finish() {
+    local status=$? pod
+    trap - EXIT
+    if [ "$status" -ne 0 ]; then
+        tail -n 3 "$work"/*.log
+        kubectl get pods --output wide
+        kubectl get events --field-selector type=Warning | tail -n 15
+        for pod in $(kubectl get pods --output name); do kubectl logs --prefix --tail 12 "$pod"; done
+    fi >&2 || true
+    stop_machine 2>/dev/null
+    exit "$status"
+}
+
+# field KIND/NAME PATH
+field() { kubectl get "$1" --output "jsonpath={$2}"; }
+# admin POD ARGUMENT...
+admin() { kubectl exec "ledgermq-$1" -- ledgermq admin "${@:2}"; }
+is_ready() { [ "$(field "pod/ledgermq-$1" '.status.conditions[?(@.type=="Ready")].status' 2>&1)" = True ]; }
+uids() { for pod; do field "pod/ledgermq-$pod" .metadata.uid; done; }
+secrets() { kubectl get secrets ledgermq-{cluster,admin,tls} --output 'jsonpath={.items[*].data}'; }
+upgrade() { helm upgrade ledgermq "$chart" --reuse-values "$@"; }
+rolled_out() {
+    local set
+    for set in ledgermq ledgermq-namesrv; do
+        kubectl rollout status "statefulset/$set" --timeout "$((2 * patience))s" >/dev/null
+    done
+    admin 1 health --all-members --wait "${patience}s" >/dev/null
+}
+
+# Prints about 100 numbered lines a second, until the file `enough` exists.
+lines() {
+    local n=0
+    until [ -e "$work/enough" ]; do
+        seq --format "$1-%.0f" $((n + 1)) $((n += 10))
+        sleep 0.1
+    done
+}
+
+# Checks that the topic has every line that the clients have sent.
+nothing_is_lost() {
+    local lost
+    "$program" consume "${outside[@]}" --topic Orders | awk '{ print $NF }' | sort -u >"$work/read"
+    lost=$(sort "$work"/*.sent | comm -23 - "$work/read" | wc -l)
+    say "$1: $(cat "$work"/*.sent | wc -l) acknowledged, $lost lost"
+    [ "$lost" -eq 0 ] || fail "BROKEN PROMISE: acknowledged messages were not read"
+}
+
+trap finish EXIT
+start_docker --bridge none --iptables=false
+build_image "$program" ledgermq:first
+docker tag ledgermq:first ledgermq:second
+isolate_machine
+start_control_plane
+start_machine ledgermq:first ledgermq:second
+add_volumes 10
+kubectl create namespace mq >/dev/null
+kubectl label namespace mq pod-security.kubernetes.io/enforce=restricted >/dev/null
+until_done "the namespace's service account" quietly kubectl get serviceaccount default
+say "Kubernetes $(field node/machine .status.nodeInfo.kubeletVersion) runs after $SECONDS s"
+
+# The values that the installation below does not use must suit the API server too.
+helm template other "$chart" --set secrets.cluster=a,secrets.admin=b,secrets.tls=c,spread.zones=required \
+    --set 'external.enabled=true,external.type=LoadBalancer' --set "external.host=\$(POD_NAME).mq.example.com" |
+    kubectl create --dry-run=server --warnings-as-errors --filename - >/dev/null
+
+from=$SECONDS
+helm install ledgermq "$chart" --set image.tag=first,spread.machines=preferred,resources.requests.cpu=50m \
+    --set "external.enabled=true,tls.extraHosts={$machine},birth.segmentMiB=16" >/dev/null
+rolled_out
+say "founded and ready after $((SECONDS - from)) s: $(admin 0 health)"
+
+export LEDGERMQ_PASSWORD=password-of-shop
+kubectl exec --stdin ledgermq-0 -- ledgermq admin user create shop --new-password-file /dev/stdin <<<"$LEDGERMQ_PASSWORD"
+admin 0 acl allow shop All '*'
+admin 0 topic create Orders
+field secret/ledgermq-tls '.data.ca\.crt' | base64 --decode >"$work/ca.crt"
+outside=(--namesrv "$machine:30976" --user shop --tls-ca "$work/ca.crt")
+sends_by_grpc "$machine:30981" ByGrpc "${outside[@]}"
+says "username cannot be null" env -u LEDGERMQ_PASSWORD "$program" produce --namesrv "$machine:30976" --topic Orders hello ||
+    fail "BROKEN PROMISE: a client without a user is not refused"
+
+say "upgrading while a client inside and a client outside send"
+kubectl create --filename - >/dev/null <<END
+apiVersion: v1
+kind: Pod
+metadata: { name: client }
+spec:
+  restartPolicy: Never
+  securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
+  containers:
+    - name: client
+      image: ledgermq:first
+      # A server keeps the container running, because the image has no shell.
+      args: [namesrv]
+      env: [{ name: LEDGERMQ_USER, value: shop }, { name: LEDGERMQ_PASSWORD, value: $LEDGERMQ_PASSWORD }]
+      securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+END
+kubectl wait --for condition=Ready pod/client --timeout "${patience}s" >/dev/null
+inside() { kubectl exec --stdin client -- ledgermq "$@" --namesrv ledgermq-namesrv:9876; }
+inside bench produce --grpc=ledgermq-grpc:8081 --count 100 --warm-up 0 --in-flight 4 </dev/null >"$work/grpc.out" 2>&1 ||
+    { cat "$work/grpc.out"; fail "the sends over gRPC failed inside"; }
+lines inside | tee "$work/inside.sent" | inside produce --topic Orders >"$work/inside.out" &
+producers=($!)
+lines outside | tee "$work/outside.sent" | "$program" produce "${outside[@]}" --topic Orders >"$work/outside.out" &
+producers+=($!)
+until_done "the first sends" test -s "$work/inside.out" -a -s "$work/outside.out"
+from=$SECONDS kept=$(secrets) address=$(field pod/ledgermq-0 .status.podIP)
+upgrade --set image.tag=second >/dev/null
+rolled_out
+touch "$work/enough"
+for producer in "${producers[@]}"; do wait "$producer" || fail "a send failed during the upgrade"; done
+[ "$(field pod/ledgermq-0 .status.podIP)" != "$address" ] || fail "the upgrade has not given ledgermq-0 a new address"
+[ "$(secrets)" = "$kept" ] || fail "the upgrade has changed a generated Secret"
+nothing_is_lost "upgraded in $((SECONDS - from)) s without a failed send"
+
+say "deleting the data volume of ledgermq-0"
+kubectl delete persistentvolumeclaim data-ledgermq-0 --wait=false >/dev/null
+kubectl delete pod ledgermq-0 >/dev/null
+until_done "a word on the lost volume" says "admin join" kubectl logs ledgermq-0
+kubectl logs ledgermq-0 | grep "admin join" | tail -n 1
+is_ready 0 && fail "ledgermq-0 is ready although its volume is empty"
+
+before=$(uids 1 2)
+quietly upgrade --set rollout.waitSeconds=3,podAnnotations.change=refused && fail "an upgrade began without a member"
+says "broker-a" kubectl logs job/ledgermq-upgrade-check || fail "the upgrade's check does not name the group"
+[ "$(uids 1 2)" = "$before" ] || fail "a refused upgrade has restarted a pod"
+say "an upgrade is refused while a member is missing"
+
+kubectl delete pod ledgermq-1 >/dev/null
+until_done "a restarted pod to be ready while a member is missing" is_ready 1
+say "a pod that merely restarts meanwhile becomes ready"
+
+# Without its hook, an upgrade is in the state of one that loses a member halfway.
+before=$(uids 1)
+upgrade --no-hooks --set podAnnotations.change=held >/dev/null
+serves() { [ "$(field pod/ledgermq-2 .metadata.annotations.change 2>&1)" = held ] && quietly admin 2 health 127.0.0.1:5557; }
+until_done "the first upgraded node to serve" serves
+# Three probes fail after the node's own readiness would have let the rollout continue.
+failed_probes() {
+    kubectl get events --field-selector "involvedObject.uid=$(uids 2),reason=Unhealthy" --output 'jsonpath={.items[*].count}' |
+        awk '{ for (n = 1; n <= NF; n++) sum += $n } END { print sum + 0 }'
+}
+enough=$(($(failed_probes) + 3))
+has_waited() { [ "$(failed_probes)" -ge "$enough" ] || is_ready 2; }
+until_done "further start-up probes" has_waited
+if is_ready 2 || ! is_ready 1 || [ "$(uids 1)" != "$before" ]; then fail "the rollout went on without a member"; fi
+echo held-1 | tee "$work/held.sent" | "$program" produce "${outside[@]}" --topic Orders >/dev/null
+say "a running upgrade stops after its current pod, and clients are served"
+
+admin 0 join replace --config /etc/ledgermq/ledgermq.toml
+rolled_out
+nothing_is_lost "ledgermq-0 has replaced its lost member, and the upgrade has finished"
+
+says "can never change" upgrade --set replicas=4,birth.seeds=4 || fail "the seeds can be changed"
+before=$(uids 0 1 2)
+upgrade --set replicas=4 >/dev/null
+until_done "the fourth pod to wait" says "admin join" kubectl logs ledgermq-3
+admin 3 join add --config /etc/ledgermq/ledgermq.toml
+rolled_out
+says "replicas: 12" admin 3 health || fail "the fourth node is not a member of all groups"
+[ "$(uids 0 1 2)" = "$before" ] || fail "a fourth node has restarted the seeds"
+say "a fourth node has joined"
+
+helm uninstall ledgermq --cascade foreground --wait --timeout "${patience}s" >/dev/null
+until_done "the pods to end" says "No resources" kubectl get pods --selector app.kubernetes.io/component=node
+helm install ledgermq "$chart" --set image.tag=second,spread.machines=preferred,resources.requests.cpu=50m \
+    --set "external.enabled=true,tls.extraHosts={$machine},birth.segmentMiB=16,replicas=4,tls.mode=required" >/dev/null
+rolled_out
+nothing_is_lost "uninstalled, and installed again with TLS required"
