@@ -13,7 +13,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use ledgermq_broker::config::BrokerConfig;
+use ledgermq_broker::config::{BrokerConfig, group_name};
 use ledgermq_security::tls::{TlsConfig, TlsMode};
 use ledgermq_security::{Mode, secret};
 use uuid::Uuid;
@@ -76,7 +76,11 @@ impl Secrets<'_> {
         serde_json::json!({
             "insecure": false,
             "cluster_secret_file": self.cluster_secret(),
-            "acl": { "initial_mode": Mode::Enforce, "first_password_file": self.credentials() },
+            "acl": {
+                "initial_mode": Mode::Enforce,
+                "first_password_file": self.credentials(),
+                "ordering_group": group_name(0),
+            },
             "tls": { "mode": mode, "cert": cert, "key": key },
         })
     }
