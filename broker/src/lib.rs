@@ -32,7 +32,9 @@
 //! tables                    applied state in memory
 //! system_topics             the topics that every group has
 //! command, wait, filter     commands in the log; what a message waits for; tag and SQL92 filters
+//! birth                     founds a cluster from its seeds, and guards the data folder
 //! config, identity          the config file; the names and addresses of a replica
+//! metrics, traces           the figures of a scrape, and their text; spans for export
 //! log_gate, plant           a limit on log lines; planted bugs for the tests
 //! ```
 
@@ -40,6 +42,7 @@
 
 pub mod access;
 pub mod apply;
+pub mod birth;
 pub mod command;
 pub mod config;
 pub mod connection;
@@ -54,6 +57,7 @@ pub mod identity;
 pub mod live_config;
 mod log_gate;
 pub mod members;
+pub mod metrics;
 mod namesrv;
 pub mod node;
 pub mod plant;
@@ -67,5 +71,6 @@ pub mod stats;
 pub mod store;
 mod system_topics;
 pub mod tables;
+pub mod traces;
 pub mod transaction;
 pub mod wait;

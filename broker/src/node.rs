@@ -7,19 +7,22 @@
 
 mod check;
 mod delay;
+mod elections;
 mod group_use;
 mod grpc;
 mod health;
 mod layer;
 mod leading;
 mod levels;
+mod lobby;
 mod majority_room;
-mod measures;
+mod metrics;
 mod missing_topics;
 mod port;
 mod retention;
 pub mod salvage;
 mod security;
+mod store_hosts;
 mod timers;
 pub mod vip;
 
@@ -30,7 +33,7 @@ use std::fs::{File, TryLockError};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::fs::OsFs;
@@ -70,7 +73,7 @@ use crate::delay::bell::TimerBell;
 use crate::delay::moves::WaitingMessages;
 use crate::delay::timer::Timer;
 use crate::handler::woken::run_woken;
-use crate::identity::{Identity, Members, resolve};
+use crate::identity::{Identity, Members, StoreHost};
 use crate::live_config::LiveConfig;
 use crate::members::MemberLinks;
 use crate::members::hand_over::hand_over_to_any;
@@ -91,6 +94,8 @@ use crate::store::RocksBudget;
 use crate::{http, registration};
 
 pub use self::layer::FILES_PER_GROUP;
+pub use self::lobby::Lobby;
+pub use self::security::check_keys;
 
 /// Name of the lock file that marks a data folder as in use.
 const LOCK_FILE: &str = "LOCK";
@@ -131,16 +136,6 @@ pub enum StartError {
     Locked {
         /// The data folder that another process has locked.
         path: PathBuf,
-    },
-    /// The advertised address cannot be resolved.
-    #[error("{key} {address} cannot be resolved: {reason}; set it to an address that clients can reach")]
-    Advertise {
-        /// The config key that sets the advertised address.
-        key: String,
-        /// The advertised address that cannot be resolved.
-        address: String,
-        /// The error from the resolver.
-        reason: String,
     },
     /// The data folder holds a different replica than the config names.
     #[error("{path} holds replica {found} of group {group}, but the config's raft_id is {wanted}: correct raft_id \
@@ -185,6 +180,7 @@ pub struct BrokerNode {
     stop_clients: watch::Sender<bool>,
     stop_reports: watch::Sender<bool>,
     http: SocketAddr,
+    health: Weak<OnceLock<Health>>,
     /// The lock on the data folder, held while the node runs.
     _lock: File,
 }
@@ -195,6 +191,16 @@ impl BrokerNode {
     /// # Errors
     /// [`StartError`], whose message says how to fix the problem. Nothing is left running.
     pub async fn start(config: BrokerConfig) -> Result<Self, StartError> {
+        let started = Self::start_unless(config, std::future::pending::<()>()).await?;
+        Ok(started.expect("nothing stops this start"))
+    }
+
+    /// Like [`Self::start`], but returns `None` if `stop` completes while the node still waits for
+    /// its advertised host name to resolve.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_unless(config: BrokerConfig, stop: impl Future) -> Result<Option<Self>, StartError> {
         config.validate()?;
         let lock = lock_data_dir(&config.data_dir)?;
         let security = Security::open(&config)?;
@@ -205,7 +211,17 @@ impl BrokerNode {
         let (health, mut timers) = (Arc::new(OnceLock::new()), JoinSet::new());
         timers.spawn(http::serve(listener, security.acceptor.clone(), Arc::clone(&health)));
         timers.spawn(security.acceptor.clone().follow());
-        let started = Self::start_groups(config, security, lock, http, &health, &mut timers).await;
+        let hosts = tokio::select! {
+            biased;
+            hosts = store_hosts::await_all(&config) => Some(hosts),
+            _ = stop => None,
+        };
+        let started = match hosts {
+            Some(hosts) => {
+                Box::pin(Self::start_groups(config, hosts, security, lock, http, &health, &mut timers)).await.map(Some)
+            }
+            None => Ok(None),
+        };
         timers.shutdown().await;
         started
     }
@@ -214,10 +230,11 @@ impl BrokerNode {
     /// endpoints read, and moves the background tasks in `timers` into the node.
     async fn start_groups(
         config: BrokerConfig,
+        hosts: Vec<StoreHost>,
         security: Security,
         lock: File,
         http: SocketAddr,
-        health: &OnceLock<Health>,
+        health: &Arc<OnceLock<Health>>,
         timers: &mut JoinSet<()>,
     ) -> Result<Self, StartError> {
         // The client ports of each Raft group: its main port first, then one for each additional
@@ -227,10 +244,11 @@ impl BrokerNode {
             let taken = group.binds().map(|(key, address)| Port::take(format!("groups[{n}].{key}"), address));
             ports.push(taken.collect::<Result<Vec<_>, _>>()?);
         }
-        let grpc_ports = GrpcPorts::take(&config, &security.acceptor).await?;
+        let grpc_ports = GrpcPorts::take(&config, &security.acceptor)?;
         let mut identities = Vec::new();
-        for (n, group) in config.groups.iter().enumerate() {
-            identities.push(Arc::new(identity(&config, group, n).await?));
+        for (group, host) in config.groups.iter().zip(hosts) {
+            timers.spawn(store_hosts::follow(group.advertised(), host.clone()));
+            identities.push(Arc::new(identity(&config, group, host)));
         }
 
         let checked = config.clone();
@@ -244,7 +262,7 @@ impl BrokerNode {
             pause: Duration::from_millis(config.limits.scrub_pause_ms),
         };
         let faults: Arc<Faults> = Arc::default();
-        let Security { in_force, acceptor, dialer, cluster_keys, peer_tls } = security;
+        let Security { in_force, acceptor, dialer, cluster_keys, peer_tls, birth_answers } = security;
         let guard = Arc::clone(in_force.guard());
         let peers = Peers::new(identities.clone(), &config.namesrv, dialer.clone());
         let exchange = Exchange::new(in_force, peers, Arc::clone(&faults));
@@ -253,6 +271,7 @@ impl BrokerNode {
             listen: config.raft_listen,
             peer_tls,
             cluster_keys,
+            side_protocol: Some(birth_answers),
             fs: Arc::new(OsFs),
             scrub: (scrub.bytes_per_second > 0).then_some(scrub),
             boot_id: drill_boot_id(&config.data_dir),
@@ -308,6 +327,7 @@ impl BrokerNode {
         for (n, ((replica, listeners), woken)) in replicas.iter().zip(listeners).zip(woken).enumerate() {
             let (group, forwarder) = (&config.groups[n], &forwarders[n]);
             if let Some(preferred) = group.preferred_leader.filter(|preferred| *preferred != group.raft_id) {
+                let preferred = group.member(preferred).expect("a valid config lists its preferred leader").clone();
                 timers.spawn(give_back(Arc::clone(replica), Arc::clone(forwarder.links()), preferred));
             }
             timers.spawn(step_aside(Arc::clone(replica), Arc::clone(forwarder.links())));
@@ -330,6 +350,7 @@ impl BrokerNode {
             timers.spawn(run_timers(Arc::clone(replica)));
             timers.spawn(missing_topics::complete(Arc::clone(replica)));
             timers.spawn(Arc::clone(&keeper).follow_log(Arc::clone(replica)));
+            timers.spawn(elections::trace(Arc::clone(replica)));
             timers.spawn(record_uses(Arc::clone(replica)));
             timers.spawn(deliver(Arc::clone(replica)));
             timers.spawn(check::check(Arc::clone(replica), config.transaction_checks()));
@@ -341,13 +362,17 @@ impl BrokerNode {
         }
         let grpc = grpc::start(grpc_ports, dispatches, settings.clone(), clients_stop, timers, &mut clients);
         clients.spawn(vip_ports.run(replicas.iter().map(|replica| Arc::clone(replica.identity())).collect()));
-        health.get_or_init(|| Health {
+        let sources = metrics::Sources {
             replicas: replicas.clone(),
             server: settings,
             grpc,
             stores: budget,
             expiry: node.certificate_expiry(),
-        });
+            series_max: config.limits.metric_series_max,
+            started_seconds: wall_clock_ms().unsigned_abs() / 1_000,
+            turn: Arc::default(),
+        };
+        health.get_or_init(|| Health(Arc::new(sources)));
         tracing::info!(node = config.node_id, groups = replicas.len(), %http, "broker node started");
         let drain_linger = Duration::from_millis(config.drain_linger_ms);
         Ok(Self {
@@ -361,6 +386,7 @@ impl BrokerNode {
             stop_clients,
             stop_reports,
             http,
+            health: Arc::downgrade(health),
             _lock: lock,
         })
     }
@@ -373,6 +399,11 @@ impl BrokerNode {
     /// Returns the address of the health and metrics endpoints.
     pub fn http(&self) -> SocketAddr {
         self.http
+    }
+
+    /// Returns the source of this node's metrics, for an exporter. The source ends with the node.
+    pub fn metrics_source(&self) -> Weak<OnceLock<impl http::Readiness + use<>>> {
+        Weak::clone(&self.health)
     }
 
     /// Prepares a stop that clients do not notice. Hands leadership over, then forwards the
@@ -450,13 +481,13 @@ fn make_replica(
 ) -> Replica {
     let SharedByReplicas { room, neighbours, faults, guard, dialer } = shared;
     let Waiters { pulls, pops, applied, timer_bell } = waiters;
-    let unique_keys = UniqKeyMaker::new(identity.store_host.ip(), std::process::id(), rand::random());
+    let unique_keys = UniqKeyMaker::new(identity.store_host.get().ip(), std::process::id(), rand::random());
     let stats = Stats::new(&opened.tables, Now { monotone_ms: 0, wall_ms: wall_clock_ms() });
     let waiting = WaitingMessages {
         rows: opened.timers,
         log: handle.reader().clone(),
         tables: Arc::clone(&opened.tables),
-        store_host: identity.store_host,
+        store_host: identity.store_host.clone(),
     };
     Replica {
         config: LiveConfig::new(config.clone(), Arc::clone(&opened.tables)),
@@ -541,18 +572,15 @@ fn lock_data_dir(dir: &Path) -> Result<File, StartError> {
     }
 }
 
-async fn identity(config: &BrokerConfig, group: &GroupConfig, n: usize) -> Result<Identity, StartError> {
-    let advertised = group.advertised();
-    let failed =
-        |reason| StartError::Advertise { key: format!("groups[{n}].advertise"), address: advertised.clone(), reason };
-    Ok(Identity {
+fn identity(config: &BrokerConfig, group: &GroupConfig, store_host: StoreHost) -> Identity {
+    Identity {
         cluster: config.cluster.clone(),
         broker_name: group.name.clone(),
         raft_id: group.raft_id,
-        store_host: resolve(&advertised).await.map_err(failed)?,
-        advertised,
+        store_host,
+        advertised: group.advertised(),
         listeners: group.listener_addresses(),
         peer: group.member(group.raft_id).map(|own| own.raft.clone()).unwrap_or_default(),
         members: Members::of_config(group.members.iter().map(|member| (member.raft_id, member.broker.clone()))),
-    })
+    }
 }
