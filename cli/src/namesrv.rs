@@ -24,8 +24,8 @@ pub(crate) struct NamesrvArgs {
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Config file of the node on this machine. The name server takes its addresses, secret, TLS
-    /// and cluster from there, unless they are set otherwise. Without FILE, the node's settings come
-    /// from the environment
+    /// and cluster from there, unless they are set otherwise. Without FILE, the node's settings
+    /// come from the environment
     #[arg(long, value_name = "FILE")]
     node_config: Option<Option<PathBuf>>,
     #[command(flatten)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use ledgermq_broker::config::{
-    BrokerConfig, GroupConfig, GrpcConfig, Limits, ListenerConfig, MemberConfig, PeerTlsConfig,
+    BrokerConfig, GroupConfig, GrpcConfig, Limits, ListenerConfig, MemberConfig, PeerTlsConfig, SeedKeys,
 };
 use ledgermq_namesrv::{NamesrvAclConfig, NamesrvConfig};
 use ledgermq_security::tls::TlsConfig;
@@ -25,6 +25,9 @@ const SOURCES: [&str; 5] = [
     "security/src/config.rs",
     "security/src/tls/config.rs",
 ];
+
+/// The structs in [`SOURCES`] that describe a node's identity file, which is no config.
+const STORED: [&str; 2] = ["NodeIdentity", "GroupIdentity"];
 
 /// One table of a config file.
 struct Table {
@@ -59,7 +62,12 @@ impl Table {
 
     fn default_of(&self, key: &str) -> String {
         match &self.filled[key] {
+            _ if ["cluster_id", "node_id", "groups"].contains(&key) && self.type_name == "BrokerConfig" => {
+                "required without `seeds`".to_owned()
+            }
             _ if self.required.get(key).is_some() => "required".to_owned(),
+            // The field's comment says how the default follows from other keys.
+            Value::Null if self.type_name == "SeedKeys" => "see the meaning".to_owned(),
             Value::Null | Value::Object(_) => "not set".to_owned(),
             value => format!("`{value}`"),
         }
@@ -73,9 +81,11 @@ fn all() -> Vec<Table> {
     let member = json!({ "raft_id": 1, "replica": id, "raft": "", "broker": "" });
     let vip_channel = serde_json::from_value::<BrokerConfig>(node.clone()).unwrap().vip_channel;
     vec![
+        Table::of::<SeedKeys>("Broker: keys of a config with seeds", json!({ "seeds": [] })),
         Table::of::<BrokerConfig>("Broker: top-level keys", node).with_default("vip_channel", vip_channel),
         Table::of::<Limits>("Broker: `[limits]`", json!({}))
-            .with_default("answer_bytes_max", Limits::default().answer_bytes_max),
+            .with_default("answer_bytes_max", Limits::default().answer_bytes_max)
+            .with_default("metric_series_max", Limits::default().metric_series_max),
         Table::of::<GrpcConfig>("Broker: `[grpc]`", json!({})).with_default("enabled", GrpcConfig::default().enabled),
         Table::of::<AclConfig>("Broker: `[acl]`", json!({}))
             .with_default("initial_mode", AclConfig::default().initial_mode.name()),
@@ -100,7 +110,7 @@ pub(super) fn names() -> BTreeSet<String> {
 pub(super) fn tables() -> String {
     let source = SOURCES.map(|path| read_all(&in_repository(path))).concat();
     let tables = all();
-    for name in deserialized_structs(&source) {
+    for name in deserialized_structs(&source).filter(|name| !STORED.contains(name)) {
         assert!(tables.iter().any(|table| table.type_name == name), "add the config table {name} to {}", file!());
     }
     let mut text = String::new();
