@@ -142,17 +142,24 @@ pub(super) fn finished<F: Frame>(frames: Vec<F>) -> impl Stream<Item = F> + Send
             finish(message);
             return frame;
         }
-        let permit = FINISHERS.acquire().await;
         let mut moved = message.clone();
-        let finishing = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            finish(&mut moved);
-            moved
+        // A task waits for the permit, because this stream is not polled while its client does not
+        // read. The stream would keep the permit from all other clients. The task ends with the
+        // stream.
+        let mut finishing = tokio::task::JoinSet::new();
+        finishing.spawn(async move {
+            let permit = FINISHERS.acquire().await;
+            let work = move || {
+                let _permit = permit;
+                finish(&mut moved);
+                moved
+            };
+            tokio::task::spawn_blocking(work).await
         });
-        match finishing.await {
-            Ok(done) => *message = done,
+        match finishing.join_next().await {
+            Some(Ok(Ok(done))) => *message = done,
             // A decompressor has panicked. The client gets the body as it is stored.
-            Err(_) => set_digest(message),
+            _ => set_digest(message),
         }
         frame
     })

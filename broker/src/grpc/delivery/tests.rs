@@ -118,3 +118,18 @@ fn records_are_found_however_the_body_is_sliced() {
         assert!(stored(only, pb::Resource::default()).is_err());
     }
 }
+
+/// The stream of a client that does not read is not polled. That stream must not keep a permit,
+/// or a few such clients would stop the large messages of all other clients.
+#[tokio::test]
+async fn a_stream_that_is_not_polled_keeps_no_permit() {
+    let message = pb::Message { body: vec![0_u8; LARGE_BODY_BYTES].into(), ..pb::Message::default() };
+    let content = Some(pb::receive_message_response::Content::Message(message));
+    let mut stream = Box::pin(finished(vec![pb::ReceiveMessageResponse { content }]));
+    let all = FINISHERS.acquire_many(4).await.unwrap();
+    assert!(tokio::time::timeout(std::time::Duration::ZERO, stream.next()).await.is_err());
+    drop(all);
+    let all = tokio::time::timeout(std::time::Duration::from_secs(60), FINISHERS.acquire_many(4)).await;
+    drop(all.expect("the stream has kept a permit"));
+    assert!(stream.next().await.is_some());
+}
