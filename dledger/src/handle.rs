@@ -46,6 +46,7 @@ pub struct GroupHandle<S: Stamper> {
     pub(crate) log_counters: Arc<LogCounters>,
     pub(crate) snapshots: Arc<Progress>,
     pub(crate) measures: Arc<Measures>,
+    pub(crate) follows_crash: bool,
 }
 
 impl<S: Stamper> Clone for GroupHandle<S> {
@@ -65,6 +66,7 @@ impl<S: Stamper> Clone for GroupHandle<S> {
             log_counters: Arc::clone(&self.log_counters),
             snapshots: Arc::clone(&self.snapshots),
             measures: Arc::clone(&self.measures),
+            follows_crash: self.follows_crash,
         }
     }
 }
@@ -78,6 +80,11 @@ impl<S: Stamper> GroupHandle<S> {
     /// Returns this replica's Raft ID.
     pub fn raft_id(&self) -> RaftId {
         self.raft_id
+    }
+
+    /// Whether the previous process of this replica ended without a clean shutdown.
+    pub fn follows_crash(&self) -> bool {
+        self.follows_crash
     }
 
     /// Hands a proposal to the raft loop, which reports the outcome to [`crate::Completions`].

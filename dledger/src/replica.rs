@@ -80,6 +80,8 @@ pub struct Replica<S: Stamper, M: StateMachine> {
     pub tail_state: TailState,
     /// Identity of the replica.
     pub identity: Identity,
+    /// Whether the previous process of this replica ended without a clean shutdown.
+    pub follows_crash: bool,
 }
 
 /// Why a replica cannot be opened. Nothing was changed or truncated.
@@ -208,6 +210,7 @@ pub fn open<S: Stamper, M: StateMachine>(
     }
     meta.async_flush = tuning.flush == Flush::Async;
     meta.boot_id = cache_id;
+    let follows_crash = meta.run > 0 && !meta.clean_shutdown;
     meta.clean_shutdown = false;
     meta.run += 1;
     let supply = match supply {
@@ -281,7 +284,7 @@ pub fn open<S: Stamper, M: StateMachine>(
     };
     let mut core = GroupCore::new(start, tuning, clock)?;
     core.keep_log_from(applier.machine().keep_from());
-    Ok(Replica { core, writer, applier, view, snapshot_source, meta, tail_state, identity })
+    Ok(Replica { core, writer, applier, view, snapshot_source, meta, tail_state, identity, follows_crash })
 }
 
 /// Verifies at startup the unapplied entries that raft-rs may read, because it panics if they are

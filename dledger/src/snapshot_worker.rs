@@ -25,6 +25,9 @@ use crate::snapshot::pull::PullFailure;
 use crate::snapshot::wire::{Answer, Request};
 use crate::snapshot::{FileRange, Pull, PullError, REQUEST_BYTES_MAX, SnapshotId, SnapshotSource, StagedSnapshot};
 
+/// The `tracing` target of the spans that are worth exporting to a tracing system.
+pub const TRACES_TARGET: &str = "exported_spans";
+
 /// Number of connection attempts before a download fails. The leader then sends the snapshot again.
 const TRIES_MAX: u32 = 5;
 /// Pause after a broken connection.
@@ -151,7 +154,19 @@ impl SnapshotWork {
             if !turn.take(&task.cancelled, || task.send_keep_alive(id)) {
                 return;
             }
+            let span = tracing::trace_span!(
+                target: TRACES_TARGET,
+                "snapshot download",
+                group = %task.meta.identity.group,
+                from = order.from.cast_signed(),
+                index = order.manifest.tail.index.cast_signed(),
+                bytes = tracing::field::Empty,
+                complete = tracing::field::Empty,
+            );
             let staged = task.run(order);
+            span.record("bytes", task.progress.total.load(Ordering::Relaxed).cast_signed());
+            span.record("complete", staged.is_ok());
+            drop(span);
             turn.give_back();
             task.progress.total.store(0, Ordering::Relaxed);
             if !task.cancelled.load(Ordering::Relaxed) {
