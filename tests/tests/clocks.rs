@@ -14,7 +14,7 @@ use ledgermq_tests::wire::{self, Connection, code};
 use ledgermq_tests::{alone, replicas};
 
 /// Builds the library that sets a node's wall clock.
-fn library(dir: &Path) -> Result<PathBuf> {
+pub(crate) fn library(dir: &Path) -> Result<PathBuf> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clocks.c");
     let library = dir.join("clocks.so");
     let mut compiler = Command::new("cc");

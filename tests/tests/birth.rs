@@ -1,0 +1,152 @@
+//! Clusters that found themselves from seeds, as real processes: the birth, restarts, and the
+//! commands that change a seeded node. `refusals` has the bad inputs, and `joining` the new nodes.
+
+mod joining;
+mod refusals;
+mod site;
+
+use std::fs;
+
+use anyhow::Result;
+use ledgermq_tests::program;
+use rustix::process::Signal;
+use serde_json::json;
+
+use self::site::{NAMESRV, Site};
+
+/// Config line for tests that need no more than one group.
+const ONE_GROUP: &str = "group_count = 1";
+
+#[test]
+fn six_lines_found_a_secure_cluster_that_survives_a_restart_of_all() -> Result<()> {
+    let mut site = Site::founded("")?;
+    let (config, cluster_id) = (fs::read(site.config(1))?, site.cluster_id(1)?);
+    site.await_leaders("brokerName", json!(["broker-a", "broker-b", "broker-c"]))?;
+    site.await_leaders("raftId", json!([1, 2, 3]))?;
+    site.send("before")?;
+    let mut nobody = site.command(&["produce", "-t", "Orders", "unsigned"])?;
+    let output = program::output(nobody.env_remove("LEDGERMQ_USER").env_remove("LEDGERMQ_PASSWORD_FILE"))?;
+    assert!(!output.status.success(), "a client without a user has sent");
+    assert!(site.log(NAMESRV).contains("this name server is secured"));
+
+    for machine in [NAMESRV, 1, 2, 3] {
+        site.kill(machine)?;
+    }
+    // A majority needs no word from the third seed.
+    site.start_namesrv(Some(1))?;
+    site.start(2)?;
+    site.start(3)?;
+    site.await_log(2, "broker node started")?;
+    site.start(1)?;
+    site.await_whole()?;
+    site.send("after")?;
+    site.await_stored(&["before", "after"])?;
+    assert_eq!([site.cluster_id(1)?, site.cluster_id(2)?, site.cluster_id(3)?], [cluster_id.as_str(); 3]);
+    assert_eq!(fs::read(site.config(1))?, config, "the operator's config was rewritten");
+    Ok(())
+}
+
+#[test]
+fn the_birth_waits_for_a_late_seed_and_survives_kills() -> Result<()> {
+    let mut site = Site::new()?;
+    (1..=3).try_for_each(|machine| site.configure(machine, &[1, 2, 3], ONE_GROUP))?;
+    site.start_namesrv(Some(1))?;
+    site.start(1)?;
+    site.start(2)?;
+    let absent = format!("seed {} does not answer", site.raft(3));
+    site.await_waiting(1, &absent)?;
+    site.await_waiting(2, &absent)?;
+    assert!(site.end(1, Signal::TERM)?.success());
+    site.kill(2)?;
+    site.start(1)?;
+    site.start(2)?;
+    for step in ["data/birth", "node.toml.born", "data/broker-a", "data/identity.toml"] {
+        site.start(3)?;
+        site.kill_at(3, step)?;
+    }
+    site.start(3)?;
+    site.await_whole()?;
+    site.await_leaders("voters", json!([[1, 2, 3]]))?;
+    site.send("born")?;
+    site.await_stored(&["born"])
+}
+
+/// The volumes of an older compose cluster have configs that list their groups.
+#[test]
+fn seeded_configs_adopt_a_listed_cluster_node_by_node() -> Result<()> {
+    let mut site = Site::new()?;
+    let members = [1, 2, 3].map(|machine| format!("--member={},{}", site.raft(machine), site.client(machine, 0)));
+    let draw =
+        ["admin", "group", "draw", "-g", "old", "--new-cluster", "prod", "--segment-mib", "1", "--out", "old.json"];
+    site.run(&[&draw[..], &members.each_ref().map(String::as_str)].concat())?;
+    for machine in 1..=3 {
+        fs::create_dir(site.path(machine, ""))?;
+        let (id, data) = (machine.to_string(), site.path(machine, "data").display().to_string());
+        let (raft, http, config) = (site.raft(machine), site.http(machine), site.config(machine));
+        let create = ["admin", "group", "create", "--yes", "--birth", "old.json", "--raft-id", &id, "--node-id", &id];
+        let node = ["--data-dir", &data, "--raft-listen", &raft, "--http-listen", &http, "-c", &config];
+        let secrets = ["--cluster-secret-file", "secret", "--first-password-file", "password"];
+        site.run(&[&create[..], &node, &secrets].concat())?;
+        site.start_with(machine, &[("LEDGERMQ_GRPC_ENABLED", "false"), ("LEDGERMQ_VIP_CHANNEL", "false")])?;
+    }
+    site.start_namesrv(Some(1))?;
+    site.await_whole()?;
+    site.send("old message")?;
+    for machine in 1..=3 {
+        site.kill(machine)?;
+        let old = site.path(machine, "broker.toml");
+        fs::rename(site.config(machine), &old)?;
+        site.configure(machine, &[1, 2, 3], "")?;
+        site.expect_refusal(machine, "name it in `adopt`")?;
+        site.configure(machine, &[1, 2, 3], &format!("adopt = {old:?}"))?;
+        site.unmount(machine)?;
+        site.expect_refusal(machine, "mount the disk")?;
+        site.mount(machine)?;
+        site.start(machine)?;
+        site.await_log(machine, "broker node started")?;
+        site.await_whole()?;
+    }
+    site.lose_disk(2)?;
+    site.start(2)?;
+    site.await_waiting(2, "admin join replace")?;
+    site.run(&["admin", "join", "replace", "-c", &site.config(2)])?;
+    site.await_leaders("voters", json!([[1, 3, 4]]))?;
+    site.await_stored(&["old message"])
+}
+
+#[test]
+fn groups_are_added_and_recovered_on_seeded_nodes() -> Result<()> {
+    let mut site = Site::founded(ONE_GROUP)?;
+    let config = fs::read(site.config(1))?;
+    site.send("kept")?;
+    let member = format!("--member={},{}", site.raft(1), site.client(1, 2));
+    site.run(&["admin", "group", "draw", "-g", "extra", "--segment-mib", "1", "--out", "extra.json", &member])?;
+    site.run(&["admin", "group", "create", "--yes", "--birth", "extra.json", "--raft-id", "1", "-c", &site.config(1)])?;
+    site.kill(1)?;
+    site.start(1)?;
+    site.await_leaders("voters", json!([[1, 2, 3], [1]]))?;
+    site.run(&["admin", "group", "join", "-g", "extra", "--listen", &site.client(2, 3), "-c", &site.config(2)])?;
+    site.kill(2)?;
+    site.start(2)?;
+    site.await_log(2, "broker node started")?;
+    site.run(&["admin", "raft", "add-learner", &site.client(2, 3), "-g", "extra"])?;
+    site.await_leaders("learners", json!([[], [2]]))?;
+    site.run(&["admin", "raft", "remove", "2", "-g", "extra", "--yes"])?;
+    site.await_whole()?;
+
+    site.lose_disk(2)?;
+    site.lose_disk(3)?;
+    site.kill(1)?;
+    site.start(1)?;
+    site.start(2)?;
+    site.await_waiting(2, "broker-a has no leader")?;
+    site.kill(1)?;
+    site.run(&["admin", "raft", "unsafe-recover", "--yes", "-g", "broker-a", "-c", &site.config(1)])?;
+    site.start(1)?;
+    site.await_waiting(2, "admin join add")?;
+    site.run(&["admin", "join", "add", "-c", &site.config(2)])?;
+    site.await_leaders("voters", json!([[1, 4], [1, 3]]))?;
+    site.await_stored(&["kept"])?;
+    assert_eq!(fs::read(site.config(1))?, config, "the operator's config was rewritten");
+    Ok(())
+}

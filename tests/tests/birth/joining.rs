@@ -1,0 +1,85 @@
+//! Empty nodes beside a running cluster: they wait, and join only by the operator's word.
+
+use anyhow::{Context, Result};
+use serde_json::json;
+
+use super::ONE_GROUP;
+use super::site::Site;
+
+/// Waits until an empty node names a token, and returns the token.
+fn await_token(site: &Site, machine: u16) -> Result<String> {
+    let page = site.await_waiting(machine, "replace-")?;
+    let at = page.rfind("replace-").context("the page has no token")?;
+    Ok(page[at..at + "replace-".len() + 8].to_owned())
+}
+
+#[test]
+fn a_lost_disk_is_replaced_by_a_token_that_works_once() -> Result<()> {
+    let mut site = Site::founded("group_count = 2")?;
+    site.send("acknowledged")?;
+    site.kill(2)?;
+    site.unmount(2)?;
+    site.start_with(2, &[("LEDGERMQ_JOIN", "add")])?;
+    site.await_waiting(2, "can only replace that member")?;
+    let token = await_token(&site, 2)?;
+    site.kill(2)?;
+
+    // The disk was only late. The unused token must not stay in the config.
+    site.mount(2)?;
+    site.configure(2, &[1, 2, 3], &format!("join = '{token}'"))?;
+    site.expect_refusal(2, "remove the key")?;
+
+    std::fs::remove_dir_all(site.path(2, "data"))?;
+    for step in ["data/joining.toml", "data/broker-a", "data/identity.toml", "data/birth"] {
+        site.start(2)?;
+        site.kill_at(2, step)?;
+    }
+    site.start(2)?;
+    site.await_leaders("voters", json!([[1, 3, 4], [1, 3, 4]]))?;
+    site.await_leaders("learners", json!([[], []]))?;
+    site.await_leaders("raftId", json!([1, 4]))?;
+    site.await_whole()?;
+
+    site.kill(2)?;
+    site.unmount(2)?;
+    site.start(2)?;
+    site.await_waiting(2, "has been used")?;
+    site.mount(2)?;
+    site.await_log(2, "broker node started")?;
+    site.await_whole()?;
+    site.await_leaders("voters", json!([[1, 3, 4], [1, 3, 4]]))?;
+
+    // The new member's vote and log now carry the group.
+    site.kill(1)?;
+    site.await_stored(&["acknowledged"])?;
+    site.send("with the new vote")
+}
+
+#[test]
+fn nodes_that_join_at_once_get_their_own_raft_ids() -> Result<()> {
+    let mut site = Site::founded(ONE_GROUP)?;
+    site.send("acknowledged")?;
+    site.configure(4, &[1, 2, 3], "")?;
+    site.start(4)?;
+    site.await_waiting(4, "set advertise")?;
+    site.kill(4)?;
+    for machine in [4, 5] {
+        site.configure(machine, &[1, 2, 3], "advertise = '127.0.0.1'\njoin = 'add'")?;
+        site.start(machine)?;
+    }
+    site.await_log(4, "this node has joined")?;
+    site.await_log(5, "this node has joined")?;
+    site.await_leaders("voters", json!([[1, 2, 3, 4, 5]]))?;
+
+    // A node at a new address takes the place of a dead one.
+    site.kill(3)?;
+    site.configure(6, &[1, 2, 3], "advertise = '127.0.0.1'")?;
+    site.start(6)?;
+    site.await_waiting(6, &format!("the silent node {}", site.raft(3)))?;
+    assert!(site.fail(&["admin", "join", "replace", "-c", &site.config(6)])?.contains("no member has"));
+    assert!(site.fail(&["admin", "join", "add", "-c", &site.config(1)])?.contains("in a cluster already"));
+    let joined = site.run(&["admin", "join", &format!("replace:{}", site.raft(3)), "-c", &site.config(6)])?;
+    assert!(joined.contains("broker-a (Raft id 6)"), "{joined}");
+    site.await_leaders("voters", json!([[1, 2, 4, 5, 6]]))?;
+    site.await_stored(&["acknowledged"])
+}
