@@ -1,9 +1,9 @@
 //! A minimal HTTP/1.1 server for monitoring, with the endpoints `/healthz`, `/readyz` and
 //! `/metrics`.
 //!
-//! It runs beside the Remoting servers and queries the node through [`Readiness`]. It reads one
-//! size-limited request per connection, responds, and closes. It never reads a request body or
-//! accesses messages.
+//! It runs beside the Remoting servers, and queries a node or name server through [`Readiness`]. It
+//! reads one size-limited request per connection, responds, and closes. It never reads a request
+//! body or accesses messages.
 //!
 //! The HTTP port uses the TLS settings in the config's `[tls]` section. But only `/metrics` can
 //! require a client certificate, because Kubernetes health probes cannot present one.
@@ -16,8 +16,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use ledgermq_security::tls::{Acceptor, Origin, Stream};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use crate::metrics::{Metrics, process};
 
 /// Maximum size of a request line and headers. Probes send a few hundred bytes.
 const REQUEST_MAX: usize = 4096;
@@ -34,6 +37,9 @@ pub const STARTED: &str = "ok\n";
 
 /// The body of all three endpoints while the node is still starting.
 const STARTING: &str = "starting: the logs are being opened\n";
+
+/// The body of `/metrics` if the collection has failed.
+const NO_METRICS: &str = "the metrics cannot be collected: see the log\n";
 
 /// Timeout for a TLS handshake, reading a request and writing its response.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,8 +59,38 @@ pub trait Readiness: Send + Sync + 'static {
     /// Returns the current readiness report.
     fn report(&self) -> impl Future<Output = ReadyReport> + Send;
 
-    /// Returns the metrics in the Prometheus text format.
-    fn metrics(&self) -> String;
+    /// Returns the current metrics, or `None` if they cannot be collected.
+    fn metrics(&self) -> impl Future<Output = Option<Metrics>> + Send;
+
+    /// Returns the body of `/healthz`.
+    fn liveness(&self) -> String {
+        STARTED.to_owned()
+    }
+}
+
+/// A node that waits for its birth, with the sentence that says for whom.
+struct Waiting(watch::Receiver<String>);
+
+impl Readiness for Waiting {
+    async fn report(&self) -> ReadyReport {
+        ReadyReport { ready: false, text: format!("{}\n", self.0.borrow().trim_end()) }
+    }
+
+    async fn metrics(&self) -> Option<Metrics> {
+        let mut metrics = process::metrics();
+        metrics.add_birth(true);
+        Some(metrics)
+    }
+
+    fn liveness(&self) -> String {
+        format!("waiting: {}\n", self.0.borrow().trim_end())
+    }
+}
+
+/// Serves HTTP for a node that waits for its birth, until the future is dropped. The node is alive
+/// but not ready, and both probes show the current `sentence`.
+pub async fn serve_waiting(listener: TcpListener, tls: Acceptor, sentence: watch::Receiver<String>) {
+    serve(listener, tls, Arc::new(OnceLock::from(Waiting(sentence)))).await;
 }
 
 /// Serves HTTP until the task is aborted. Until `node` is set, the node is reported as alive but
@@ -100,12 +136,8 @@ async fn exchange<R: Readiness>(socket: TcpStream, tls: &Acceptor, node: &OnceLo
     let mut head = BytesMut::with_capacity(REQUEST_MAX);
     while !head[..head.len().min(REQUEST_MAX)].windows(4).any(|end| end == b"\r\n\r\n") {
         if head.len() >= REQUEST_MAX {
-            return respond(
-                &mut socket,
-                "431 Request Header Fields Too Large",
-                "the request head is over 4096 bytes\n",
-            )
-            .await;
+            let text = "the request head is over 4096 bytes\n";
+            return respond(&mut socket, &head, "431 Request Header Fields Too Large", text).await;
         }
         if socket.read_buf(&mut head).await? == 0 {
             return Ok(());
@@ -114,15 +146,17 @@ async fn exchange<R: Readiness>(socket: TcpStream, tls: &Acceptor, node: &OnceLo
     let line = head[..].split(|byte| *byte == b'\r').next().unwrap_or_default();
     let mut words = line.split(|byte| *byte == b' ');
     match (words.next(), words.next()) {
-        (Some(b"GET" | b"HEAD"), Some(path)) => {
+        (Some(b"GET" | b"HEAD"), Some(target)) => {
+            // Scrapers and load balancers may add a query, which means nothing here.
+            let path = target.split(|byte| *byte == b'?').next().unwrap_or_default();
             let (status, text) = match refusal(path, socket.origin(), tls) {
                 Some((status, text)) => (status, text.to_owned()),
                 None => page(path, node.get()).await,
             };
-            respond(&mut socket, status, &text).await
+            respond(&mut socket, &head, status, &text).await
         }
-        (Some(_), Some(_)) => respond(&mut socket, "405 Method Not Allowed", "only GET\n").await,
-        _ => respond(&mut socket, "400 Bad Request", "not an HTTP request\n").await,
+        (Some(_), Some(_)) => respond(&mut socket, &head, "405 Method Not Allowed", "only GET and HEAD\n").await,
+        _ => respond(&mut socket, &head, "400 Bad Request", "not an HTTP request\n").await,
     }
 }
 
@@ -145,21 +179,30 @@ async fn page<R: Readiness>(path: &[u8], node: Option<&R>) -> (&'static str, Str
     const UNAVAILABLE: &str = "503 Service Unavailable";
     match (path, node) {
         (b"/healthz", None) => (OK, STARTING.to_owned()),
-        (b"/healthz", Some(_)) => (OK, STARTED.to_owned()),
+        (b"/healthz", Some(node)) => (OK, node.liveness()),
         (b"/readyz" | b"/metrics", None) => (UNAVAILABLE, STARTING.to_owned()),
         (b"/readyz", Some(node)) => {
             let report = node.report().await;
             (if report.ready { OK } else { UNAVAILABLE }, report.text)
         }
-        (b"/metrics", Some(node)) => (OK, node.metrics()),
+        (b"/metrics", Some(node)) => {
+            let Some(metrics) = node.metrics().await else { return (UNAVAILABLE, NO_METRICS.to_owned()) };
+            // A page with many topics takes milliseconds to format, which clients must not wait for.
+            let text = tokio::task::spawn_blocking(move || metrics.to_string()).await;
+            text.map_or_else(|_| (UNAVAILABLE, NO_METRICS.to_owned()), |text| (OK, text))
+        }
         _ => ("404 Not Found", "unknown path: use /healthz, /readyz or /metrics\n".to_owned()),
     }
 }
 
-async fn respond(socket: &mut Stream, status: &str, text: &str) -> std::io::Result<()> {
+/// Responds to `request`, and closes the connection. The response to HEAD has the headers of a GET
+/// and no body.
+async fn respond(socket: &mut Stream, request: &[u8], status: &str, text: &str) -> std::io::Result<()> {
+    let allow = if status.starts_with("405") { "Allow: GET, HEAD\r\n" } else { "" };
+    let body = if request.starts_with(b"HEAD ") { "" } else { text };
     let answer = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\nConnection: \
-         close\r\n\r\n{text}",
+        "HTTP/1.1 {status}\r\n{allow}Content-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\nConnection: \
+         close\r\n\r\n{body}",
         text.len()
     );
     socket.write_all(answer.as_bytes()).await?;
@@ -181,8 +224,10 @@ mod tests {
             ReadyReport { ready: self.0, text: "broker-a: leader 1\n".to_owned() }
         }
 
-        fn metrics(&self) -> String {
-            "ledgermq_leads 1\n".to_owned()
+        async fn metrics(&self) -> Option<Metrics> {
+            let mut metrics = Metrics::default();
+            metrics.add_single("ledgermq_leads", "Leads.", true);
+            Some(metrics)
         }
     }
 
@@ -248,6 +293,37 @@ mod tests {
         assert!(ask(true, b"POST /healthz HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405"));
         assert!(ask(true, b"\x00\x00\r\n\r\n").await.starts_with("HTTP/1.1 400"));
         assert!(ask(true, &[b'x'; REQUEST_MAX]).await.starts_with("HTTP/1.1 431"));
+    }
+
+    /// A body after the headers of HEAD would be read as the start of the next response.
+    #[tokio::test]
+    async fn head_gets_the_headers_of_get_and_no_body() {
+        for path in ["/healthz", "/readyz", "/metrics?format=text", "/unknown"] {
+            let get = ask(true, format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).await;
+            let head = ask(true, format!("HEAD {path} HTTP/1.1\r\n\r\n").as_bytes()).await;
+            let (headers, body) = get.split_once("\r\n\r\n").unwrap();
+            assert_eq!((head, body.is_empty()), (format!("{headers}\r\n\r\n"), false));
+            assert_eq!(headers.starts_with("HTTP/1.1 200"), path != "/unknown", "{headers}");
+        }
+    }
+
+    /// A node that waits for its birth must stay alive, get no clients, and say for whom it waits.
+    #[tokio::test]
+    async fn a_waiting_node_says_for_whom() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (sentence, shown) = watch::channel(String::new());
+        tokio::spawn(serve_waiting(listener, Acceptor::default(), shown));
+        sentence.send_replace("seed 2 does not answer".to_owned());
+        for (path, status, part) in [
+            ("/healthz", 200, "waiting: seed 2 does not answer\n"),
+            ("/readyz", 503, "seed 2 does not answer\n"),
+            ("/metrics", 200, "\nledgermq_waits_for_birth 1\n"),
+        ] {
+            let request = format!("GET {path} HTTP/1.1\r\n\r\n");
+            let answer = ask_on(TcpStream::connect(address).await.unwrap(), request.as_bytes()).await;
+            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{answer}");
+        }
     }
 
     /// Idle connections must not lock out a liveness probe, because an unanswered probe restarts

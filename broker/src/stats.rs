@@ -7,18 +7,19 @@
 //! is the growth since a sample.
 //!
 //! VIEW_BROKER_STATS_DATA, GET_TOPIC_STATS_INFO, GET_CONSUME_STATS and GET_BROKER_RUNTIME_INFO
-//! report these statistics. They are kept only in memory.
+//! report these statistics, and so do the metrics. They are kept only in memory.
 
 mod pairs;
 mod series;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ledgermq_protocol::stats::BrokerStatsData;
 use parking_lot::Mutex;
 
-pub use pairs::GroupCount;
+pub use pairs::{DeliveredToGroup, GroupCount};
 pub use series::{SAMPLE_INTERVAL_MS, Series};
 
 use self::pairs::Pairs;
@@ -92,12 +93,47 @@ pub struct Count {
     pub yesterday_morning: u64,
 }
 
+/// The counters of stored messages.
+#[derive(Debug)]
+pub struct Stored {
+    /// Messages stored in all topics since the process started, including deleted topics.
+    pub messages: u64,
+    /// Bytes of those messages.
+    pub bytes: u64,
+    /// The counters of each topic that has had a message.
+    pub topics: Vec<StoredInTopic>,
+}
+
+/// The counters of the messages stored in one topic.
+#[derive(Debug)]
+pub struct StoredInTopic {
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// Messages stored since the topic was created.
+    pub messages: u64,
+    /// Bytes stored since the process started.
+    pub bytes: u64,
+}
+
+/// The counters of delivered messages, since the process started.
+#[derive(Debug)]
+pub struct Delivered {
+    /// Messages delivered from all topics, including deleted ones.
+    pub messages: u64,
+    /// Bytes delivered to the group-topic pairs that have or had their own counters.
+    pub bytes: u64,
+    /// The counters of each consumer group and topic.
+    pub pairs: Vec<DeliveredToGroup>,
+}
+
 #[derive(Debug)]
 struct Totals {
     /// The counters of stored messages, for each topic that has messages.
     topics: HashMap<TopicKey, TopicCount>,
     /// Messages stored in all topics, including deleted ones.
     put: Count,
+    /// Bytes of the messages that `put` counts.
+    put_bytes: u64,
     got: Count,
     /// The day to which `today_morning` refers, in days since 1970.
     day: i64,
@@ -129,6 +165,7 @@ impl Stats {
         let mut stored = Totals {
             topics: HashMap::new(),
             put: Count::default(),
+            put_bytes: 0,
             got: Count::default(),
             day: now.wall_ms.div_euclid(DAY_MS),
             over_all: OverallSeries { put: series(), got: series(), found: series(), missed: series() },
@@ -189,7 +226,7 @@ impl Stats {
         all.found.sample(now.monotone_ms, self.found.load(Ordering::Relaxed));
         all.missed.sample(now.monotone_ms, self.missed.load(Ordering::Relaxed));
         drop(stored);
-        self.pairs.sample(now.monotone_ms, |topic| tables.topic(&topic.name).is_some_and(|there| there.key() == topic));
+        self.pairs.sample(now.monotone_ms, |topic| exists(tables, topic));
     }
 
     /// Returns the statistics of the messages stored in a topic.
@@ -229,6 +266,24 @@ impl Stats {
         let mut stored = self.stored.lock();
         stored.look(tables, now, false);
         stored.over_all.put.figures(now.monotone_ms, stored.put.now)
+    }
+
+    /// Returns the counters of stored messages. Visits all queues, so do not call it on a
+    /// latency-sensitive thread.
+    pub fn stored_counts(&self, tables: &Tables, now: Now) -> Stored {
+        let mut stored = self.stored.lock();
+        stored.look(tables, now, false);
+        // Skip the counters of a deleted topic, whose name a new topic may have by now.
+        let topics = stored.topics.iter().filter(|(key, _)| exists(tables, key));
+        let topics =
+            topics.map(|(key, it)| StoredInTopic { topic: key.name.clone(), messages: it.count, bytes: it.bytes });
+        Stored { messages: stored.put.now, bytes: stored.put_bytes, topics: topics.collect() }
+    }
+
+    /// Returns the counters of delivered messages. The pairs are those of existing topics.
+    pub fn delivered(&self, tables: &Tables) -> Delivered {
+        let (bytes, pairs) = self.pairs.counts(|key| exists(tables, key));
+        Delivered { messages: self.messages.load(Ordering::Relaxed), bytes, pairs }
     }
 
     /// Returns the statistics of the messages delivered from all topics.
@@ -271,6 +326,11 @@ impl Stats {
     }
 }
 
+/// Whether the topic exists, and not only a newer one of the same name.
+fn exists(tables: &Tables, key: &TopicKey) -> bool {
+    tables.topic(&key.name).is_some_and(|there| there.key() == key)
+}
+
 impl Totals {
     /// Updates each topic's message count. With `first`, the existing messages are the baseline and
     /// are not counted.
@@ -290,14 +350,15 @@ impl Totals {
             let known = known.or_insert_with(|| TopicCount {
                 count: before,
                 series: Series::new(at_ms, before),
-                bytes,
+                bytes: bytes_before,
                 bytes_series: Series::new(at_ms, bytes_before),
             });
             grown += count.saturating_sub(known.count);
+            self.put_bytes += bytes.saturating_sub(known.bytes);
             (known.count, known.bytes) = (count, bytes);
         }
         if seen < self.topics.len() {
-            self.topics.retain(|key, _| tables.topic(&key.name).is_some_and(|there| there.key() == key));
+            self.topics.retain(|key, _| exists(tables, key));
         }
         self.put.now += grown;
         self.looked_at_ms = now.monotone_ms;
@@ -344,6 +405,9 @@ mod tests {
         assert_eq!(overall.put.now, 6);
         assert!((overall.put_rates[0] - 0.1).abs() < 1e-9, "{overall:?}");
         assert_eq!(stats.stored.lock().topics.len(), 2);
+        let stored = stats.stored_counts(&tables, at(20));
+        let new = stored.topics.iter().find(|it| &*it.topic == "New").unwrap();
+        assert_eq!((stored.messages, stored.bytes, new.messages), (6, 6 * new.bytes, 1));
     }
 
     /// Deliveries are counted per group and topic and in total. The counters of a deleted topic are
@@ -357,7 +421,7 @@ mod tests {
         let tables = machine.tables();
         let stats = Stats::new(&tables, at(0));
         let topic = tables.topic("T").unwrap();
-        let batch = |messages| Batch { messages, ..Batch::default() };
+        let batch = |messages| Batch { messages, bytes: 10 * messages, pulled_to: None };
         stats.handed_out("g", &topic, batch(3), 1000);
         stats.handed_out("g", &topic, batch(2), 1500);
         stats.handed_out("g", &topic, batch(0), 1500);
@@ -374,6 +438,8 @@ mod tests {
         log.apply_all(&mut machine);
         stats.sample(&tables, at(20));
         assert_eq!(sum("g"), None);
+        let delivered = stats.delivered(&tables);
+        assert_eq!((delivered.messages, delivered.bytes, delivered.pairs.len()), (6, 60, 0), "totals never shrink");
     }
 
     /// Yesterday's and today's messages must not be mixed up when a day ends.

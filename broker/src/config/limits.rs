@@ -45,12 +45,23 @@ pub struct Limits {
     /// Pause in milliseconds between two scrubbing passes, each of which checks all logs of the
     /// node for corruption. Default 600,000 (10 minutes); 10 to 604,800,000 (7 days).
     pub scrub_pause_ms: u64,
+    /// Maximum number of series per Raft group in each metric by topic or consumer group. Beyond
+    /// it, a metric keeps its highest values. Older releases refuse this key, so generated files
+    /// omit it while it has the default. Default 1,000; 0 turns these metrics off; at most 100,000.
+    #[serde(skip_serializing_if = "is_default_of_series")]
+    pub metric_series_max: usize,
 }
 
 const ANSWER_BYTES_DEFAULT: usize = 96 << 20;
 
 fn is_default_of_answers(bytes: &usize) -> bool {
     *bytes == ANSWER_BYTES_DEFAULT
+}
+
+const METRIC_SERIES_DEFAULT: usize = 1_000;
+
+fn is_default_of_series(series: &usize) -> bool {
+    *series == METRIC_SERIES_DEFAULT
 }
 
 impl Default for Limits {
@@ -65,6 +76,7 @@ impl Default for Limits {
             parked_pulls_max: 100_000,
             scrub_bytes_per_second: 20 << 20,
             scrub_pause_ms: 600_000,
+            metric_series_max: METRIC_SERIES_DEFAULT,
         }
     }
 }
@@ -86,6 +98,7 @@ impl Limits {
         in_range("idle_ms", self.idle_ms, 1_000, 3_600_000)?;
         in_range("first_frame_ms", self.first_frame_ms, 100, 3_600_000)?;
         in_range("scrub_pause_ms", self.scrub_pause_ms, 10, 604_800_000)?;
+        in_range("metric_series_max", self.metric_series_max as u64, 0, 100_000)?;
         if self.scrub_bytes_per_second > 0 {
             in_range("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 << 10, 10 << 30)?;
         }

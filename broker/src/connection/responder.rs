@@ -15,6 +15,7 @@ use ledgermq_security::Caller;
 use super::budget::{Budget, Claim};
 use super::request_budget::Pool;
 use super::{Connection, Outgoing};
+use crate::traces::RequestSpan;
 
 /// The remark for a request whose response does not fit into the node's response budget.
 pub(crate) const NO_ROOM_FOR_ANSWER: &str = "[TIMEOUT_CLEAN_QUEUE] too many unread responses are queued on this \
@@ -39,6 +40,8 @@ pub struct Responder {
     claim: Claim,
     /// The memory budget that this request's bytes currently count against.
     pool: Pool,
+    /// The request's span, if it is sampled. It ends when the responder is dropped.
+    pub(super) span: RequestSpan,
 }
 
 impl Responder {
@@ -51,6 +54,7 @@ impl Responder {
         let pool = if claim.has_budget() { Pool::Node } else { Pool::Allowance };
         connection.requests.add(pool, claim.bytes());
         Self {
+            span: RequestSpan::draw(request, connection.peer),
             connection,
             request_code: request.code,
             opaque: request.opaque,
@@ -124,6 +128,7 @@ impl Responder {
     /// Sends the response, unless the request is one-way. An error is not sent to a client that
     /// would mistake it for success; that client times out and retries instead.
     pub fn send(self, answer: RemotingCommand) {
+        self.span.answered(answer.code);
         let misleads = || self.forwarded.is_none() && misreads_refusals(self.request_code, self.language);
         if !self.oneway && (answer.code == ResponseCode::SUCCESS || !misleads()) {
             self.queue(Outgoing::Command(answer));
@@ -139,6 +144,7 @@ impl Responder {
 
     /// Sends a response whose body consists of separate slices.
     pub fn send_slices(self, answer: RemotingCommand, slices: Vec<Bytes>) {
+        self.span.answered(answer.code);
         if !self.oneway {
             self.queue(Outgoing::Slices(answer, slices));
         }

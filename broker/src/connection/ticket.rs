@@ -86,7 +86,7 @@ impl CompletedSend {
             return None;
         }
         let answer = responder.command(ResponseCode::SUCCESS);
-        Some(match self.outcome {
+        let answer = match self.outcome {
             Outcome::Answered(Answer::Sent(mut sent)) => {
                 if !responder.takes_long_headers() {
                     sent.more_physical_offsets.truncate(SHORT_ANSWER_IDS_MAX - 1);
@@ -94,7 +94,9 @@ impl CompletedSend {
                 stored(answer, &sent, unique_key, recall.as_deref(), &identity)
             }
             other => failed(answer, other, &identity),
-        })
+        };
+        responder.span.answered(answer.code);
+        Some(answer)
     }
 }
 
@@ -135,10 +137,10 @@ fn stored(
     recall: Option<&str>,
     identity: &Identity,
 ) -> RemotingCommand {
-    let mut msg_id = offset_id(identity.store_host, sent.physical_offset as i64);
+    let mut msg_id = offset_id(identity.store_host.get(), sent.physical_offset as i64);
     for physical_offset in &sent.more_physical_offsets {
         msg_id.push(',');
-        msg_id.push_str(&offset_id(identity.store_host, *physical_offset as i64));
+        msg_id.push_str(&offset_id(identity.store_host.get(), *physical_offset as i64));
     }
     let recallable = recall.zip(unique_key.as_deref()).zip(sent.due_ms);
     let recall_handle = recallable.map(|((topic, unique_key), due_ms)| RecallHandle {
@@ -205,7 +207,7 @@ mod tests {
             raft_id: 1,
             advertised: "192.168.1.2:10911".into(),
             listeners: ListenerAddresses::default(),
-            store_host: SocketAddr::from(([192, 168, 1, 2], 10911)),
+            store_host: ([192, 168, 1, 2], 10911).into(),
             peer: "192.168.1.2:10912".into(),
             members: Members::of_config([(1, "192.168.1.2:10911".into()), (2, "192.168.1.3:10911".into())]),
         })

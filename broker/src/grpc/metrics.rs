@@ -34,16 +34,14 @@ impl Metrics {
         *self.calls.lock().entry((rpc.name, outcome)).or_default() += 1;
     }
 
-    /// Renders the metrics in the Prometheus text format.
-    pub(crate) fn text(&self) -> String {
-        let head = |name: &str, kind: &str, help: &str| format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        let name = "ledgermq_grpc_calls_total";
+    /// Adds the metrics of the gRPC port.
+    pub(crate) fn add(&self, metrics: &mut crate::metrics::Metrics) {
         let help = "Number of gRPC calls that clients have made to this node, by method (label call) and RocketMQ \
             status code (label code). The code CANCELLED means that the client left before the response.";
-        let mut text = head(name, "counter", help);
+        let family = metrics.add("ledgermq_grpc_calls_total", help);
         let calls = self.calls.lock().clone();
         for ((call, code), count) in calls {
-            text += &format!("{name}{{call=\"{call}\",code=\"{code}\"}} {count}\n");
+            family.put(&[("call", call), ("code", code)], count);
         }
         for (name, help, gauge) in [
             (
@@ -57,9 +55,8 @@ impl Metrics {
                 &self.open_calls,
             ),
         ] {
-            text += &format!("{}{name} {}\n", head(name, "gauge", help), gauge.load(Relaxed));
+            metrics.add_single(name, help, gauge.load(Relaxed));
         }
-        text
     }
 }
 

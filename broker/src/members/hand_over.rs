@@ -8,9 +8,11 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::{RaftId, Role};
+use tracing::field::Empty;
 
 use super::MemberLinks;
 use crate::replica::Replica;
+use crate::traces::TARGET;
 
 /// Time allowed for handlers that started before the leadership hand-over to submit their
 /// proposals.
@@ -27,6 +29,9 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 async fn hand_over(replica: &Replica, to: RaftId, why: &str) -> bool {
     let mut role = replica.log.handle.watch_role();
     let began = Instant::now();
+    let broker_name = replica.identity().broker_name.as_str();
+    let span =
+        tracing::trace_span!(target: TARGET, "hand-over", broker_name, to = to.cast_signed(), why, handed_over = Empty);
     // Hold new requests back during the leadership transfer. The guard releases them even if this
     // future is cancelled, for example by a second shutdown signal.
     let closed = replica.log.gate.close();
@@ -36,6 +41,7 @@ async fn hand_over(replica: &Replica, to: RaftId, why: &str) -> bool {
     let gone = role.wait_for(|view| !matches!(view.role, Role::Leader { .. }));
     let handed_over = asked && tokio::time::timeout(HAND_OVER_TIMEOUT, gone).await.is_ok_and(|gone| gone.is_ok());
     drop(closed);
+    span.record("handed_over", handed_over);
     let ms = began.elapsed().as_millis() as u64;
     tracing::info!(broker_name = %replica.identity().broker_name, to, handed_over, ms, why, "leadership hand-over attempted");
     handed_over

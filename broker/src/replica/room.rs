@@ -110,6 +110,11 @@ impl Room {
         self.low.load(Ordering::Relaxed)
     }
 
+    /// Returns the reserve in bytes.
+    pub(crate) fn keep_bytes(&self) -> u64 {
+        self.keep_bytes
+    }
+
     /// Returns the size of the disk in bytes; 0 if it is not known yet.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.total_bytes.load(Ordering::Relaxed)

@@ -30,6 +30,21 @@ pub enum GroupCount {
     SentBack,
 }
 
+/// The counters of one consumer group in one topic, since the process started.
+#[derive(Debug)]
+pub struct DeliveredToGroup {
+    /// Name of the consumer group.
+    pub group: Arc<str>,
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// See [`GroupCount::Messages`].
+    pub messages: u64,
+    /// See [`GroupCount::Bytes`].
+    pub bytes: u64,
+    /// See [`GroupCount::SentBack`].
+    pub sent_back: u64,
+}
+
 /// The counters of all group-topic pairs. A pull takes the read lock; only adding a pair and
 /// sampling take the write lock.
 #[derive(Debug, Default)]
@@ -41,6 +56,8 @@ struct Table {
     groups: HashMap<Arc<str>, HashMap<TopicKey, Pair>>,
     pairs: usize,
     pull_offsets: usize,
+    /// Bytes that were delivered from topics that are deleted by now.
+    dropped_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -60,6 +77,10 @@ impl Pair {
 
     pub(super) fn add(&self, count: GroupCount, amount: u64) {
         self.counts[count as usize].fetch_add(amount, Ordering::Relaxed);
+    }
+
+    fn count(&self, count: GroupCount) -> u64 {
+        self.counts[count as usize].load(Ordering::Relaxed)
     }
 
     pub(super) fn set_pull_offset(&self, queue: u32, offset: u64) {
@@ -84,7 +105,7 @@ impl Pairs {
         if table.pairs >= PAIRS_MAX && table.get(group, topic).is_none() {
             return;
         }
-        let Table { groups, pairs, pull_offsets } = &mut *table;
+        let Table { groups, pairs, pull_offsets, .. } = &mut *table;
         let pair = groups.entry(group.into()).or_default().entry(topic.clone()).or_insert_with(|| {
             *pairs += 1;
             Pair::new(now_ms)
@@ -112,14 +133,34 @@ impl Pairs {
         let table = self.0.read();
         let pair = table.get(group, topic)?;
         let series = pair.series.lock();
-        Some(series[count as usize].figures(now_ms, pair.counts[count as usize].load(Ordering::Relaxed)))
+        Some(series[count as usize].figures(now_ms, pair.count(count)))
+    }
+
+    /// Returns the bytes delivered to all pairs, and the counters of the pairs whose topic exists.
+    pub(super) fn counts(&self, exists: impl Fn(&TopicKey) -> bool) -> (u64, Vec<DeliveredToGroup>) {
+        let table = self.0.read();
+        let (mut all_bytes, mut counts) = (table.dropped_bytes, Vec::with_capacity(table.pairs));
+        for (group, topics) in &table.groups {
+            for (topic, pair) in topics {
+                let [messages, bytes, sent_back] =
+                    [GroupCount::Messages, GroupCount::Bytes, GroupCount::SentBack].map(|count| pair.count(count));
+                all_bytes += bytes;
+                if exists(topic) {
+                    let (group, topic) = (group.clone(), topic.name.clone());
+                    counts.push(DeliveredToGroup { group, topic, messages, bytes, sent_back });
+                }
+            }
+        }
+        (all_bytes, counts)
     }
 
     /// Samples the counters of each consumer group and topic, and drops those of deleted topics.
     pub(super) fn sample(&self, now_ms: u64, exists: impl Fn(&TopicKey) -> bool) {
-        let Table { groups, pairs, pull_offsets } = &mut *self.0.write();
+        let Table { groups, pairs, pull_offsets, dropped_bytes } = &mut *self.0.write();
         groups.retain(|_, topics| {
-            topics.retain(|topic, _| exists(topic));
+            for (_, pair) in topics.extract_if(|topic, _| !exists(topic)) {
+                *dropped_bytes += pair.count(GroupCount::Bytes);
+            }
             !topics.is_empty()
         });
         (*pairs, *pull_offsets) = (0, 0);
