@@ -66,6 +66,7 @@ impl View<'_> {
             }
             Stage::Born(record) => Ok(self.check_address(state, record)?.map_or(Step::Mark, Step::Wait)),
             Stage::Enrolled { cluster_id, .. } if is_marked => {
+                self.refuse_twin(state, |_, _| true)?;
                 Ok(Step::End(Outcome::Member { cluster_id: *cluster_id }))
             }
             // Such a node need not be a seed, so only its name can tell it from a copy.

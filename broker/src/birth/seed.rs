@@ -124,11 +124,12 @@ impl Seed {
     }
 
     /// Whether the next round asks the seed at position `at`. A settled founder asks only its own
-    /// address, to notice that it runs twice.
+    /// address, to notice that it runs twice. An enrolled node has no recorded address, so it asks
+    /// all seeds.
     pub(super) fn asks(&self, at: usize) -> bool {
         match &self.memory {
             Memory::Kept { state, .. } if self.is_settled() => {
-                state.stage.decision().is_some_and(|record| own_position(&self.settings, record, state.id) == at)
+                state.stage.decision().is_none_or(|record| own_position(&self.settings, record, state.id) == at)
             }
             _ => true,
         }

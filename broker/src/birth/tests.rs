@@ -75,6 +75,31 @@ fn a_clock_that_is_a_day_off_is_named() {
     }
 }
 
+/// A clone of a machine that has joined or was adopted has its mark and its name too. Only the
+/// original's answer can stop the clone.
+#[test]
+fn a_clone_of_an_enrolled_node_is_refused() {
+    let record = record(&["a:1"]);
+    let settings = Settings {
+        home: Home { name: "mq-1".into(), data_dir: "data".into(), mark_file: "mark".into() },
+        terms: record.terms.clone(),
+        clients: record.promises[0].clients.clone(),
+        raft_listen: ([127, 0, 0, 1], 0).into(),
+        secret: None,
+    };
+    let (id, cluster_id, own_run) = (Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3));
+    let state = State { id, name: "mq-1".into(), stage: Stage::Enrolled { cluster: "prod".into(), cluster_id } };
+    let memory = Memory::Kept { state, is_marked: true };
+    let step_if_answered_by = |run: Uuid| {
+        let standing = Standing::Living { id: Some(id), cluster: "prod".into(), cluster_id, client: None };
+        let round = [Ok(Heard { answer: Answer { run, standing }, clock_ahead_ms: 0 })];
+        let view = View { settings: &settings, run: own_run, round: &round };
+        view.decide(&memory)
+    };
+    assert_eq!(step_if_answered_by(own_run).unwrap(), Step::End(Outcome::Member { cluster_id }));
+    assert!(matches!(step_if_answered_by(Uuid::from_u128(4)), Err(BirthError::Twin { .. })));
+}
+
 /// The ids must never change between releases, because each start derives them again. The expected
 /// id comes from a second implementation of docs/internals/formats.md.
 #[test]
