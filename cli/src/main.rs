@@ -6,6 +6,7 @@ mod admin;
 mod bench;
 mod broker;
 mod completions;
+mod config;
 mod consume;
 mod dev;
 mod drill;
@@ -16,12 +17,14 @@ mod identity;
 mod inspect;
 mod interrupt;
 mod namesrv;
+mod node;
 mod open_files;
 mod probe;
 mod proc;
 mod produce;
 mod sender;
 mod spelling;
+mod telemetry;
 mod terminal;
 mod version;
 
@@ -30,7 +33,6 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use tikv_jemallocator::Jemalloc;
-use tracing_subscriber::EnvFilter;
 
 /// Use jemalloc: the system allocator keeps the memory of every burst of delayed messages, while
 /// jemalloc returns it.
@@ -100,19 +102,11 @@ fn without_environment(command: clap::Command) -> clap::Command {
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    // Servers log their lifecycle events; tools log only warnings and errors.
-    let level = match cli.command {
-        Command::Namesrv(_) | Command::Broker(_) => "info",
-        _ => "warn",
-    };
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level)))
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
-        // Do not log the logger's own errors: a failed write to standard error would be reported on
-        // standard error too, and panic.
-        .log_internal_errors(false)
-        .init();
+    let _export = telemetry::start(match cli.command {
+        Command::Broker(_) => Some("ledgermq"),
+        Command::Namesrv(_) => Some("ledgermq-namesrv"),
+        _ => None,
+    });
     match cli.command {
         Command::Namesrv(args) => namesrv::run(args).map(|()| ExitCode::SUCCESS),
         Command::Broker(args) => broker::run(args).map(|()| ExitCode::SUCCESS),

@@ -3,6 +3,7 @@
 //! task.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ledgermq_protocol::extension::{code as private, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -112,6 +113,7 @@ fn row(code: i32) -> Option<(Right, Handler)> {
 
 /// Handles one request and sends the response, unless the request is one-way.
 pub(crate) fn handle(server: &Arc<Server>, peer: &Arc<Peer>, request: RemotingCommand) {
+    server.requests.fetch_add(1, Ordering::Relaxed);
     let outcome = match checked_handler(server, peer, &request) {
         Ok(Handler::Watch) => return watch::watch(server, peer, request),
         Ok(Handler::Inline(handler)) => handler(server, peer, &request),

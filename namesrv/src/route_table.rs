@@ -421,6 +421,16 @@ impl RouteTable {
         self.brokers.values().filter(|broker| broker.leader.highest().is_some()).count()
     }
 
+    /// Returns each broker name with the number of its registered addresses.
+    pub(crate) fn member_counts(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.brokers.iter().map(|(name, broker)| (name.as_str(), broker.members.len()))
+    }
+
+    /// Returns the number of topics that have a route.
+    pub(crate) fn topic_count(&self) -> usize {
+        self.topics.len()
+    }
+
     /// The address of brokerId 0 of a broker name.
     pub fn leader_of(&self, broker_name: &str) -> Option<&str> {
         self.brokers.get(broker_name)?.leader.holder().map(|holder| holder.addr.as_str())

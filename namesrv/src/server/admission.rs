@@ -93,6 +93,11 @@ impl Admission {
         Slot::new(Arc::clone(&self.guests).acquire_owned().await.expect("the semaphore is never closed"), true)
     }
 
+    /// Returns the number of further connections that `connections_max` allows.
+    pub(super) fn free_regular(&self) -> usize {
+        self.regular.available_permits()
+    }
+
     fn warn(&self) {
         let (now, mut next) = (Instant::now(), self.next_warning.lock());
         if now >= *next {
