@@ -131,15 +131,19 @@ fn no_command_calls_a_dead_cluster_well() {
     let cluster = Cluster::start_with(&["--groups", "1", "--namesrvs", "2"]).unwrap();
     let says = |line: &str, status: i32, parts: &[&str]| await_answer(&mut admin(&cluster, line), status, parts);
     says("health", 0, &["all is well (Raft groups: 1, replicas: 3, name servers: 2)"]);
+    says("health --all-members --wait 1m --json", 0, &[r#""allMembers":true"#]);
     says("topic create Orders", 0, &[]);
     let [first, second, third] = [1, 2, 3].map(|id| cluster.node(id).unwrap());
     says(&format!("health {}", first.http), 0, &[]);
+    says(&format!("health {}", first.http.replace("127.0.0.1", "localhost")), 0, &[]);
     says(&format!("health {}", first.address()), 1, &["there is no health page at"]);
 
     cluster.kill_namesrv(2).unwrap();
     cluster.kill(3).unwrap();
     let dead_member = format!("warning: broker-a: member 3 at {} does not answer", third.address());
     says("health", 0, &[&dead_member, "warning: cannot reach the name server", "has a leader that serves"]);
+    says("health --json", 0, &["broker-a has no voter to spare", r#""allMembers":false"#]);
+    says("health --all-members", 1, &["the cluster is not healthy", "member 3"]);
     says(&format!("health {}", third.http), 1, &["does not answer"]);
 
     cluster.kill(second.id).unwrap();

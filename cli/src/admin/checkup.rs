@@ -21,6 +21,11 @@ use crate::identity::client_config;
 /// seconds in total.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Number of further looks at a leader that has not heard a member, and the pause before each. A
+/// busy member can be silent for a moment.
+const UNHEARD_LOOKS: u32 = 3;
+const UNHEARD_PAUSE: Duration = Duration::from_millis(300);
+
 /// A member's response to a status request.
 #[derive(Debug, Clone)]
 pub(super) enum Answer {
@@ -75,6 +80,9 @@ pub(super) struct Group {
     pub(super) members: Vec<Member>,
     /// Names of all groups that have a replica on the nodes that responded.
     pub(super) hosted: BTreeSet<String>,
+    /// Raft ids of the members that answer, but that the leader does not hear. Only
+    /// [`Checkup::find_unheard`] fills it.
+    pub(super) unheard: BTreeSet<u64>,
 }
 
 impl Group {
@@ -113,7 +121,20 @@ impl Group {
         let answers = |id: &Value| self.members.iter().filter_map(Member::status).any(|it| it["raftId"] == *id);
         let silent: Vec<String> = voters.iter().filter(|id| !answers(id)).map(Value::to_string).collect();
         let (all, answering, needed) = (voters.len(), voters.len() - silent.len(), voters.len() / 2 + 1);
-        Some(if answering < needed {
+        let abstains = |id: &&Value| {
+            let mut statuses = self.members.iter().filter_map(Member::status);
+            statuses.any(|it| it["raftId"] == **id && it["role"] == "abstaining")
+        };
+        let abstaining: Vec<String> = voters.iter().filter(abstains).map(Value::to_string).collect();
+        // While too many voters abstain, a majority is not enough: the election needs every voter.
+        Some(if answering - abstaining.len() < needed && !abstaining.is_empty() && !silent.is_empty() {
+            format!(
+                "{name} has no majority and accepts no messages: raft ids {} abstain because they may have lost \
+                 entries, so start ALL voters; bring back raft ids {}",
+                abstaining.join(", "),
+                silent.join(", ")
+            )
+        } else if answering < needed {
             format!(
                 "{name} has no majority and accepts no messages: {answering} of {all} voters answered, {needed} are \
                  needed; bring back raft ids {}",
@@ -221,6 +242,32 @@ impl Checkup {
         groups
     }
 
+    /// Fills [`Group::unheard`]. It takes a second if a leader does not hear a member that answers.
+    pub(super) async fn find_unheard(&self, groups: &mut [Group]) {
+        let is_unheard = |leader: &Value, id: u64| {
+            leader["peers"].as_array().into_iter().flatten().any(|peer| peer["raftId"] == id && peer["active"] == false)
+        };
+        for group in groups.iter_mut() {
+            let Some(leader) = group.leader().and_then(Member::status) else { continue };
+            let answering = group.members.iter().filter(|it| it.status().is_some()).filter_map(|it| it.raft_id);
+            group.unheard = answering.filter(|id| is_unheard(leader, *id)).collect();
+        }
+        for _ in 0..UNHEARD_LOOKS {
+            if groups.iter().all(|group| group.unheard.is_empty()) {
+                return;
+            }
+            tokio::time::sleep(UNHEARD_PAUSE).await;
+            for group in groups.iter_mut().filter(|group| !group.unheard.is_empty()) {
+                let Some(leader) = group.leader() else { continue };
+                let Ok(node) = self.nodes.raft_status(&leader.address).await else { continue };
+                let mut replicas = node["groups"].as_array().into_iter().flatten();
+                if let Some(leader) = replicas.find(|it| it["brokerName"] == group.name && it["role"] == "leader") {
+                    group.unheard.retain(|id| is_unheard(leader, *id));
+                }
+            }
+        }
+    }
+
     async fn group(self, listed: BrokerData) -> Group {
         let mut group = Group { cluster: listed.cluster, name: listed.broker_name, ..Group::default() };
         let member = |(id, address): (i64, String)| {
@@ -317,6 +364,11 @@ mod tests {
         assert!(alone.contains("no majority") && alone.contains("1 of 3") && alone.ends_with("1, 3"), "{alone}");
         let electing = group(&[(0, 2, Some("leader_not_ready")), (3, 3, Some("follower"))]).outage().unwrap();
         assert!(electing.contains("no leader, though 2 of 3"), "{electing}");
+        let waiting = group(&[(2, 2, Some("abstaining")), (3, 3, Some("candidate"))]).outage().unwrap();
+        assert!(
+            waiting.contains("ids 2 abstain") && waiting.ends_with("ALL voters; bring back raft ids 1"),
+            "{waiting}"
+        );
         assert!(group(&[(0, 1, None)]).outage().unwrap().ends_with("check the nodes at n:1"));
         assert_eq!(group(&[(0, 1, None), (2, 2, Some("leader"))]).outage(), None);
     }

@@ -6,7 +6,7 @@
 
 mod acl;
 pub(crate) mod alias;
-mod as_node;
+pub(crate) mod as_node;
 mod birth;
 pub(crate) mod checkup;
 mod client;
@@ -29,6 +29,8 @@ mod prune;
 mod raft;
 mod recover;
 mod resend;
+mod revision;
+mod secrets;
 mod shown;
 mod stats;
 mod subscription;
@@ -52,6 +54,7 @@ use ledgermq_protocol::route::BrokerData;
 use self::checkup::Checkup;
 use self::health::HealthArgs;
 use crate::identity::{IdentityArgs, client_config};
+use crate::node::order;
 use crate::terminal::{note, widen_tables};
 
 /// Exit status when it is unknown whether a change or a send took effect.
@@ -106,6 +109,9 @@ enum AdminCommand {
     /// Create the config files and data folders of a new cluster from a plan file. After changing
     /// the plan's settings, run the command again to update the config files
     Birth(birth::BirthArgs),
+    /// Draw a cluster secret, a CA and the password of the user admin into a folder that all
+    /// servers can read, and write a certificate for the servers
+    Secrets(secrets::SecretsArgs),
     /// Check the cluster and list its problems. Exits with status 0 if the cluster can serve
     /// clients
     Health(HealthArgs),
@@ -165,6 +171,9 @@ enum AdminCommand {
         #[command(subcommand)]
         command: acl::AclCommand,
     },
+    /// Let the empty node that waits on this machine join its running cluster, as a further member
+    /// or in the place of a lost one. For nodes whose config has `seeds`
+    Join(order::OrderArgs),
     /// Create a Raft group, or add a replica of a Raft group to this node. For consumer groups see
     /// `subscription`
     Group {
@@ -189,7 +198,7 @@ impl AdminCommand {
     fn is_read_only(&self) -> bool {
         match self {
             Self::Cluster | Self::Namesrv | Self::Stats | Self::Delayed | Self::Client { .. } => true,
-            Self::Birth(_) | Self::Group { .. } => false,
+            Self::Birth(_) | Self::Secrets(_) | Self::Join(_) | Self::Group { .. } => false,
             Self::Health(of) => of.node.is_none(),
             Self::Config(of) => of.is_read_only(),
             Self::Topic { command } => command.is_read_only(),
@@ -317,13 +326,15 @@ fn carry_out(args: AdminArgs) -> Result<()> {
         // These commands work on local folders and need no running cluster.
         AdminCommand::Raft { command: RaftCommand::UnsafeRecover(recover) } => return recover::run(recover, yes),
         AdminCommand::Birth(birth) => return birth::run(birth),
+        AdminCommand::Secrets(secrets) => return secrets::run(secrets),
+        AdminCommand::Join(join) => return order::run(join, json),
         _ => {}
     }
     identity.adopt(None)?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
     let result = runtime.block_on(async {
-        if let AdminCommand::Health(HealthArgs { node: Some(node) }) = command {
+        if let AdminCommand::Health(HealthArgs { node: Some(node), .. }) = &command {
             return health::check_node(node).await;
         }
         let config = client_config(namesrv);
@@ -347,8 +358,10 @@ fn carry_out(args: AdminArgs) -> Result<()> {
 async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
     let Session { admin, namesrv, json, .. } = session;
     match command {
-        AdminCommand::Birth(_) => unreachable!("handled before the session is created"),
-        AdminCommand::Health(_) => health::check_cluster(session).await,
+        AdminCommand::Join(_) | AdminCommand::Birth(_) | AdminCommand::Secrets(_) => {
+            unreachable!("handled before the session is created")
+        }
+        AdminCommand::Health(of) => health::check_cluster(session, &of).await,
         AdminCommand::Cluster => cluster::show(session).await,
         AdminCommand::Namesrv => namesrv::show(session).await,
         AdminCommand::Stats => stats::show(session).await,
