@@ -122,6 +122,11 @@ impl Interruption {
         Ok(Interruption { signals: Signals::watch()?, came: false })
     }
 
+    /// Waits for `time`, unless a signal arrives earlier. Returns whether one has arrived.
+    pub(crate) async fn comes_within(&mut self, time: Duration) -> bool {
+        tokio::time::timeout(time, self.next()).await.is_ok()
+    }
+
     async fn next(&mut self) -> anyhow::Error {
         let ending = self.signals.next().await;
         self.came = true;

@@ -41,6 +41,9 @@ pub(crate) struct SteadyArgs {
     /// does not have its expected effect, it is repeated with twice the duration, up to 16 s
     #[arg(long = "for", value_name = "SECONDS", default_value_t = 4.0)]
     seconds: f64,
+    /// Seconds without load and faults between two drills of `drill all`, for alerts to end
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.0)]
+    rest: f64,
     /// Duration of `drill soak` in minutes
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
@@ -73,6 +76,7 @@ impl SteadyArgs {
             self.seconds
         );
         ensure!((0.0..=3_600.0).contains(&self.every), "--every is {}: expected 0 to 3600 seconds", self.every);
+        ensure!((0.0..=3_600.0).contains(&self.rest), "--rest is {}: expected 0 to 3600 seconds", self.rest);
         ensure!((0.1..=10_000.0).contains(&self.minutes), "--minutes is {}: expected 0.1 to 10000", self.minutes);
         ensure!((100..=RATE_MAX).contains(&self.rate), "--rate is {}: expected 100 to {RATE_MAX}", self.rate);
         Ok(())
@@ -154,6 +158,9 @@ pub(crate) async fn run_all(args: SteadyArgs) -> Result<ExitCode> {
         if let Some(objection) = objection.or_else(|| kind.objection_to(&survey)) {
             crate::terminal::note(format_args!("skipping drill {name}: {objection}"));
             continue;
+        }
+        if !drills.is_empty() && interruption.comes_within(Duration::from_secs_f64(args.rest)).await {
+            break;
         }
         crate::terminal::note(format_args!("=== {name}"));
         let played = args.play(kind, &target, &survey, &mut interruption).await.map(|(_, report)| report);
