@@ -40,8 +40,12 @@ services:
     <<: *one-off
     command: >-
       admin secrets /nodes/secrets --mark-file /nodes/mark/drawn
+      --adopted /nodes/1/broker.toml,/nodes/2/broker.toml,/nodes/3/broker.toml
       --hosts namesrv,broker-1,broker-2,broker-3,${LEDGERMQ_HOST:?set it in .env}
-    volumes: ["secrets:/nodes/secrets", "mark-secrets:/nodes/mark"]
+    volumes: [
+      "secrets:/nodes/secrets", "mark-secrets:/nodes/mark",
+      "node-1:/nodes/1:ro", "node-2:/nodes/2:ro", "node-3:/nodes/3:ro",
+    ]
 
   namesrv:
     <<: *server

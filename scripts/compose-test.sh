@@ -201,6 +201,8 @@ has_old_messages() {
 
 old_cluster create_shop
 seq 1000 | "$program" produce "${shop[@]}" --topic Orders >/dev/null
+says "already uses the secret" compose run --rm -T --no-deps secrets admin secrets /nodes/mark/empty --adopted /nodes/1/broker.toml ||
+    fail "other secrets are drawn for a cluster that has some"
 up --remove-orphans
 healthy namesrv broker-1 broker-2 broker-3
 has_old_messages "${shop[@]}"

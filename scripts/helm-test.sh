@@ -99,7 +99,7 @@ from=$SECONDS
 helm install ledgermq "$chart" --set image.tag=first,spread.machines=preferred,resources.requests.cpu=50m \
     --set "external.enabled=true,tls.extraHosts={$machine},birth.segmentMiB=16" >/dev/null
 rolled_out
-say "founded and ready after $((SECONDS - from)) s: $(admin 0 health)"
+say "founded and ready after $((SECONDS - from)) s"
 
 export LEDGERMQ_PASSWORD=password-of-shop
 kubectl exec --stdin ledgermq-0 -- ledgermq admin user create shop --new-password-file /dev/stdin <<<"$LEDGERMQ_PASSWORD"

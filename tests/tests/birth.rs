@@ -98,6 +98,16 @@ fn seeded_configs_adopt_a_listed_cluster_node_by_node() -> Result<()> {
         fs::rename(site.config(machine), &old)?;
         site.configure(machine, &[1, 2, 3], "")?;
         site.expect_refusal(machine, "name it in `adopt`")?;
+        let copied = site.path(1, "broker.toml");
+        let mistakes = [
+            (format!("adopt = {old:?}\nretention_ms = '1h'"), "would delete messages"),
+            (format!("adopt = {old:?}\nretention_bytes = '1GiB'"), "would delete messages"),
+            (format!("adopt = {copied:?}"), "copies of one folder"),
+        ];
+        for (lines, refusal) in mistakes.iter().filter(|_| machine == 2) {
+            site.configure(machine, &[1, 2, 3], lines)?;
+            site.expect_refusal(machine, refusal)?;
+        }
         site.configure(machine, &[1, 2, 3], &format!("adopt = {old:?}"))?;
         site.unmount(machine)?;
         site.expect_refusal(machine, "mount the disk")?;

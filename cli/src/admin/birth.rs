@@ -159,11 +159,11 @@ pub(super) fn run(args: &BirthArgs) -> Result<()> {
 
 /// Fails if an existing node, whose config is `old`, could not work with newly generated cluster
 /// secrets.
-fn check_may_get_secrets(old: &BrokerConfig) -> Result<()> {
+pub(super) fn check_may_get_secrets(old: &BrokerConfig) -> Result<()> {
     if let Some(file) = &old.cluster_secret_file {
         bail!(
             "the cluster already uses the secret {}, and a newly generated secret could not decrypt the stored \
-             passwords: restore the folder given with --secrets",
+             passwords: restore the folder with the secrets",
             file.display()
         );
     }
@@ -172,7 +172,7 @@ fn check_may_get_secrets(old: &BrokerConfig) -> Result<()> {
         let level = MetaFile::peek(&fs, &old.data_dir.join(&group.name))?.format.level;
         ensure!(
             level >= USERS_LEVEL,
-            "{} cannot store users yet: start the cluster without --secrets, and run `ledgermq admin upgrade finish`",
+            "{} cannot store users yet: start the cluster without secrets, and run `ledgermq admin upgrade finish`",
             group.name
         );
     }

@@ -10,6 +10,8 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ledgermq_security::whole_file::{self, Readers};
 
+use super::birth::check_may_get_secrets;
+use crate::config;
 use crate::dev::secrets::{FIRST_USER, Secrets};
 use crate::terminal::say;
 
@@ -28,6 +30,10 @@ pub(super) struct SecretsArgs {
     /// is refused
     #[arg(long, value_name = "FILE")]
     mark_file: Option<PathBuf>,
+    /// Configs that the nodes adopt (their key `adopt`). No secrets are drawn for a node that has
+    /// other secrets, or that cannot store users yet. A missing file is fine
+    #[arg(long, value_name = "FILE,...", value_delimiter = ',')]
+    adopted: Vec<PathBuf>,
 }
 
 /// Runs the subcommand.
@@ -36,6 +42,11 @@ pub(super) fn run(args: &SecretsArgs) -> Result<()> {
     if !secrets.exist() {
         if let Some(mark) = &args.mark_file {
             check_never_drawn(mark, &args.folder)?;
+        }
+        for path in &args.adopted {
+            if path.try_exists().with_context(|| format!("cannot read {}", path.display()))? {
+                check_may_get_secrets(&config::read(path)?)?;
+            }
         }
         secrets.draw()?;
     }
@@ -71,7 +82,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (folder, mark) = (dir.path().join("secrets"), dir.path().join("drawn"));
         let run_for = |host: &str| {
-            run(&SecretsArgs { folder: folder.clone(), hosts: vec![host.to_owned()], mark_file: Some(mark.clone()) })
+            let (folder, hosts, adopted) = (folder.clone(), vec![host.to_owned()], vec![dir.path().join("absent")]);
+            run(&SecretsArgs { folder, hosts, mark_file: Some(mark.clone()), adopted })
         };
         let read = |name: &str| std::fs::read(folder.join(name)).unwrap();
         let kept = || ["cluster-secret", "credentials.toml", "tls/ca.pem"].map(read);

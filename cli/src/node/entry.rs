@@ -18,6 +18,7 @@ use ledgermq_broker::node::Lobby;
 use ledgermq_security::{Mode, secret};
 use tokio::sync::watch;
 
+use super::adoption::check_successor;
 use super::joining::{Joining, Plan};
 use super::order::{self, Order};
 use super::survey::{Survey, fingerprint};
@@ -140,6 +141,15 @@ impl Entry<'_> {
             );
             return Ok(false);
         }
+        // Adoption writes the identity before the mark, so no crash leaves a mark without it.
+        ensure!(
+            !exists(&self.home.mark_file)? || birth::peek(data_dir)?.is_some(),
+            "{} is older than the mark {}, and has forgotten later votes: mount the right disk, or empty the folder \
+             and replace this node",
+            data_dir.display(),
+            self.home.mark_file.display()
+        );
+        check_successor(&old, &self.seeded.shared).with_context(|| format!("cannot adopt {}", path.display()))?;
         self.seeded.resolve(&identity)?;
         identity.write(data_dir)?;
         tracing::info!(config = %path.display(), "this node has adopted the data of its old config");

@@ -5,6 +5,7 @@
 //! seeded config --> entry: restart, birth, adoption or joining -+
 //! ```
 
+mod adoption;
 mod entry;
 mod joining;
 mod namesrv;

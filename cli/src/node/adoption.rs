@@ -1,0 +1,38 @@
+//! Compares a seeded config with the listed config whose data it adopts.
+//!
+//! Adoption takes only the ids and the groups. A setting that was not carried over must not cost
+//! messages or users.
+
+use anyhow::{Result, ensure};
+use ledgermq_broker::config::BrokerConfig;
+
+/// Fails if a node with the config `new` must not continue with the data of `old`.
+pub(super) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {
+    ensure!(
+        old.data_dir.is_relative() || std::path::absolute(&new.data_dir)? == old.data_dir,
+        "its data_dir is {}, and this node's is {}: two nodes must never run copies of one folder. If you have moved \
+         the folder, correct data_dir in the old config",
+        old.data_dir.display(),
+        new.data_dir.display()
+    );
+    ensure!(
+        !old.names_secret() || new.names_secret(),
+        "it has a cluster secret, without which no user can sign in: give this node the same cluster_secret_file"
+    );
+    let limits = [
+        ("retention_ms", old.retention_ms, new.retention_ms),
+        ("retention_bytes", old.retention_bytes, new.retention_bytes),
+    ];
+    for (key, old, new) in limits {
+        // 0 means no limit.
+        ensure!(
+            new == 0 || (1..=new).contains(&old),
+            "it has {key} = {old}, and this node's {new} would delete messages: set {key} = {old} for the first start"
+        );
+    }
+    ensure!(
+        old.retention_forced || !new.retention_forced,
+        "it has retention_forced = false, and this node could delete messages: set that key for the first start"
+    );
+    Ok(())
+}
