@@ -174,6 +174,7 @@ setup_tests() {
     # pip fetches nextest and deny as wheels.
     python3 -m pip --version >/dev/null 2>&1 || missing+=("Python's pip|python3-pip")
     install_missing
+    setup_prometheus
     setup_cargo_tool nextest 0.9.148 76d7faec7ba7e1f15f888268761bb1449309b1eb801ec5cbe9c04a5685f42968
     setup_cargo_tool deny 0.20.2 ae708f458c23ce1eecfd8f169befbb47424bdc21ecf0965e36db3b1d98400fee
 }
@@ -185,6 +186,23 @@ setup_semver_checks() {
     need_command python3 python3
     install_missing
     setup_cargo_tool semver-checks 0.51.0
+}
+
+# Provides prometheus and promtool, unless PATH has them. Debian's packages are only unpacked,
+# because their installation would start a service.
+setup_prometheus() {
+    command -v prometheus >/dev/null 2>&1 && command -v promtool >/dev/null 2>&1 && return
+    command -v apt-get >/dev/null 2>&1 || fail "put prometheus and promtool into PATH, then run this script again"
+    local work package packages=(prometheus)
+    apt-cache show prometheus >/dev/null 2>&1 || apt-get update -qq
+    # Since Debian 13, promtool has a package of its own.
+    if apt-cache show promtool 2>/dev/null | grep -q '^Package:'; then packages+=(promtool); fi
+    say "unpacking Debian packages: ${packages[*]}"
+    work=$(mktemp -d)
+    (cd "$work" && apt-get download -qq "${packages[@]}") || fail "apt could not download: ${packages[*]}"
+    for package in "$work"/*.deb; do dpkg -x "$package" "$work/root"; done
+    install -D -t "$LEDGERMQ_TOOLS/bin" "$work"/root/usr/bin/{prometheus,promtool} || fail "promtool was not unpacked"
+    rm -rf "$work"
 }
 
 # Installs ruff and mypy, and sets $python_linters to their folder.

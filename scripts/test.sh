@@ -102,6 +102,7 @@ every_test_file_is_a_module() {
 # The Python clients' packages have no type information, hence --ignore-missing-imports.
 python_lints() {
     local typed=(tests/python tests/grpc/python scripts/draw-texts.py scripts/clusters.py scripts/grpc-compare.py)
+    typed+=(scripts/alerts-test.py)
     setup_python_linters &&
         "$python_linters/bin/ruff" format --no-cache --line-length 120 --check "${typed[@]}" &&
         "$python_linters/bin/ruff" check --no-cache --line-length 120 --extend-select ANN "${typed[@]}" &&
@@ -110,7 +111,7 @@ python_lints() {
 
 # The second run of clippy sees the program as it is shipped, without planted bugs.
 lints() {
-    every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/*.sh && python_lints &&
+    every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/*.sh deploy/package/{start,debian/p*} && python_lints &&
         cargo clippy "${everything[@]}" --all-targets -- -D warnings &&
         cargo clippy --locked --workspace --bins --examples -- -D warnings
 }

@@ -67,6 +67,23 @@ pub fn claim_ports() -> Result<(u16, Alone)> {
     alone::claim_ports(LOWEST_PORT, PORT_SPAN, RUNS)
 }
 
+/// The names and values of environment variables.
+pub type Variables = Vec<(&'static str, String)>;
+
+fn namesrv_http(base_port: u16) -> String {
+    format!("127.0.0.1:{}", base_port + 2)
+}
+
+/// Returns the answer to `GET path`, with its HTTP header.
+pub fn http_get(address: &str, path: &str) -> Result<String> {
+    let mut stream = std::net::TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text)?;
+    Ok(text)
+}
+
 fn unique() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
@@ -146,7 +163,7 @@ impl Cluster {
 
     /// Like `start_with`, with another `ledgermq` executable, such as an earlier release.
     pub fn start_of(ledgermq: &Path, options: &[&str]) -> Result<Cluster> {
-        Cluster::start_as(alone::share()?, ledgermq, options)
+        Cluster::start_as(alone::share()?, ledgermq, options, &|_| Vec::new())
     }
 
     /// Like `start`, but waits until no other test runs a cluster. For tests that measure time.
@@ -156,12 +173,33 @@ impl Cluster {
 
     /// Like `start_alone`, with the given options of `ledgermq dev`.
     pub fn start_alone_with(options: &[&str]) -> Result<Cluster> {
-        Cluster::start_as(alone::hold()?, &program::ledgermq()?, options)
+        Cluster::start_as(alone::hold()?, &program::ledgermq()?, options, &|_| Vec::new())
     }
 
-    fn start_as(alone: Alone, ledgermq: &Path, options: &[&str]) -> Result<Cluster> {
+    /// Like `start_with`, with further environment variables for all servers. `variables` gets the
+    /// cluster's base port.
+    pub fn start_with_variables(options: &[&str], variables: impl Fn(u16) -> Variables) -> Result<Cluster> {
+        Cluster::start_as(alone::share()?, &program::ledgermq()?, options, &variables)
+    }
+
+    /// Like `start_with`, for one name server that serves HTTP at [`Cluster::namesrv_http`].
+    pub fn start_watched(options: &[&str]) -> Result<Cluster> {
+        Cluster::start_with_variables(options, |port| vec![("LEDGERMQ_NAMESRV_HTTP_LISTEN", namesrv_http(port))])
+    }
+
+    /// Returns the HTTP address of the name server of [`Cluster::start_watched`].
+    pub fn namesrv_http(&self) -> String {
+        namesrv_http(self.base_port)
+    }
+
+    fn start_as(
+        alone: Alone,
+        ledgermq: &Path,
+        options: &[&str],
+        variables: &dyn Fn(u16) -> Variables,
+    ) -> Result<Cluster> {
         let folder = tempfile::Builder::new().prefix("ledgermq-test-").tempdir()?;
-        let mut cluster = Cluster::spawn(ledgermq, folder.path(), options)?;
+        let mut cluster = Cluster::spawn(ledgermq, folder.path(), options, variables)?;
         cluster._folder = Some(folder);
         cluster._alone = Some(alone);
         Ok(cluster)
@@ -174,10 +212,10 @@ impl Cluster {
 
     /// Like `start_in`, with the given options of `ledgermq dev`.
     pub fn start_in_with(dir: &Path, options: &[&str]) -> Result<Cluster> {
-        Cluster::spawn(&program::ledgermq()?, dir, options)
+        Cluster::spawn(&program::ledgermq()?, dir, options, &|_| Vec::new())
     }
 
-    fn spawn(ledgermq: &Path, dir: &Path, options: &[&str]) -> Result<Cluster> {
+    fn spawn(ledgermq: &Path, dir: &Path, options: &[&str], variables: &dyn Fn(u16) -> Variables) -> Result<Cluster> {
         let (base_port, ports) = claim_ports()?;
         let log = File::options().create(true).append(true).open(dir.join("dev.log"))?;
         // Remove a `cluster.json` left by an earlier cluster in this folder, which would be
@@ -188,6 +226,7 @@ impl Cluster {
             // A test fakes a reboot by writing this file next to a node's config. Without the file,
             // the node uses the machine's boot id.
             .env("LEDGERMQ_BOOT_ID_FILE", "../boot-id")
+            .envs(variables(base_port))
             .args(["dev", "--base-port", &base_port.to_string()])
             .args(options)
             .args(if options.contains(&SMALL_SEGMENTS[0]) { &[][..] } else { &SMALL_SEGMENTS })
@@ -310,13 +349,7 @@ impl Cluster {
 
     /// A node's answer to `GET /metrics`, with its HTTP header.
     pub fn metrics_page(&self, node: u64) -> Result<String> {
-        let http = self.node(node)?.http;
-        let mut stream = std::net::TcpStream::connect(&http)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        write!(stream, "GET /metrics HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n")?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text)?;
-        Ok(text)
+        http_get(&self.node(node)?.http, "/metrics")
     }
 
     /// Returns the values of a node's metric lines that start with `name`. Fails if there are none.

@@ -1,23 +1,22 @@
-//! The tables of docs/metrics.md, made from the `/metrics` page of a running node.
+//! The tables of docs/metrics.md, made from the `/metrics` pages of running servers.
 
-use std::collections::BTreeSet;
-
-use ledgermq_tests::cluster::Cluster;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{in_repository, read_all, row, words};
 
-/// Returns the `/metrics` pages of two nodes, joined into one. Two are needed because each exports
-/// the expiry of only one certificate: the one for other nodes, or the one for clients.
-pub(super) fn scrape() -> String {
-    let page = |option| Cluster::start_with(&["--nodes", "1", "--groups", "1", option]).unwrap().metrics_page(1);
-    let [first, second] = ["--tls", "--secure"].map(|option| page(option).unwrap());
-    first + second.split_once("\r\n\r\n").expect("an HTTP answer").1
-}
+/// The tables, in their order.
+const HEADINGS: [&str; 6] = [
+    "Metrics of each replica",
+    "Metrics that the leader exports",
+    "Metrics of the node",
+    "Metrics of the name server",
+    "Metrics of both kinds of server",
+    "Superseded names",
+];
 
-/// The lines of a scraped page that carry values.
-fn samples(scraped: &str) -> impl Iterator<Item = &str> {
-    let (_, body) = scraped.split_once("\r\n\r\n").expect("an HTTP answer");
-    body.lines().filter(|line| !line.starts_with('#'))
+/// Returns the pages of several servers, joined into one.
+pub(super) fn scrape() -> String {
+    crate::monitoring::pages().concat()
 }
 
 /// The string literals of a source text that are the whole name of a metric.
@@ -31,29 +30,40 @@ pub(super) fn tables(scraped: &str) -> String {
         let prefix = format!("# {kind} {name} ");
         scraped.lines().find_map(|line| line.strip_prefix(&prefix))
     };
-    let (mut of_replicas, mut of_nodes) = (BTreeSet::new(), BTreeSet::new());
-    for sample in samples(scraped) {
+    let mut labels_of = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for sample in scraped.lines().filter(|line| !line.starts_with('#')) {
         let series = words(sample).next().unwrap();
         // Strip the suffix, such as `_bucket`, that a histogram's series add to the metric's name.
         let name = match series.rsplit_once('_') {
             Some((name, _)) if comment("TYPE", name) == Some("histogram") => name,
             _ => series,
         };
+        let labels = sample.split(['{', ',']).filter_map(|label| Some(label.split_once('=')?.0));
+        labels_of.entry(name).or_default().extend(labels.filter(|label| *label != "le"));
+    }
+
+    // Check that every metric named in the source was scraped. One that only some servers export
+    // would otherwise be missing from the manual unnoticed.
+    let sources = ["broker/src", "cli/src/telemetry"].map(|folder| read_all(&in_repository(folder))).concat();
+    for name in literals(&sources) {
+        assert!(labels_of.contains_key(name), "no server of tests/tests/monitoring.rs exports {name}");
+    }
+
+    let mut tables =
+        HEADINGS.map(|it| format!("\n## {it}\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n"));
+    let shared = ledgermq_broker::metrics::process::metrics();
+    for (name, labels) in labels_of {
         let [kind, help] = ["TYPE", "HELP"].map(|it| comment(it, name).unwrap_or_else(|| panic!("{name} has no {it}")));
-        let rows = if sample.contains("broker_name=") { &mut of_replicas } else { &mut of_nodes };
-        rows.insert((name, kind, help));
+        let (table, help) = match help.strip_suffix(" Exported by the leader.") {
+            Some(help) => (1, help),
+            None if help.starts_with("Superseded by ") => (5, help),
+            None if name.starts_with("ledgermq_namesrv_") => (3, help),
+            None if labels.contains("broker_name") => (0, help),
+            None if name.contains("tls_certificate") || shared.families().iter().any(|it| it.name == name) => (4, help),
+            None => (2, help),
+        };
+        let labels: Vec<&str> = labels.into_iter().collect();
+        tables[table] += &row(&[&format!("`{name}`"), kind, &labels.join(", "), help]);
     }
-
-    // Check that every metric named in the broker's source was scraped. One that only some nodes
-    // export would otherwise be missing from the manual unnoticed.
-    for name in literals(&read_all(&in_repository("broker/src"))) {
-        assert!(words(scraped).any(|word| word == name), "the node that {} starts does not export {name}", file!());
-    }
-
-    let mut text = String::new();
-    for (heading, rows) in [("Metrics of each replica", of_replicas), ("Metrics of the node", of_nodes)] {
-        text += &format!("\n## {heading}\n\n| Metric | Type | Meaning |\n|---|---|---|\n");
-        text.extend(rows.into_iter().map(|(name, kind, help)| row(&[&format!("`{name}`"), kind, help])));
-    }
-    text + "\n"
+    tables.concat() + "\n"
 }

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Lets a real Prometheus with the rules of deploy/monitoring watch a local cluster during
+# `ledgermq drill all`. Prints each fault with its alert and the seconds until it fired. Exit status
+# 0 only if every fault raised its alert, and no alert fired without its fault. Takes nine minutes.
+#
+#   scripts/alerts-test.sh [--base-port PORT] [--dir FOLDER]
+#
+#   --base-port PORT   the first of 100 free ports (9876)
+#   --dir FOLDER       keeps the cluster, the logs and Prometheus' data in this new folder
+#
+# LEDGERMQ_BIN names the program; otherwise it is built. More: docs/metrics.md.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/setup.sh
+
+case "${1:-}" in -h | --help) usage scripts/alerts-test.sh && exit ;; esac
+need_command python3 python3
+need_command setpriv util-linux
+install_missing
+setup_prometheus
+if [ -z "${LEDGERMQ_BIN:-}" ]; then
+    setup_build
+    cargo build --locked --workspace --bins --examples
+    LEDGERMQ_BIN="$CARGO_TARGET_DIR/debug/ledgermq"
+fi
+exec python3 -B scripts/alerts-test.py "$LEDGERMQ_BIN" "$@"

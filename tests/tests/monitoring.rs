@@ -1,0 +1,160 @@
+//! The files of deploy/monitoring agree with the program, and pass Prometheus' own checks.
+//! `scripts/alerts-test.sh` shows that the alerts fire for real faults.
+
+mod export;
+mod queries;
+
+use std::fs::{File, read_to_string};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, http_get};
+use ledgermq_tests::program;
+use serde_json::{Value, json};
+use yaml_rust2::YamlLoader;
+
+use self::queries::Exported;
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}
+
+fn promtool(words: &[&str]) -> Command {
+    program::require("promtool", "prometheus").unwrap();
+    let mut command = Command::new("promtool");
+    command.args(words).current_dir(in_repository("deploy/monitoring"));
+    command
+}
+
+fn run(cluster: &Cluster, words: &[&str]) {
+    let mut command = Command::new(program::ledgermq().unwrap());
+    program::run(command.args(words).args(["--namesrv", cluster.namesrv()])).unwrap();
+}
+
+fn produce(cluster: &Cluster, topic: &str) {
+    run(cluster, &["produce", "--topic", topic, "hello"]);
+}
+
+fn body(answer: &str) -> String {
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    assert!(head.starts_with("HTTP/1.1 200"), "{answer}");
+    body.to_owned()
+}
+
+/// Returns the pages of a leader with a follower and a consumer, of its name server, and of nodes
+/// with either kind of certificate. Together they have a series of every metric.
+pub(crate) fn pages() -> Vec<String> {
+    let cluster = Cluster::start_watched(&["--groups", "1"]).unwrap();
+    produce(&cluster, "Orders");
+    run(&cluster, &["consume", "--topic", "Orders", "--group", "billing", "--max", "1"]);
+    let mut page = String::new();
+    let is_whole = || {
+        page = body(&cluster.metrics_page(cluster.leader()?.id)?);
+        Ok(page.contains("ledgermq_consumer_lag_messages{") && page.contains("ledgermq_member_up{"))
+    };
+    await_that("the leader shows the consumer", PATIENCE, is_whole).unwrap();
+    let namesrv = body(&http_get(&cluster.namesrv_http(), "/metrics").unwrap());
+    let secured = ["--tls", "--secure"].map(|option| {
+        body(&Cluster::start_with(&["--nodes", "1", "--groups", "1", option]).unwrap().metrics_page(1).unwrap())
+    });
+    [page, namesrv].into_iter().chain(secured).collect()
+}
+
+/// Returns each alert's name, query, summary and runbook.
+fn alerts() -> Vec<[String; 4]> {
+    let rules = YamlLoader::load_from_str(&read_to_string(in_repository("deploy/monitoring/alerts.yml")).unwrap());
+    let rules = rules.unwrap().remove(0);
+    let rules = rules["groups"].as_vec().unwrap().iter().flat_map(|group| group["rules"].as_vec().unwrap());
+    let fields =
+        rules.map(|it| [&it["alert"], &it["expr"], &it["annotations"]["summary"], &it["annotations"]["runbook_url"]]);
+    fields.map(|fields| fields.map(|text| text.as_str().unwrap().to_owned())).collect()
+}
+
+/// Returns each query of the dashboard, with its legend.
+fn dashboard_queries() -> Vec<(String, String)> {
+    let dashboard = read_to_string(in_repository("deploy/monitoring/dashboard.json")).unwrap();
+    let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let targets = list(&dashboard["panels"]).into_iter().flat_map(|panel| list(&panel["targets"]));
+    let mut queries: Vec<_> = targets.map(|target| (text(&target["expr"]), text(&target["legendFormat"]))).collect();
+    for variable in list(&dashboard["templating"]["list"]).iter().filter(|it| it["type"] == "query") {
+        let query = text(&variable["query"]);
+        let (series, label) =
+            query.strip_prefix("label_values(").unwrap().trim_end_matches(')').rsplit_once(", ").unwrap();
+        queries.push((series.to_owned(), format!("{{{{{label}}}}}")));
+    }
+    queries
+}
+
+/// A query with a misspelt metric or label shows nothing and never fires, without any error. The
+/// pages themselves must follow Prometheus' conventions, except for the superseded names.
+#[test]
+fn every_query_uses_metrics_and_labels_that_exist() {
+    let pages = pages();
+    let exported = Exported::of(&pages.concat());
+    let queries = alerts().into_iter().map(|[_, query, summary, _]| (query, summary)).chain(dashboard_queries());
+    let queries: Vec<_> = queries.collect();
+    assert!(queries.len() > 50, "the files were not understood");
+    for (query, shown) in queries {
+        assert_eq!(exported.mistakes(&query, &shown), [""; 0], "{query}");
+    }
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for page in pages {
+        std::fs::write(&file, &page).unwrap();
+        let output = promtool(&["check", "metrics"]).stdin(File::open(&file).unwrap()).output().unwrap();
+        for complaint in program::words(&output).lines() {
+            let name = complaint.split(' ').next().unwrap();
+            assert!(page.contains(&format!("# HELP {name} Superseded by ")), "{complaint}");
+        }
+    }
+}
+
+/// The config, the rules and the dashboard's queries must parse, and the rules must pass their
+/// unit tests.
+#[test]
+fn promtool_accepts_the_files() {
+    program::run(&mut promtool(&["check", "config", "prometheus.yml"])).unwrap();
+    program::run(&mut promtool(&["test", "rules", "alerts.test.yml"])).unwrap();
+
+    let rule = |(n, (query, _)): (usize, (String, _))| json!({"record": format!("query:{n}"), "expr": query.replace("$__rate_interval", "1m")});
+    let rules: Vec<Value> = dashboard_queries().into_iter().enumerate().map(rule).collect();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string()).unwrap();
+    program::run(promtool(&["check", "rules"]).arg(file.path())).unwrap();
+}
+
+/// An operator whom an alert wakes must find it in the manual, and its link must lead to a heading.
+#[test]
+fn every_alert_has_a_runbook_and_a_unit_test() {
+    let [manual, tests] =
+        ["docs/metrics.md", "deploy/monitoring/alerts.test.yml"].map(in_repository).map(read_to_string);
+    let (manual, tests) = (manual.unwrap(), tests.unwrap());
+    for [name, _, _, runbook] in alerts() {
+        assert!(manual.contains(&format!("`{name}`")), "docs/metrics.md does not name {name}");
+        assert!(tests.contains(&format!("alertname: {name}\n")), "no unit test makes {name} fire");
+        let (page, anchor) = runbook.split_once("/blob/main/").unwrap().1.split_once('#').unwrap();
+        let page = read_to_string(in_repository(page)).unwrap();
+        assert!(crate::house::has_anchor(&page, anchor), "{runbook} leads to no heading");
+    }
+}
+
+/// A name server's probes must work, and only a node that was killed may report a crash.
+#[test]
+fn name_servers_have_probes_and_nodes_remember_a_crash() {
+    let cluster = Cluster::start_watched(&["--groups", "1"]).unwrap();
+    let http = cluster.namesrv_http();
+    let is_ready = |answer: String| answer.contains(" 200 ") && answer.ends_with("broker-a: 3 members, one leads\n");
+    let lists_all = || http_get(&http, "/readyz").map(is_ready);
+    await_that("the name server lists the group", PATIENCE, lists_all).unwrap();
+    run(&cluster, &["admin", "health", &http]);
+
+    let crashed = || cluster.figure(3, "ledgermq_crash_recovery_timestamp_seconds").unwrap() > 0;
+    assert!(!crashed(), "a first start");
+    for is_killed in [true, false] {
+        if is_killed { cluster.kill(3) } else { cluster.terminate(3) }.unwrap();
+        cluster.restart(3).unwrap();
+        assert_eq!(crashed(), is_killed);
+    }
+}
