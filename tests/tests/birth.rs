@@ -92,6 +92,12 @@ fn seeded_configs_adopt_a_listed_cluster_node_by_node() -> Result<()> {
     site.start_namesrv(Some(1))?;
     site.await_whole()?;
     site.send("old message")?;
+    // The copy has a relative data_dir in its old config, so no path tells it from the original.
+    let (copy, data) = (site.path(4, "broker.toml"), site.path(1, "data"));
+    site.configure(4, &[1, 2, 3], &format!("adopt = {copy:?}"))?;
+    fs::write(&copy, fs::read_to_string(site.config(1))?.replace(data.to_str().unwrap(), "data"))?;
+    fs::create_dir_all(site.path(4, "data/old"))?;
+    site.expect_refusal(4, "is a copy, which must never run")?;
     for machine in 1..=3 {
         site.kill(machine)?;
         let old = site.path(machine, "broker.toml");

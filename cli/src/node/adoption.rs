@@ -6,6 +6,9 @@
 use anyhow::{Result, ensure};
 use ledgermq_broker::config::BrokerConfig;
 
+use crate::admin::as_node::NodeClient;
+use crate::admin::members::status_at;
+
 /// Fails if a node with the config `new` must not continue with the data of `old`.
 pub(super) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {
     ensure!(
@@ -33,6 +36,21 @@ pub(super) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<
     ensure!(
         old.retention_forced || !new.retention_forced,
         "it has retention_forced = false, and this node could delete messages: set that key for the first start"
+    );
+    Ok(())
+}
+
+/// Fails if the node of the config `old` still runs at its address. Its data folder is then a copy,
+/// although it may have the same path on another machine.
+pub(super) async fn refuse_twin(old: &BrokerConfig, client: &NodeClient) -> Result<()> {
+    let Some(group) = old.groups.first() else { return Ok(()) };
+    let Some(own) = group.member(group.raft_id) else { return Ok(()) };
+    let there = status_at(client, &group.name, &own.broker).await;
+    ensure!(
+        !there.is_ok_and(|status| status["replica"] == own.replica.to_string().as_str()),
+        "the node of the config in adopt runs at {}, so this data folder is a copy, which must never run: empty the \
+         folder, and let this node join",
+        own.broker
     );
     Ok(())
 }

@@ -18,7 +18,7 @@ use ledgermq_broker::node::Lobby;
 use ledgermq_security::{Mode, secret};
 use tokio::sync::watch;
 
-use super::adoption::check_successor;
+use super::adoption::{check_successor, refuse_twin};
 use super::joining::{Joining, Plan};
 use super::order::{self, Order};
 use super::survey::{Survey, fingerprint};
@@ -69,7 +69,7 @@ impl Entry<'_> {
                     Ok(identity) => identity.write(data_dir)?,
                     Err(error) => return Ok(self.wait(format!("this node cannot join yet: {error:#}"))),
                 }
-            } else if !self.adopt()? && birth::peek(data_dir)?.is_none() {
+            } else if !self.adopt().await? && birth::peek(data_dir)?.is_none() {
                 self.check_new_node()?;
             }
         }
@@ -122,7 +122,7 @@ impl Entry<'_> {
 
     /// Writes the identity of the config in `adopt`, if its replicas are here. Returns whether it
     /// did.
-    fn adopt(&self) -> Result<bool> {
+    async fn adopt(&self) -> Result<bool> {
         let Some(path) = self.seeded.adopt.as_deref() else { return Ok(false) };
         if !exists(path)? {
             return Ok(false);
@@ -150,6 +150,7 @@ impl Entry<'_> {
             self.home.mark_file.display()
         );
         check_successor(&old, &self.seeded.shared).with_context(|| format!("cannot adopt {}", path.display()))?;
+        refuse_twin(&old, &NodeClient::new(self.lobby.dialer(), Vec::new())).await?;
         self.seeded.resolve(&identity)?;
         identity.write(data_dir)?;
         tracing::info!(config = %path.display(), "this node has adopted the data of its old config");
