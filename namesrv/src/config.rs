@@ -83,9 +83,9 @@ pub struct NamesrvConfig {
     /// use among themselves, for example from outside a container network. Default: none; at
     /// most 4.
     pub listeners: BTreeMap<String, SocketAddr>,
-    /// Reserves cluster names, as in `{ prod = "UUID" }`. A broker of that cluster name with another
-    /// cluster id is refused. Default: none, so the first seeded cluster that registers keeps its
-    /// name until the name server restarts.
+    /// Reserves cluster names, as in `{ prod = "UUID" }`. A broker of that cluster name with
+    /// another cluster id is refused. Default: none, so the first seeded cluster that registers
+    /// keeps its name until the name server restarts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_ids: BTreeMap<String, Uuid>,
     /// The `[acl]` table: whether the name server authenticates its callers and checks their

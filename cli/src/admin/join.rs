@@ -210,8 +210,8 @@ pub(super) fn validate_with_new_group(config: &BrokerConfig) -> Result<()> {
     })
 }
 
-/// Stores the groups of `config` for the node whose config file is `path`: in the identity file of a
-/// seeded node, or else in the config file.
+/// Stores the groups of `config` for the node whose config file is `path`: in the identity file of
+/// a seeded node, or else in the config file.
 pub(super) fn save_groups(path: &Path, config: &BrokerConfig) -> Result<()> {
     let is_there = path.try_exists().context("cannot check whether the config file exists")?;
     match is_there.then(|| crate::broker::settings(Some(path), true)).transpose()? {

@@ -269,8 +269,8 @@ pub(crate) async fn replace_member(
     change(admin, group, &json!({ "promote": [new], "remove": [old] }), done).await
 }
 
-/// Makes learner `new` a voter once it has caught up. The same membership change removes the members
-/// `old`. Returns the leader's status after the change.
+/// Makes learner `new` a voter once it has caught up. The same membership change removes the
+/// members `old`. Returns the leader's status after the change.
 pub(crate) async fn seat(admin: &impl Asker, group: &str, new: u64, old: &[u64], timeout: Duration) -> Result<Value> {
     let (_, now) = leader(admin, group).await?;
     let promote = Vec::from_iter((!is_voter(&now, new)).then_some(new));

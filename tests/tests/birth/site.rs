@@ -1,5 +1,5 @@
-//! A site of "machines" on loopback. Each machine has a folder with a seeded config, and a node that
-//! the test starts and kills by hand.
+//! A site of "machines" on loopback. Each machine has a folder with a seeded config, and a node
+//! that the test starts and kills by hand.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
