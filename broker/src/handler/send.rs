@@ -107,7 +107,7 @@ fn prepare(
         sys_flag: header.sys_flag & !sys_flag::TRANSACTION_MASK,
         born_timestamp_ms: header.born_timestamp_ms,
         born_host: responder.client(),
-        store_host: replica.identity().store_host,
+        store_host: replica.identity().store_host.get(),
         reconsume_times: header.reconsume_times.unwrap_or(0),
         prepared_transaction_offset: 0,
         body,

@@ -254,8 +254,7 @@ mod tests {
         let log = Log::born(&mut machine).view();
         let (rows, tables) = (machine.timers(), machine.tables());
         let log_bytes = tables.applied().end().0 - log.first().1.0;
-        let mut planner =
-            Planner::new(WaitingMessages { rows, log, tables, store_host: "127.0.0.1:2".parse().unwrap() });
+        let mut planner = Planner::new(WaitingMessages { rows, log, tables, store_host: ([127, 0, 0, 1], 2).into() });
         let (retention, began) = (Retention { ms: 0, bytes: 0, forced: true }, Instant::now());
         // Pretend that the previous retention pass saw a log 1,000 bytes longer, so that those
         // bytes count as just freed.
