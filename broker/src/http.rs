@@ -187,7 +187,7 @@ async fn page<R: Readiness>(path: &[u8], node: Option<&R>) -> (&'static str, Str
         }
         (b"/metrics", Some(node)) => {
             let Some(metrics) = node.metrics().await else { return (UNAVAILABLE, NO_METRICS.to_owned()) };
-            // A page with many topics takes milliseconds to format, which clients must not wait for.
+            // A page with many topics takes milliseconds to format: clients must not wait for that.
             let text = tokio::task::spawn_blocking(move || metrics.to_string()).await;
             text.map_or_else(|_| (UNAVAILABLE, NO_METRICS.to_owned()), |text| (OK, text))
         }

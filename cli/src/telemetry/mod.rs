@@ -83,7 +83,7 @@ pub(crate) fn start(service: Option<&'static str>) -> Option<Export> {
         }
         _ => tracing_subscriber::registry().with(log).with(filter).init(),
     }
-    // A platform may set these variables for all its programs, so a bad value must not stop a server.
+    // A platform may set these variables for all programs, so a bad value must not stop a server.
     let export = export.inspect_err(|error| tracing::warn!("OpenTelemetry export is off: {error:#}")).ok()??;
     tracing::info!(metrics = METRICS.get().is_some(), traces = export.spans.is_some(), "exports to OpenTelemetry");
     Some(export)
@@ -122,7 +122,7 @@ impl Export {
     }
 }
 
-/// Describes this process. `OTEL_RESOURCE_ATTRIBUTES` and `OTEL_SERVICE_NAME` override the defaults.
+/// Describes this process. `OTEL_RESOURCE_ATTRIBUTES` and `OTEL_SERVICE_NAME` take precedence.
 fn resource(service: &'static str) -> Resource {
     let defaults = [
         KeyValue::new("service.name", service),
