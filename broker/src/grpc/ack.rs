@@ -130,6 +130,7 @@ async fn change(
     };
     let handles = group.handles().await?;
     let old = Receipt::open(handles, of, &request.receipt_handle)?;
+    of.authorize_retry(gateway, call, old)?;
     let invisible_ms = if old.is_renewed() && asked_ms < RETRY_DELAY_MS_MIN {
         let settings = group.replica().tables().group(of.group);
         backoff_ms(settings.as_deref(), old.attempt).min(INVISIBLE_MS_MAX.unsigned_abs())

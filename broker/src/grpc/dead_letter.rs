@@ -28,6 +28,7 @@ pub(super) async fn forward_message_to_dead_letter_queue(
     let response = match gateway.group(broker) {
         Some(group) => {
             let receipt = Receipt::open(group.handles().await?, of, &request.receipt_handle)?;
+            of.authorize_retry(gateway, call, receipt)?;
             let receipts = Receipts { receipts: vec![receipt.pop], invisible_ms: 0 };
             match group.ask(call, of.request(code::LEDGER_DEAD_LETTER, receipt.is_retry, &receipts)).await {
                 Err(failure) if failure.code != Code::TopicNotFound => return Err(failure),

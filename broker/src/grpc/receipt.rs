@@ -14,9 +14,12 @@ use bytes::Bytes;
 use ledgermq_grpc::pb::{self, Code};
 use ledgermq_protocol::names::retry_topic;
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_security::{Action, Need};
 
 use super::call::Call;
 use super::failure::Failure;
+use super::gateway::Gateway;
 use super::local_group::LocalGroup;
 use super::names;
 use crate::handler::receipts::{PopReceipt, Receipts, Validity};
@@ -48,6 +51,15 @@ impl<'a> Subscription<'a> {
     /// Returns the topic that stores a delivered message.
     pub(super) fn stored_in(self, is_retry: bool) -> Cow<'a, str> {
         if is_retry { retry_topic(self.group).into() } else { self.topic.into() }
+    }
+
+    /// Checks the caller's right on the topic, if a receipt is for a retry message. The request to
+    /// the leader then names only the retry topic, which has the rights of the consumer group.
+    pub(super) fn authorize_retry(self, gateway: &Gateway, call: &Call, receipt: Receipt) -> Result<(), Failure> {
+        match receipt.is_retry {
+            true => gateway.authorize(call, Need::topic(self.topic, &[Action::Sub]), RequestCode::ACK_MESSAGE),
+            false => Ok(()),
+        }
     }
 
     /// Builds a request about receipts of this consumer group, in this topic or in the retry topic.

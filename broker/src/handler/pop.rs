@@ -7,8 +7,8 @@
 //!   no message: parked in consumer/long_poll until one is available or the pop times out
 //! ```
 //! Messages stay in their queue: a pop writes no retry message and no checkpoint. A redelivered
-//! message shows its number of attempts, but the log keeps it as it was sent. Only the leader serves
-//! pops.
+//! message shows its number of attempts, but the log keeps it as it was sent. Only the leader
+//! serves pops.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -171,17 +171,22 @@ async fn attempt(
     asked: &Arc<PopQuery>,
     parked: &ParkedPop,
 ) -> Result<PopOutcome, Outcome<Answer>> {
+    let mut failure = None;
     if let Some(retries) = pending_retries(replica, asked, parked.reads_retries) {
         // Boxing this rare work keeps the task of every other pop small.
-        let outcome = Box::pin(take_retries(replica, retries, parked)).await?;
-        if matches!(outcome, PopOutcome::Messages(_) | PopOutcome::Something) {
-            return Ok(outcome);
+        match Box::pin(take_retries(replica, retries, parked)).await {
+            Ok(PopOutcome::Nothing | PopOutcome::Full) => {}
+            Ok(found) => return Ok(found),
+            // An unreadable retry message must not keep the topic's own messages from consumers.
+            Err(outcome) => failure = Some(outcome),
         }
     }
-    match parked.tells {
-        true => Ok(if has_something(replica, asked, true) { PopOutcome::Something } else { PopOutcome::Nothing }),
-        false => take(replica, asked, parked).await,
-    }
+    let outcome = match parked.tells {
+        true if has_something(replica, asked, true) => PopOutcome::Something,
+        true => PopOutcome::Nothing,
+        false => take(replica, asked, parked).await?,
+    };
+    failure.filter(|_| matches!(outcome, PopOutcome::Nothing)).map_or(Ok(outcome), Err)
 }
 
 fn pending_retries(replica: &Replica, asked: &PopQuery, reads_retries: bool) -> Option<Arc<PopQuery>> {

@@ -185,7 +185,8 @@ impl PopQuery {
         let can_leave = |(offset, _): &(u64, &HandedOutMessage)| !stuck.contains(offset);
         replica.tables().with_pops(|pops| {
             let Some(all) = pops.queue(&key) else {
-                return HandOuts { left: room(0, pops.len()), ..HandOuts::default() };
+                let left = if self.only_again { 0 } else { room(0, pops.len()) };
+                return HandOuts { left, ..HandOuts::default() };
             };
             let mine = |held: &HandedOutMessage| self.attempt != 0 && held.attempt == self.attempt;
             let (held, is_all) = match &retries {

@@ -5,9 +5,9 @@
 //! %RETRY%group --> intake: a pop for nobody, visible again at once --> index by first topic
 //! a receive for the topic T --> the indexed messages of T, before the messages of T itself
 //! ```
-//! All topics of a consumer group share the retry queue and its offset. The intake moves that offset
-//! past every message, so a topic that nobody receives does not hold up the other topics. The
-//! messages then wait as unacknowledged pops, which survive a change of leader.
+//! All topics of a consumer group share the retry queue and its offset. The intake moves that
+//! offset past every message, so a topic that nobody receives does not hold up the other topics.
+//! The messages then wait as unacknowledged pops, which survive a change of leader.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -6,6 +6,7 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 
 use super::fixture::*;
+use super::grpc_client::Headers;
 use super::grpc_consumer::*;
 use super::grpc_receipts::stop_leader;
 use super::system_topics::create_topic;
@@ -145,6 +146,26 @@ async fn an_ordered_group_gets_retry_messages_in_order() {
         last = tokio::join!(receive(&client, waiting(1)), settle).0;
         assert_eq!(shown(&last), [(next, 1)]);
     }
+    cluster.stop().await;
+}
+
+/// The receipt of a retry message must be useless without the right on the message's first topic.
+#[tokio::test]
+async fn a_retry_receipt_needs_the_right_on_the_first_topic() {
+    let cluster = Cluster::start_secured(1).await;
+    cluster.add_user("reader", "a password", &[("Topic:T", "Sub"), ("Group:g", "Sub")]).await;
+    cluster.add_user("stranger", "a password", &[("Group:g", "Sub")]).await;
+    let mut admin = cluster.admin(0).await;
+    admin.change(create_topic("T")).await;
+    put_back(&mut admin, "T", "secret", 0).await;
+    let connect = |user| cluster.grpc_with(0, Headers::of("client").signing_as(user, "a password"));
+    let (reader, stranger) = (connect("reader").await, connect("stranger").await);
+    let message = receive(&reader, waiting(1)).await.remove(0);
+    assert_eq!(ack(&stranger, handle(&message)).await, Code::Unauthorized);
+    assert_eq!(change(&stranger, handle(&message), 0).await.0, Code::Unauthorized);
+    assert_eq!(give_up(&stranger, handle(&message)).await, Code::Unauthorized);
+    assert_eq!(give_up(&reader, handle(&message)).await, Code::Ok);
+    assert_eq!(handed_out_count(&cluster).await, 0);
     cluster.stop().await;
 }
 

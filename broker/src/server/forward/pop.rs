@@ -49,8 +49,8 @@ fn variant_of(pop: &RemotingCommand, code: i32, poll: Duration) -> Result<Remoti
     Ok(request)
 }
 
-/// Returns the request that makes the messages in a pop's response visible again soon, if their gRPC
-/// consumer has left while the leader was popping them.
+/// Returns the request that makes the messages in a pop's response visible again soon, if their
+/// gRPC consumer has left while the leader was popping them.
 pub(super) fn give_back_request(
     request: &RemotingCommand,
     answer: &RemotingCommand,
