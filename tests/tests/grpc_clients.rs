@@ -24,7 +24,7 @@ enum Clients {
     Rust,
 }
 
-const FLOW: Scenario = ("flow", producing::no_message_is_lost);
+const NEXT_LEADER: Scenario = ("next-leader", producing::a_new_producer_reaches_the_next_leader);
 const RENEWAL: Scenario = ("renewal", consuming::a_slow_listener_keeps_its_message);
 const RIGHTS: Scenario = ("rights", refusals::users_stay_within_their_rights);
 
@@ -34,7 +34,7 @@ const SCENARIOS: [(Runs, Clients, Scenario); 20] = [
     (Runs::All, Clients::Any, ("fifo-simple", consuming::a_simple_consumer_keeps_the_order)),
     (Runs::All, Clients::Any, ("delays", producing::delayed_messages_come_at_their_time)),
     (Runs::All, Clients::Any, ("transactions", producing::only_committed_messages_arrive)),
-    (Runs::Drills, Clients::Any, FLOW),
+    (Runs::Drills, Clients::Any, ("flow", producing::no_message_is_lost)),
     (Runs::Drills, Clients::Any, ("checks", producing::undecided_transactions_are_checked)),
     (Runs::Drills, Clients::Any, ("invisible", consuming::an_unacknowledged_message_comes_again)),
     (Runs::Drills, Clients::Any, ("filters", consuming::filters_select_messages)),
@@ -132,10 +132,10 @@ tests_of!(python, Language::Python);
 tests_of!(node, Language::Node);
 tests_of!(rust, Language::Rust);
 
-/// The Node client's route names only the leader. The client must find the next leader by a route
+/// The Node client's route names only the leader. Its consumer must find the next leader by a route
 /// refresh, while the old leader stays down.
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn node_finds_the_next_leader() {
-    Stage::with_fault(Language::Node, Fault::Leader).unwrap().without_restart().play(&[FLOW]);
+    Stage::with_fault(Language::Node, Fault::Leader).unwrap().without_restart().play(&[NEXT_LEADER]);
 }

@@ -71,6 +71,20 @@ pub fn no_message_is_lost(scene: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
+/// While the old leader stays down, a new producer and a running push consumer must reach the next
+/// leader. A running Node producer cannot: it keeps its first route for ever.
+pub fn a_new_producer_reaches_the_next_leader(scene: &Scene<'_>) -> Result<()> {
+    scene.create("normal")?;
+    let consumer = scene.client(Kind::Push)?;
+    scene.client(Kind::Producer)?.send(&Draft::new(scene.name, "before"))?;
+    consumer.consume(["before"])?;
+    scene.stage.await_that("the group has no lag", || scene.is_all_acknowledged())?;
+    scene.intermission()?;
+    scene.stage.await_recovery()?;
+    scene.client(Kind::Producer)?.send(&Draft::new(scene.name, "after"))?;
+    consumer.consume(["after"]).map(drop)
+}
+
 /// A batch must get one id for each message, and must keep its order. Only Rust sends batches.
 pub fn a_batch_is_stored_in_order(scene: &Scene<'_>) -> Result<()> {
     scene.create("normal")?;
