@@ -9,6 +9,7 @@ import struct
 import subprocess
 import sys
 import time
+import urllib.request
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
@@ -138,6 +139,16 @@ class LedgerMq:
     def pids(self) -> list[int]:
         file = self.cluster_file()
         return [*file["namesrv_pids"], *(node["pid"] for node in file["nodes"])]
+
+    def calls(self, method: str) -> dict[int, int]:
+        """Returns, for each node, how many calls of a gRPC method it has got from clients."""
+        counts = {}
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        for node in self.cluster_file()["nodes"]:
+            with direct.open(f"http://{node['http']}/metrics", timeout=PATIENCE_S) as page:
+                series = rf'^ledgermq_grpc_calls_total{{.*call="{method}".*}} (\d+)$'
+                counts[node["id"]] = sum(map(int, re.findall(series, page.read().decode(), re.MULTILINE)))
+        return counts
 
     def node_of(self, address: str) -> int:
         return next(int(node["id"]) for node in self.cluster_file()["nodes"] if address in node["groups"].values())

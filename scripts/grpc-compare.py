@@ -8,6 +8,8 @@ accepted every receipt. docs/performance.md explains the method.
 
 import argparse
 import contextlib
+import functools
+import itertools
 import json
 import os
 import random
@@ -19,6 +21,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -34,6 +37,12 @@ WINDOWS = 3
 
 # Threads of each load. A receiving thread has up to 32 acknowledgements in flight.
 THREADS = {"send": 32, "receive": 4}
+
+# The gRPC method that shows which node a load calls.
+METHODS = {"send": "SendMessage", "receive": "ReceiveMessage"}
+
+# A new client calls the leader with a chance of one in three.
+RECONNECTS_MAX = 50
 
 RATE_FIGURES = ("per_second", "per_processor_second", "p50_us", "p99_us", "client_us", "server_jit_percent")
 
@@ -130,6 +139,25 @@ def await_all_nodes(system: System) -> int:
     return until(f"the start of all nodes of {system.name}", leader, patience_s=300)
 
 
+def called_nodes(system: LedgerMq, loads: Iterable[str], action: Callable[[], object]) -> set[int]:
+    """Returns the nodes that get the calls of the loads during an action."""
+    before = {load: system.calls(METHODS[load]) for load in loads}
+    action()
+    grown = [{node: n - old[node] for node, n in system.calls(METHODS[load]).items()} for load, old in before.items()]
+    return {max(calls, key=calls.__getitem__) for calls in grown if any(calls.values())}
+
+
+def steer(system: LedgerMq, client: Java, load: str, to_leader: bool) -> None:
+    """Reconnects until a load calls the leader, or a follower. The client shuffles a route's addresses."""
+    for _ in range(RECONNECTS_MAX):
+        called = called_nodes(system, [load], lambda: client.ask(f"{load} 1 100"))
+        # A load without calls has used up its backlog, and gets no figures anyway.
+        if not called or (await_all_nodes(system) in called) == to_leader:
+            return
+        client.ask("reconnect")
+    sys.exit(f"error: the client chose the wrong node {RECONNECTS_MAX} times")
+
+
 def run_window(system: System, client: Java, load: str, seconds: float) -> Figures:
     """Runs a load once, and adds the processor time of the servers and the client to its figures."""
     servers = [Path(f"/proc/{pid}") for pid in system.pids()]
@@ -165,15 +193,21 @@ def measure_rates(system: System, client: Java, plan: Plan, window_s: float) -> 
     set_niceness(compilers, 0)
     say(f"{system.name}: the warm-up is over")
     rates: dict[str, Figures] = {}
-    for load in THREADS:
+    # RocketMQ's routes name only the leader.
+    ways = (True, False) if isinstance(system, LedgerMq) else (True,)
+    for load, to_leader in itertools.product(THREADS, ways):
+        case = load if to_leader else f"{load} via follower"
+        if isinstance(system, LedgerMq):
+            steer(system, client, load, to_leader)
+        say(f"{system.name}: {case}")
         windows = [run_window(system, client, load, window_s) for _ in range(WINDOWS)]
         # A window of receives ends early when the backlog is used up.
         full = [window for window in windows if window["elapsed_us"] >= window_s * 1e6 / 2 and window["messages"]]
         if not full:
-            say(f"{system.name} has no figures for {load}: choose a longer warm-up, and an idle machine")
+            say(f"{system.name} has no figures for {case}: choose a longer warm-up, and an idle machine")
             continue
-        rates[load] = {name: statistics.median(window[name] for window in full) for name in RATE_FIGURES}
-        rates[load] |= {"windows": len(full), "failed_calls": sum(window["failed_calls"] for window in windows)}
+        rates[case] = {name: statistics.median(window[name] for window in full) for name in RATE_FIGURES}
+        rates[case] |= {"windows": len(full), "failed_calls": sum(window["failed_calls"] for window in windows)}
     return rates
 
 
@@ -182,26 +216,32 @@ def measure_failover(system: System, witness: Java, plan: Plan) -> Figures:
     kills = []
     for n in range(plan.kills):
         await_all_nodes(system)
-        # LedgerMQ's clients stay with a node that has lost the lead. Every second kill must hit the
-        # node that the clients call, which for new clients is node 1.
+        # LedgerMQ's clients would settle on a node that no kill hits. New clients pick a random node.
         if isinstance(system, LedgerMq) and n % 2 == 0:
             system.transfer_leadership(BROKER_NAME, 1)
             witness.ask("reconnect")
         # The random part keeps the kills out of step with the timers of clients and servers.
-        time.sleep(plan.calm_s * random.uniform(1, 1.5))
+        calm = functools.partial(time.sleep, plan.calm_s * random.uniform(1, 1.5))
+        called = None
+        if isinstance(system, LedgerMq):
+            called = called_nodes(system, THREADS, calm)
+        else:
+            calm()
         witness.ask(f"hold {plan.hold_s}")
         leader = await_all_nodes(system)
         system.kill(leader)
-        kills.append(witness.ask("recover"))
+        kills.append(witness.ask("recover") | {"kills_of_called_node": int(called is None or leader in called)})
         say(f"{system.name} kill {n + 1} of {plan.kills}, node {leader}: {kills[-1]}")
         if n + 1 < plan.kills:
             system.restart(leader)
     figures = witness.ask("finish") | {"kills": len(kills)}
-    for name in ("receipts", "receipts_accepted"):
+    for name in ("kills_of_called_node", "receipts", "receipts_accepted"):
         figures[name] = sum(kill[name] for kill in kills)
     for name in ("send_gap_ms", "receive_gap_ms"):
         figures[f"median_{name}"] = statistics.median(kill[name] for kill in kills)
         figures[f"worst_{name}"] = max(kill[name] for kill in kills)
+        if direct := [kill[name] for kill in kills if kill["kills_of_called_node"]]:
+            figures[f"median_{name}_called_node"] = statistics.median(direct)
     return figures
 
 
@@ -230,14 +270,14 @@ def measure(system: System, plan: Plan, window_s: float, build: Path, folder: Pa
 
 def print_table(results: dict[str, dict[str, Figures]]) -> None:
     """Prints one row per figure, with a column per system and the ratio between two systems."""
-    print(f"{'':<36}" + "".join(f"{name:>12}" for name in results) + ("       ratio" if len(results) == 2 else ""))
+    print(f"{'':<46}" + "".join(f"{name:>12}" for name in results) + ("       ratio" if len(results) == 2 else ""))
     rows = [(part, name) for parts in results.values() for part, figures in parts.items() for name in figures]
     for part, name in dict.fromkeys(rows):
         values = [parts.get(part, {}).get(name) for parts in results.values()]
         cells = ["-" if value is None else f"{value:,.0f}" for value in values]
         if len(values) == 2 and values[0] and values[1] and name.startswith(("per_", "p50", "p99", "median", "worst")):
             cells.append(f"{values[0] / values[1]:.3g}")
-        print(f"{part + ' ' + name:<36}" + "".join(f"{cell:>12}" for cell in cells))
+        print(f"{part + ' ' + name:<46}" + "".join(f"{cell:>12}" for cell in cells))
 
 
 def enter_namespace(with_rocketmq: bool) -> list[Path]:

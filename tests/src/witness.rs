@@ -100,7 +100,7 @@ impl Witness {
         Ok(outage)
     }
 
-    /// Replaces the clients. New clients call the first address of the route.
+    /// Replaces the clients. New clients call a random node of the route.
     pub fn reconnect(&mut self) -> Result<()> {
         self.ask::<IgnoredAny>("reconnect").map(drop)
     }

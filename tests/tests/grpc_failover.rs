@@ -34,9 +34,8 @@ fn the_java_client_loses_neither_messages_nor_receipts() {
     let mut witness = Witness::start(&cluster, &access_points(&cluster)).unwrap();
     let mut outages = Vec::new();
     for kill in 0..drill::rounds(25).unwrap() {
-        // Before every second kill, node 1 becomes the leader and the clients reconnect to it, so
-        // that the kill hits the node that they call. Clients do not follow a change of leader by
-        // themselves.
+        // Before every second kill, node 1 becomes the leader and the clients reconnect to random
+        // nodes. They would otherwise settle on a node that no kill hits.
         if kill % 2 == 0 {
             transfer_to_first_node(&cluster).unwrap();
             witness.reconnect().unwrap();

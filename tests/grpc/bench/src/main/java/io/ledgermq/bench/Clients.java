@@ -23,6 +23,7 @@ record Clients(String topic, Producer producer, SimpleConsumer consumer) {
     /** Length of a long poll. The default is the shortest length that Apache's proxy accepts. */
     private static final Duration LONG_POLL = Duration.ofMillis(Long.getLong("long.poll.ms", 5000));
 
+    private static final int START_ATTEMPTS = 5;
     private static final int BODY_BYTES = 1024;
     private static final ClientServiceProvider PROVIDER = ClientServiceProvider.loadService();
 
@@ -42,10 +43,20 @@ record Clients(String topic, Producer producer, SimpleConsumer consumer) {
 
     /**
      * Polls the empty topic once. A new consumer group starts at the end of each queue, so the
-     * group would miss every message that is sent before its first poll.
+     * group would miss every message that is sent before its first poll. The poll is repeated
+     * after a failure, because servers that have just started can miss its deadline.
      */
     void startConsumerGroup() throws ClientException {
-        consumer.receive(1, Duration.ofSeconds(10));
+        for (int attempt = 1; ; attempt++) {
+            try {
+                consumer.receive(1, Duration.ofSeconds(10));
+                return;
+            } catch (ClientException | RuntimeException error) {
+                if (attempt == START_ATTEMPTS) {
+                    throw error;
+                }
+            }
+        }
     }
 
     /** Builds a message with a random body. */

@@ -19,27 +19,36 @@ import org.apache.rocketmq.client.apis.message.MessageView;
  * Rates ACCESS_POINTS TOPIC
  *   send THREADS MILLISECONDS      each thread sends one message at a time
  *   receive THREADS MILLISECONDS   each thread receives a batch, then acknowledges its messages
+ *   reconnect                      replaces the clients; new clients call a random node of the route
  * </pre>
  */
 public final class Rates implements Console.Commands {
     private static final Duration INVISIBLE = Duration.ofSeconds(30);
 
-    private final Clients clients;
+    private final String accessPoints;
+    private Clients clients;
 
     /** Number of messages that were sent and not yet received. */
     private final AtomicLong backlog = new AtomicLong();
 
-    private Rates(Clients clients) throws Exception {
-        this.clients = clients;
+    private Rates(String accessPoints, String topic) throws Exception {
+        this.accessPoints = accessPoints;
+        clients = Clients.connect(accessPoints, topic);
         clients.startConsumerGroup();
     }
 
     public static void main(String[] args) {
-        Console.serve(() -> new Rates(Clients.connect(args[0], args[1])));
+        Console.serve(() -> new Rates(args[0], args[1]));
     }
 
     @Override
-    public Map<String, Long> run(String[] words) throws InterruptedException {
+    public Map<String, Long> run(String[] words) throws Exception {
+        if (words[0].equals("reconnect")) {
+            clients.producer().close();
+            clients.consumer().close();
+            clients = Clients.connect(accessPoints, clients.topic());
+            return Map.of();
+        }
         int threads = Integer.parseInt(words[1]);
         Duration length = Duration.ofMillis(Long.parseLong(words[2]));
         // Receivers stop before the backlog is empty, because a long poll would count as latency.

@@ -22,7 +22,7 @@ import org.apache.rocketmq.client.apis.message.MessageView;
  * Witness ACCESS_POINTS TOPIC
  *   hold SECONDS   before a fault: receives some messages, and keeps their receipts for so long
  *   recover        after the fault: waits for service, then acknowledges the held messages
- *   reconnect      replaces the clients; new clients call the first address of the route
+ *   reconnect      replaces the clients; new clients call a random node of the route
  *   finish         stops sending, and waits until every acknowledged message was received
  * </pre>
  */
