@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Lets a real Prometheus with the rules of deploy/monitoring watch a local cluster during
 # `ledgermq drill all`. Prints each fault with its alert and the seconds until it fired. Exit status
-# 0 only if every fault raised its alert, and no alert fired without its fault. Takes nine minutes.
+# 0 only if every fault raised its alert, and no alert fired without its fault.
+# It takes about ten minutes, and needs a quiet machine.
 #
 #   scripts/alerts-test.sh [--base-port PORT] [--dir FOLDER]
 #
