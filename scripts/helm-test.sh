@@ -169,8 +169,8 @@ serves() { [ "$(field pod/ledgermq-2 .metadata.annotations.change 2>&1)" = held 
 until_done "the first upgraded node to serve" serves
 # Three probes fail after the node's own readiness would have let the rollout continue.
 failed_probes() {
-    kubectl get events --field-selector "involvedObject.uid=$(uids 2),reason=Unhealthy" --output 'jsonpath={.items[*].count}' |
-        awk '{ for (n = 1; n <= NF; n++) sum += $n } END { print sum + 0 }'
+    kubectl get --raw /api/v1/nodes/machine/proxy/metrics/probes |
+        awk -v uid="$(uids 2)" '$0 ~ uid && /"Startup"/ && /"failed"/ { sum += $NF } END { print sum + 0 }'
 }
 enough=$(($(failed_probes) + 3))
 has_waited() { [ "$(failed_probes)" -ge "$enough" ] || is_ready 2; }
@@ -189,7 +189,7 @@ upgrade --set replicas=4 >/dev/null
 until_done "the fourth pod to wait" says "admin join" kubectl logs ledgermq-3
 admin 3 join add --config /etc/ledgermq/ledgermq.toml
 rolled_out
-says "replicas: 12" admin 3 health || fail "the fourth node is not a member of all groups"
+until_done "the fourth node to be a member of all groups" says "replicas: 12" admin 3 health
 [ "$(uids 0 1 2)" = "$before" ] || fail "a fourth node has restarted the seeds"
 say "a fourth node has joined"
 
