@@ -35,5 +35,5 @@ mod wait;
 pub use error::BirthError;
 pub use record::{ClientAddress, FoundedGroup, Record, Terms};
 pub(crate) use run::answers_of_running_node;
-pub use run::{enrol, found, peek};
+pub use run::{enrol, found, marked_cluster, peek};
 pub use settings::{Home, Outcome, Outsider, Settings};

@@ -88,6 +88,15 @@ pub fn peek(data_dir: &Path) -> Result<Option<Outcome>, BirthError> {
     }))
 }
 
+/// Returns the id of the cluster that a node's mark names, or `None` if there is no mark.
+///
+/// # Errors
+/// The mark cannot be read.
+pub fn marked_cluster(mark_file: &Path) -> Result<Option<Uuid>, BirthError> {
+    let mark = StateFile::mark(mark_file).read(&OsFs)?;
+    Ok(mark.and_then(|mark| mark.stage.cluster().map(|(_, id)| id)))
+}
+
 /// Returns the service with which a running node tells the seeds that its cluster lives.
 pub(crate) fn answers_of_running_node(config: &BrokerConfig, secret: Option<&Secret>) -> SideProtocol {
     // The id only helps a copy of this folder to recognise itself. A config that lists its groups

@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
-use ledgermq_broker::config::{NAMESRV_PORT, NodeIdentity, NodeSettings};
+use ledgermq_broker::birth;
+use ledgermq_broker::config::{NAMESRV_PORT, NodeIdentity, NodeSettings, SeededConfig};
 use ledgermq_namesrv::{NamesrvAclConfig, NamesrvConfig};
 use ledgermq_security::Mode;
+use uuid::Uuid;
 
 /// The port for a name server's probes and metrics.
 const HTTP_PORT: u16 = 9_878;
@@ -16,11 +18,7 @@ pub(crate) fn namesrv_keys(settings: &NodeSettings) -> Result<Vec<(String, toml:
     let node = settings.shared();
     let cluster_id = match settings {
         NodeSettings::Listed(config) => Some(config.cluster_id),
-        // The name server needs no data disk, so it also starts while that disk is in trouble.
-        NodeSettings::Seeded(_) => NodeIdentity::read(&node.data_dir)
-            .inspect_err(|error| tracing::warn!(%error, "this name server serves the first cluster that registers"))
-            .unwrap_or_default()
-            .map(|identity| identity.cluster_id),
+        NodeSettings::Seeded(seeded) => born_cluster(seeded),
     };
     let secured = node.acl.initial_mode == Mode::Enforce;
     let config = NamesrvConfig {
@@ -49,4 +47,15 @@ pub(crate) fn namesrv_keys(settings: &NodeSettings) -> Result<Vec<(String, toml:
         }
     }
     Ok(keys)
+}
+
+/// Returns the id of the cluster to which a seeded node belongs. The name server needs no data
+/// disk, so the mark answers while that disk is missing or in trouble.
+fn born_cluster(seeded: &SeededConfig) -> Option<Uuid> {
+    if let Ok(Some(identity)) = NodeIdentity::read(&seeded.shared.data_dir) {
+        return Some(identity.cluster_id);
+    }
+    birth::marked_cluster(&seeded.birth_mark_file)
+        .inspect_err(|error| tracing::warn!(%error, "this name server serves the first cluster that registers"))
+        .unwrap_or_default()
 }

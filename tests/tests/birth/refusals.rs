@@ -96,13 +96,17 @@ fn a_name_server_refuses_a_second_cluster_also_after_its_restart() -> Result<()>
     site.start(2)?;
     site.await_log(2, "wants the cluster name prod")?;
 
-    // The second cluster is the only one that runs while the name server restarts.
+    // The second cluster is the only one that runs while the name server restarts. The first
+    // cluster's disk is not mounted, so only the mark names that cluster.
     site.kill(1)?;
+    site.unmount(1)?;
+    fs::create_dir(site.path(1, "data"))?;
     for (beside, refusal) in [(None, "must wait until the first cluster"), (Some(1), "wants the cluster name prod")] {
         site.kill(NAMESRV)?;
         site.start_namesrv(beside)?;
         site.await_log(NAMESRV, refusal)?;
     }
+    site.mount(1)?;
     site.start(1)?;
     site.await_leaders("clientAddress", json!([site.client(1, 0)]))?;
 
