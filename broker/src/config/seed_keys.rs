@@ -19,9 +19,9 @@ pub struct SeedKeys {
     /// 10912). Write the same list, in the same order, on all nodes. Founding waits for every seed.
     /// Required; 1 to 9.
     pub seeds: Vec<String>,
-    /// Name of this node, which no other node may have. The node refuses a data folder that was
-    /// created under another name. Default: the host name; 1 to 127 characters of
-    /// `A-Z a-z 0-9 _ - .`.
+    /// Name of this node. Give each node its own: the seeds check that, a joining node does not.
+    /// The node refuses a data folder that was created under another name. Default: the host name;
+    /// 1 to 127 characters of `A-Z a-z 0-9 _ - .`.
     pub name: Option<String>,
     /// File that records that this node has been in a cluster. With that record, an empty
     /// `data_dir` never founds a cluster. Keep the file off the disk that holds `data_dir`.
