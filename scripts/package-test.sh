@@ -56,7 +56,7 @@ if [ -z "$work" ]; then
     trap 'exit 143' TERM
     scripts/package.sh --no-image --out "$work/first"
     [ "$birth_only" = yes ] || scripts/package.sh --no-image --out "$work/second" --revision 2 >/dev/null
-    cp docs/deployment.md "$work"
+    cp docs/deployment.md "$work/page"
     unshare --net --mount --cgroup --pid --fork --kill-child --mount-proc "$script" --inside "$work" "${options[@]}" &
     inside=$!
     status=0
@@ -88,7 +88,7 @@ page() {
         /^```/ { fenced = !fenced; printing = here && $0 == "```sh" && ++seen == wanted; next }
         !fenced && /^#/ { sub(/^#+ /, ""); here = $0 == heading }
         printing { print; found = 1 }
-        END { exit !found }' "$work/deployment.md" || fail "docs/deployment.md has no commands under \"$1\""
+        END { exit !found }' "$work/page" || fail "docs/deployment.md has no commands under \"$1\""
 }
 
 # follow N HEADING [SED]: runs the manual's commands on machine N. SED fills in the machine's values.
