@@ -99,7 +99,7 @@ fn the_metrics_page_has_every_metric() {
 fn keys_and_metrics_that_the_manual_names_exist() {
     let scraped = metrics::scrape();
     let client = read_all(&in_repository("client/src"));
-    let birth_plan = read(&in_repository("docker/cluster.toml"));
+    let birth_plan = read(&in_repository("tests/data/birth-plan.toml"));
     let mut known = keys::names();
     known.extend(scraped.lines().filter(|line| !line.starts_with("# HELP")).flat_map(words).map(str::to_owned));
     known.extend(metrics::literals(&client).map(str::to_owned));
