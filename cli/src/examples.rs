@@ -63,6 +63,7 @@ const EXAMPLES: &[&str] = &[
     "ledgermq admin group draw -g broker-d --member n1:10912,n1:10941 --out d.json",
     "ledgermq admin group create --birth d.json --raft-id 1 -c broker.toml",
     "ledgermq admin group join -g broker-a -c broker.toml --listen 127.0.0.1:10911",
+    "ledgermq admin join replace -c ledgermq.toml",
     "ledgermq admin raft status",
     "ledgermq admin raft transfer 2 -g broker-a",
     "ledgermq admin raft replace 1 10.0.0.4:10911 -g broker-a",
