@@ -71,11 +71,11 @@ pub fn no_message_is_lost(scene: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-/// While the old leader stays down, a new producer and a running push consumer must reach the next
-/// leader. A running Node producer cannot: it keeps its first route for ever.
+/// While the old leader stays down, a new producer and a running simple consumer must reach the
+/// next leader. Node's running producers and push consumers cannot: they keep their first address.
 pub fn a_new_producer_reaches_the_next_leader(scene: &Scene<'_>) -> Result<()> {
     scene.create("normal")?;
-    let consumer = scene.client(Kind::Push)?;
+    let consumer = scene.client(Kind::Simple)?;
     scene.client(Kind::Producer)?.send(&Draft::new(scene.name, "before"))?;
     consumer.consume(["before"])?;
     scene.stage.await_that("the group has no lag", || scene.is_all_acknowledged())?;
