@@ -219,13 +219,19 @@ async fn a_message_is_viewed_where_it_starts_and_nowhere_else() {
         bytes
     };
     starts.push(client.produce_with("T", &forged(0), "").await);
-    cluster.nodes[0].replicas[0].log.read_barrier().await.unwrap();
-    let end = cluster.nodes[0].replicas[0].tables().applied().end().0 as i64;
-    // The next message gets a log entry of its own, so its record starts right after the entry
-    // header. Its body begins at byte 88 of the record.
-    let record_at = end + FRAME_HEADER_LEN as i64;
-    starts.push(client.produce_with("T", &forged(record_at + 88), "").await);
-    assert_eq!(starts[2], record_at, "the forged record lies where it says");
+    // The node writes entries of its own too. If one comes first, the forgery is tried again.
+    for attempt in 1.. {
+        assert!(attempt <= 10, "no forged record lies where it says");
+        cluster.nodes[0].replicas[0].log.read_barrier().await.unwrap();
+        let end = cluster.nodes[0].replicas[0].tables().applied().end().0 as i64;
+        // The next message gets a log entry of its own, so its record starts right after the entry
+        // header. Its body begins at byte 88 of the record.
+        let record_at = end + FRAME_HEADER_LEN as i64;
+        starts.push(client.produce_with("T", &forged(record_at + 88), "").await);
+        if starts.last() == Some(&record_at) {
+            break;
+        }
+    }
     starts.push(client.produce_with("T", b"m3", "").await);
 
     let view = |physical_offset| {
