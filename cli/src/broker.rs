@@ -50,6 +50,11 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
         tracing::warn!(bug, "runs with a planted bug");
     }
     let mut sources = sources(args.config.as_deref(), args.insecure)?;
+    if sources.path().is_none() && !sources.has("data_dir") && !sources.has("seeds") {
+        // Scripts rely on exit status 2 for a missing option.
+        let problem = "no config is given: name a file with --config, or set LEDGERMQ_SEEDS and LEDGERMQ_DATA_DIR\n";
+        clap::Error::raw(clap::error::ErrorKind::MissingRequiredArgument, problem).exit();
+    }
     for (key, address, flag) in [
         ("grpc.listen", args.grpc_listen, "--grpc-listen"),
         ("grpc.external_listen", args.grpc_external_listen, "--grpc-external-listen"),

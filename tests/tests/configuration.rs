@@ -76,6 +76,13 @@ fn a_name_server_checks_its_config() {
     assert_eq!([&shown["listen"]["source"], &shown["listeners.far"]["source"]], ["default", "flag"]);
 }
 
+/// A start without any config must stay a usage error, as in the release.
+#[test]
+fn a_broker_without_a_config_exits_with_2() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(words(&mut ledgermq(dir.path(), "broker"), 2).contains("--config"));
+}
+
 #[test]
 fn live_settings_take_units() {
     let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
