@@ -1,4 +1,4 @@
-//! Asks a type's `Deserialize` implementation what it expects at one key.
+//! Finds the kind of value that a type's `Deserialize` implementation expects at one key.
 //!
 //! The probe is a deserializer without data. It leads the implementation down a path of keys,
 //! records the request at the end, and then fails. It therefore never has to invent a valid value.

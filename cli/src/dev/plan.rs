@@ -139,7 +139,7 @@ pub(crate) struct GroupPlan {
 }
 
 impl Plan {
-    /// Returns the definition of a new local cluster. Its nodes draw the ids when they found it.
+    /// Returns the definition of a new local cluster. The nodes draw the ids during the birth.
     pub(crate) fn new(namesrvs: u64, nodes: u64, groups: u64, base_port: u16) -> Result<Plan> {
         ensure!((1..=NAMESRVS_MAX).contains(&namesrvs), "--namesrvs is {namesrvs}: expected 1 to {NAMESRVS_MAX}");
         ensure!((1..=NODES_MAX).contains(&nodes), "--nodes is {nodes}: expected 1 to {NODES_MAX}");

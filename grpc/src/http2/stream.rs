@@ -47,7 +47,7 @@ pub(super) enum Progress {
     Written,
 }
 
-/// One stream, until both sides have ended it or one side has reset it.
+/// The state of an open stream. A stream closes when both sides end, or when one side resets.
 pub(super) struct Stream<B> {
     /// Request bytes that the call has not taken yet.
     pub(super) received: Vec<u8>,

@@ -34,7 +34,7 @@ pub struct BrokerName {
     pub name: String,
     /// Number of registered addresses.
     pub members: usize,
-    /// Whether one of them is listed as the leader.
+    /// Whether a registered address is listed as the leader.
     pub has_leader: bool,
 }
 

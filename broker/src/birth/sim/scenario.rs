@@ -80,7 +80,7 @@ struct Scenario {
     has_revenants: bool,
 }
 
-/// Runs the birth of one seed, and returns what has happened in it.
+/// Simulates the birth for one random seed, and returns the counts of its events.
 pub(super) fn run(seed: u64, prints: bool) -> Result<Counts, Violation> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let count = *[1, 2, 3, 3, 3, 3, 3, 5, 5, 5].choose(&mut rng).unwrap();
