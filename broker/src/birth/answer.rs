@@ -25,8 +25,9 @@ pub(super) enum Standing {
     /// The node's mark names a cluster, but its data folder is empty. Only a founder has `record`.
     Lost { cluster: String, cluster_id: Uuid, record: Option<Record> },
     /// The node is a member of a cluster whose replicas may have voted. A node whose config lists
-    /// its groups has no `id`. A node that does not serve clients yet has no `client` address.
-    Living { id: Option<Uuid>, cluster: String, cluster_id: Uuid, client: Option<String> },
+    /// its groups has no `id` and no `name`. A node that does not serve clients yet has no `client`
+    /// address.
+    Living { id: Option<Uuid>, name: Option<String>, cluster: String, cluster_id: Uuid, client: Option<String> },
 }
 
 impl Standing {

@@ -268,7 +268,8 @@ impl View<'_> {
         };
         let (own_seed, clients) =
             (self.found_at().map(|at| self.seed(at)), self.answers().filter_map(client).collect());
-        Step::End(Outcome::Outsider(Outsider { cluster_id, own_seed, clients, reason }))
+        let obstacle = self.check_newcomer(cluster_id).err().map(|wait| wait.to_string());
+        Step::End(Outcome::Outsider(Outsider { cluster_id, own_seed, clients, reason, obstacle }))
     }
 
     fn copied(&self, state: &State) -> BirthError {

@@ -99,11 +99,13 @@ pub fn marked_cluster(mark_file: &Path) -> Result<Option<Uuid>, BirthError> {
 
 /// Returns the service with which a running node tells the seeds that its cluster lives.
 pub(crate) fn answers_of_running_node(config: &BrokerConfig, secret: Option<&Secret>) -> SideProtocol {
-    // The id only helps a copy of this folder to recognise itself. A config that lists its groups
-    // must start without a readable birth file.
-    let id = StateFile::birth(&config.data_dir).read(&OsFs).ok().flatten().map(|state| state.id);
+    // The id and the name only help other nodes to recognise a mistake of their own. A config that
+    // lists its groups must start without a readable birth file.
+    let state = StateFile::birth(&config.data_dir).read(&OsFs).ok().flatten();
+    let (id, name) = state.map(|state| (state.id, state.name)).unzip();
     let client = config.groups.first().map(|group| group.advertised());
-    let standing = Standing::Living { id, cluster: config.cluster.clone(), cluster_id: config.cluster_id, client };
+    let (cluster, cluster_id) = (config.cluster.clone(), config.cluster_id);
+    let standing = Standing::Living { id, name, cluster, cluster_id, client };
     let (answer, key) = (Arc::new(Answer { run: Uuid::new_v4(), standing }), Key::new(secret));
     SideProtocol::new(QUESTION_MAGIC[0], move |stream| {
         let (answer, key) = (Arc::clone(&answer), key.clone());

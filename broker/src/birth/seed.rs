@@ -110,7 +110,8 @@ impl Seed {
                 Stage::Accepted(record) | Stage::Decided(record) => willing(*id, Some(record)),
                 Stage::Born(_) | Stage::Enrolled { .. } => {
                     let (cluster, cluster_id) = stage.cluster().expect("a member has a cluster");
-                    Standing::Living { id: Some(*id), cluster: cluster.to_owned(), cluster_id, client: None }
+                    let name = Some(self.settings.home.name.clone());
+                    Standing::Living { id: Some(*id), name, cluster: cluster.to_owned(), cluster_id, client: None }
                 }
             },
         };

@@ -66,4 +66,6 @@ pub struct Outsider {
     pub clients: Vec<String>,
     /// Why this node cannot start, as a sentence. The caller adds how the node can join.
     pub reason: String,
+    /// Why this node must not join, as a sentence with the way out.
+    pub obstacle: Option<String>,
 }

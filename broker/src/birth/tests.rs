@@ -43,15 +43,20 @@ fn willing(record: &Record, at: usize) -> Answer {
     Answer { run: Uuid::from_u128(100 + at as u128), standing }
 }
 
-/// Returns the step of the first of three empty seeds, whose clocks are ahead by these hours.
-fn first_step(record: &Record, clocks_hours: [i64; 3]) -> Step {
-    let settings = Settings {
+/// Returns the settings of the first seed.
+fn settings(record: &Record) -> Settings {
+    Settings {
         home: Home { name: "mq-1".into(), data_dir: "data".into(), mark_file: "mark".into() },
         terms: record.terms.clone(),
         clients: record.promises[0].clients.clone(),
         raft_listen: ([127, 0, 0, 1], 0).into(),
         secret: None,
-    };
+    }
+}
+
+/// Returns the step of the first of three empty seeds, whose clocks are ahead by these hours.
+fn first_step(record: &Record, clocks_hours: [i64; 3]) -> Step {
+    let settings = settings(record);
     let heard = |at: usize| Ok(Heard { answer: willing(record, at), clock_ahead_ms: clocks_hours[at] * 3_600_000 });
     let state = State { id: record.promises[0].id, name: "mq-1".into(), stage: Stage::Promised };
     let view = View { settings: &settings, run: willing(record, 0).run, round: &[heard(0), heard(1), heard(2)] };
@@ -75,23 +80,41 @@ fn a_clock_that_is_a_day_off_is_named() {
     }
 }
 
+/// A node that joins must pass the same checks of its name and its clock as a founder.
+#[test]
+fn a_wrong_clock_or_a_taken_name_keeps_a_node_from_joining() {
+    let settings = settings(&record(&["a:1", "b:1"]));
+    let obstacle = |seeds: [(&str, i64); 2]| {
+        let round = seeds.map(|(name, ahead_hours)| {
+            let (name, cluster) = (Some(name.to_owned()), "prod".to_owned());
+            let standing = Standing::Living { id: None, name, cluster, cluster_id: Uuid::nil(), client: None };
+            Ok(Heard { answer: Answer { run: Uuid::new_v4(), standing }, clock_ahead_ms: ahead_hours * 3_600_000 })
+        });
+        let state = State { id: Uuid::from_u128(1), name: "mq-1".into(), stage: Stage::Promised };
+        let view = View { settings: &settings, run: Uuid::nil(), round: &round };
+        match view.decide(&Memory::Kept { state, is_marked: false }).unwrap() {
+            Step::End(Outcome::Outsider(outsider)) => outsider.obstacle,
+            step => panic!("{step:?}"),
+        }
+    };
+    assert_eq!(obstacle([("mq-2", 0), ("mq-3", 0)]), None);
+    assert_eq!(obstacle([("mq-2", 24), ("mq-3", 0)]), None);
+    assert!(
+        obstacle([("mq-2", -24), ("mq-3", -24)]).unwrap().contains("about 24 hours ahead of the clock of seed a:1")
+    );
+    assert!(obstacle([("mq-2", 0), ("mq-1", 0)]).unwrap().contains("seed b:1 has the name \"mq-1\" too"));
+}
+
 /// A clone of a machine that has joined or was adopted has its mark and its name too. Only the
 /// original's answer can stop the clone.
 #[test]
 fn a_clone_of_an_enrolled_node_is_refused() {
-    let record = record(&["a:1"]);
-    let settings = Settings {
-        home: Home { name: "mq-1".into(), data_dir: "data".into(), mark_file: "mark".into() },
-        terms: record.terms.clone(),
-        clients: record.promises[0].clients.clone(),
-        raft_listen: ([127, 0, 0, 1], 0).into(),
-        secret: None,
-    };
+    let settings = settings(&record(&["a:1"]));
     let (id, cluster_id, own_run) = (Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3));
     let state = State { id, name: "mq-1".into(), stage: Stage::Enrolled { cluster: "prod".into(), cluster_id } };
     let memory = Memory::Kept { state, is_marked: true };
     let step_if_answered_by = |run: Uuid| {
-        let standing = Standing::Living { id: Some(id), cluster: "prod".into(), cluster_id, client: None };
+        let standing = Standing::Living { id: Some(id), name: None, cluster: "prod".into(), cluster_id, client: None };
         let round = [Ok(Heard { answer: Answer { run, standing }, clock_ahead_ms: 0 })];
         let view = View { settings: &settings, run: own_run, round: &round };
         view.decide(&memory)

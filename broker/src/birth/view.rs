@@ -1,5 +1,5 @@
 //! What one round of answers shows: who has answered, which seed this node is, and whether the
-//! seeds are fit to found a cluster together.
+//! nodes are fit to form a cluster together.
 
 use uuid::Uuid;
 
@@ -8,7 +8,7 @@ use super::record::{Promise, Record};
 use super::settings::Settings;
 use super::wait::Wait;
 
-/// Maximum difference between the clocks of two founders. A cluster stamps its first messages and
+/// Maximum difference between the clocks of two new members. A cluster stamps its first messages and
 /// timers with these clocks, and cannot take a time back.
 const CLOCK_SPREAD_MAX_MS: u64 = 5 * 60_000;
 
@@ -50,14 +50,35 @@ impl View<'_> {
         let is_ahead = last.0.abs_diff(median.0) > median.0.abs_diff(first.0);
         let (wrong, others) = if is_ahead { (last, &clocks[..clocks.len() - 1]) } else { (first, &clocks[1..]) };
         let other = others.iter().min_by_key(|(_, at)| *at).expect("two clocks differ");
-        let minutes = wrong.0.abs_diff(other.0).saturating_add(30_000) / 60_000;
         Err(Wait::Clock {
             seed: self.seed(wrong.1),
             name: promises[wrong.1].name.clone(),
-            amount: if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", (minutes + 30) / 60) },
-            direction: if is_ahead { "ahead of" } else { "behind" },
+            offset: clock_offset(wrong.0.abs_diff(other.0), is_ahead),
             other: self.seed(other.1),
         })
+    }
+
+    /// Checks this node's name and clock against the running seeds of the cluster that it may join.
+    pub(super) fn check_newcomer(&self, cluster_id: Uuid) -> Result<(), Wait> {
+        let mut clocks = Vec::new();
+        for (at, heard) in self.heard() {
+            let Standing::Living { name, cluster_id: theirs, .. } = &heard.answer.standing else { continue };
+            if *theirs != cluster_id {
+                continue;
+            }
+            if name.as_ref() == Some(&self.settings.home.name) {
+                return Err(Wait::NameTaken { seed: self.seed(at), name: self.settings.home.name.clone() });
+            }
+            clocks.push((at, heard.clock_ahead_ms));
+        }
+        // One seed with a wrong clock must not keep a good node out.
+        match clocks.first() {
+            Some((at, ahead_ms)) if clocks.iter().all(|(_, ms)| ms.unsigned_abs() > CLOCK_SPREAD_MAX_MS) => {
+                let offset = clock_offset(ahead_ms.unsigned_abs(), *ahead_ms < 0);
+                Err(Wait::OwnClock { offset, seed: self.seed(*at) })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the answers of all seeds, if each seed has answered and is a process of its own.
@@ -105,6 +126,18 @@ impl View<'_> {
 
     pub(super) fn seed(&self, at: usize) -> String {
         self.settings.terms.seeds[at].clone()
+    }
+}
+
+/// Returns words such as "24 hours ahead of". They are rounded, so that they stay the same from
+/// round to round.
+fn clock_offset(distance_ms: u64, is_ahead: bool) -> String {
+    let minutes = distance_ms.saturating_add(30_000) / 60_000;
+    let direction = if is_ahead { "ahead of" } else { "behind" };
+    if minutes < 120 {
+        format!("{minutes} minutes {direction}")
+    } else {
+        format!("{} hours {direction}", (minutes + 30) / 60)
     }
 }
 

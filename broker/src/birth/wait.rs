@@ -46,10 +46,14 @@ pub(super) enum Wait {
     )]
     NoSeed,
     #[error(
-        "the clock of seed {seed} ({name}) is about {amount} {direction} the clock of seed {other}: set all clocks \
-         right, for example with NTP"
+        "the clock of seed {seed} ({name}) is about {offset} the clock of seed {other}: set all clocks right, for \
+         example with NTP"
     )]
-    Clock { seed: String, name: String, amount: String, direction: &'static str, other: String },
+    Clock { seed: String, name: String, offset: String, other: String },
+    #[error("its clock is about {offset} the clock of seed {seed}: set all clocks right, for example with NTP")]
+    OwnClock { offset: String, seed: String },
+    #[error("the running seed {seed} has the name {name:?} too: give this node its own `name`")]
+    NameTaken { seed: String, name: String },
     #[error(
         "{} holds no data, but the mark {} says that this node belongs to cluster {cluster:?} ({cluster_id}): mount \
          the data disk. If the disk is lost, start the other nodes, and this node can then join them. To found a new \

@@ -207,9 +207,12 @@ impl Entry<'_> {
 
     /// Writes a plan to join if the operator has permitted that. Returns the node's next sentence.
     async fn consider_joining(&self, outsider: &Outsider) -> Result<String> {
-        let Outsider { cluster_id, own_seed, clients, reason } = outsider;
+        let Outsider { cluster_id, own_seed, clients, reason, obstacle } = outsider;
         let (data_dir, reason) = (&self.home.data_dir, reason.trim_end_matches('.'));
         let survey = async {
+            if let Some(obstacle) = obstacle {
+                bail!("{obstacle}");
+            }
             let own = own_seed
                 .clone()
                 .or_else(|| self.seeded.raft_address())

@@ -63,6 +63,11 @@ fn nodes_that_join_at_once_get_their_own_raft_ids() -> Result<()> {
     site.start(4)?;
     site.await_waiting(4, "set advertise")?;
     site.kill(4)?;
+    site.configure(4, &[1, 2, 3], "advertise = '127.0.0.1'\nname = 'mq-2'")?;
+    site.start(4)?;
+    site.await_waiting(4, "give this node its own `name`")?;
+    assert!(site.fail(&["admin", "join", "add", "-c", &site.config(4)])?.contains("its own `name`"));
+    site.kill(4)?;
     for machine in [4, 5] {
         site.configure(machine, &[1, 2, 3], "advertise = '127.0.0.1'\njoin = 'add'")?;
         site.start(machine)?;
