@@ -80,7 +80,10 @@ pub(super) async fn run(
                 {
                     return;
                 }
-                if error.kind() == io::ErrorKind::PermissionDenied && refused.as_ref() != Some(&text) {
+                // A node that replaces a lost member at the same address dials itself, until the
+                // group has removed that member.
+                let is_refused = error.kind() == io::ErrorKind::PermissionDenied && place != local.address;
+                if is_refused && refused.as_ref() != Some(&text) {
                     tracing::error!(peer = %place, reason = %text, "peer refuses this node");
                     refused = Some(text);
                 } else if error.kind() == io::ErrorKind::NotFound && lane == Lane::Control && refused.is_none() {

@@ -39,6 +39,7 @@ fn a_lost_disk_is_replaced_by_a_token_that_works_once() -> Result<()> {
     site.await_leaders("learners", json!([[], []]))?;
     site.await_leaders("raftId", json!([1, 4]))?;
     site.await_whole()?;
+    assert!(!site.log(2).contains("peer refuses this node"), "the node takes its former self for a peer");
 
     site.kill(2)?;
     site.unmount(2)?;
