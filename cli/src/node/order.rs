@@ -23,8 +23,10 @@ const ORDER_FILE: &str = "join-order";
 /// The file with the node's reason for refusing the last order.
 const REFUSAL_FILE: &str = "join-refusal";
 
-/// Time within which a waiting node takes an order. Each silent member costs it some seconds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
+/// Bounds of the time that a waiting node gets to take an order. The node looks for one twice a
+/// second, but each silent member costs it some seconds.
+const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(40);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -78,7 +80,7 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
     let NodeSettings::Seeded(seeded) = crate::broker::settings(args.config.as_deref(), true)? else {
         bail!("this config lists its groups, and has no seeds: use `ledgermq admin group join`");
     };
-    let dir = &seeded.shared.data_dir;
+    let (dir, began, timeout) = (&seeded.shared.data_dir, Instant::now(), Duration::from_secs(args.timeout));
     let is_joining = || read_if_there(&dir.join(joining::FILE)).map(|plan| plan.is_some());
     if is_joining()? {
         note("this node is joining already");
@@ -88,10 +90,10 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
             "this node is in a cluster already: {} has its data",
             dir.display()
         );
-        place(dir, &args.order)?;
+        place(dir, &args.order, timeout.clamp(ANSWER_TIMEOUT_MIN, ANSWER_TIMEOUT_MAX))?;
     }
     ensure!(
-        holds_within(Duration::from_secs(args.timeout), || is_joining().map(|is| !is))?,
+        holds_within(timeout.saturating_sub(began.elapsed()), || is_joining().map(|is| !is))?,
         "the node does not vote yet after {} s, and goes on joining: its log says what it waits for",
         args.timeout
     );
@@ -108,12 +110,12 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
 }
 
 /// Hands an order to the node, and waits until the node has accepted it.
-fn place(dir: &Path, order: &str) -> Result<()> {
+fn place(dir: &Path, order: &str, timeout: Duration) -> Result<()> {
     let path = dir.join(ORDER_FILE);
     remove_if_there(&dir.join(REFUSAL_FILE))?;
     whole_file::replace(&path, order, Readers::Anybody)
         .with_context(|| format!("cannot write {}: start the node, and run this as its user", path.display()))?;
-    if !holds_within(ANSWER_TIMEOUT, || Ok(read_if_there(&path)?.is_none()))? {
+    if !holds_within(timeout, || Ok(read_if_there(&path)?.is_none()))? {
         remove_if_there(&path)?;
         bail!("no node has taken the order: the node must run and see its cluster. Its log says what it waits for");
     }
