@@ -71,24 +71,31 @@ fn the_birth_waits_for_a_late_seed_and_survives_kills() -> Result<()> {
     site.await_stored(&["born"])
 }
 
-/// The volumes of an older compose cluster have configs that list their groups.
-#[test]
-fn seeded_configs_adopt_a_listed_cluster_node_by_node() -> Result<()> {
-    let mut site = Site::new()?;
-    let members = [1, 2, 3].map(|machine| format!("--member={},{}", site.raft(machine), site.client(machine, 0)));
-    let draw =
-        ["admin", "group", "draw", "-g", "old", "--new-cluster", "prod", "--segment-mib", "1", "--out", "old.json"];
-    site.run(&[&draw[..], &members.each_ref().map(String::as_str)].concat())?;
-    for machine in 1..=3 {
+/// Creates a cluster `prod` without seeds, with one group on these machines, and starts its nodes.
+fn start_listed(site: &mut Site, group: &str, machines: &[u16]) -> Result<()> {
+    let birth = format!("{group}.json");
+    let members =
+        Vec::from_iter(machines.iter().map(|it| format!("--member={},{}", site.raft(*it), site.client(*it, 0))));
+    let draw = ["admin", "group", "draw", "-g", group, "--new-cluster", "prod", "--segment-mib", "1", "--out", &birth];
+    site.run(&Vec::from_iter(draw.into_iter().chain(members.iter().map(String::as_str))))?;
+    for (id, &machine) in (1..).zip(machines) {
         fs::create_dir(site.path(machine, ""))?;
-        let (id, data) = (machine.to_string(), site.path(machine, "data").display().to_string());
+        let (id, data) = (u16::to_string(&id), site.path(machine, "data").display().to_string());
         let (raft, http, config) = (site.raft(machine), site.http(machine), site.config(machine));
-        let create = ["admin", "group", "create", "--yes", "--birth", "old.json", "--raft-id", &id, "--node-id", &id];
+        let create = ["admin", "group", "create", "--yes", "--birth", &birth, "--raft-id", &id, "--node-id", &id];
         let node = ["--data-dir", &data, "--raft-listen", &raft, "--http-listen", &http, "-c", &config];
         let secrets = ["--cluster-secret-file", "secret", "--first-password-file", "password"];
         site.run(&[&create[..], &node, &secrets].concat())?;
         site.start_with(machine, &[("LEDGERMQ_GRPC_ENABLED", "false"), ("LEDGERMQ_VIP_CHANNEL", "false")])?;
     }
+    Ok(())
+}
+
+/// The volumes of an older compose cluster have configs that list their groups.
+#[test]
+fn seeded_configs_adopt_a_listed_cluster_node_by_node() -> Result<()> {
+    let mut site = Site::new()?;
+    start_listed(&mut site, "old", &[1, 2, 3])?;
     site.start_namesrv(Some(1))?;
     site.await_whole()?;
     site.send("old message")?;
@@ -127,7 +134,14 @@ fn seeded_configs_adopt_a_listed_cluster_node_by_node() -> Result<()> {
     site.await_waiting(2, "admin join replace")?;
     site.run(&["admin", "join", "replace", "-c", &site.config(2)])?;
     site.await_leaders("voters", json!([[1, 3, 4]]))?;
-    site.await_stored(&["old message"])
+    site.await_stored(&["old message"])?;
+
+    // Another listed cluster has the same name. The adoption must not lock that cluster out.
+    site.kill(NAMESRV)?;
+    site.start_namesrv(None)?;
+    site.await_leaders("brokerName", json!(["old"]))?;
+    start_listed(&mut site, "other", &[5])?;
+    site.await_leaders("brokerName", json!(["old", "other"]))
 }
 
 #[test]
