@@ -64,7 +64,7 @@ pub struct BrokerConfig {
     #[serde(default = "default_http_listen")]
     pub http_listen: SocketAddr,
     /// Name servers, each as `host:port`. Every group on this node registers with all of them.
-    /// Default `["127.0.0.1:9876"]`; with `seeds`, port 9876 on the host of each seed. At most 8.
+    /// Default `["127.0.0.1:9876"]`; with `seeds`, port 9876 on the host of each seed. At most 9.
     #[serde(default = "default_namesrv")]
     pub namesrv: Vec<String>,
     /// When a send is acknowledged. `"sync"`: once a majority of the replicas has the message on

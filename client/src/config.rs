@@ -8,7 +8,7 @@ use crate::signature::{AccessKey, RequestSigner};
 use crate::tls::Tls;
 
 /// Maximum number of name servers.
-pub const NAMESRV_MAX: usize = 8;
+pub const NAMESRV_MAX: usize = 9;
 
 /// Maximum length of a client id in bytes, as LedgerMQ's brokers enforce it.
 const CLIENT_ID_LEN_MAX: usize = 255;
@@ -165,7 +165,7 @@ impl ClientConfig {
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         if self.namesrvs.is_empty() || self.namesrvs.len() > NAMESRV_MAX {
             let value = format!("a list of {}", self.namesrvs.len());
-            return Err(ConfigError::Value { key: "namesrvs", value, mend: "give 1 to 8 addresses" });
+            return Err(ConfigError::Value { key: "namesrvs", value, mend: "give 1 to 9 addresses" });
         }
         for addr in &self.namesrvs {
             let parts = addr.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());

@@ -11,7 +11,7 @@ use ledgermq_security::Mode;
 use uuid::Uuid;
 
 use super::settings::deserialize;
-use super::validate::{NAMESRV_MAX, check, is_name};
+use super::validate::{check, is_name};
 use super::{
     BrokerConfig, ConfigError, GROUPS_MAX, GroupIdentity, HostPort, JoinWord, ListenerConfig, MEMBERS_MAX,
     MemberConfig, SeedKeys,
@@ -236,7 +236,7 @@ fn shared(
     }
     let mut namesrv: Vec<String> = Vec::new();
     for address in seeds.iter().map(|seed| format!("{}:{NAMESRV_PORT}", seed.host)) {
-        if !namesrv.contains(&address) && namesrv.len() < NAMESRV_MAX {
+        if !namesrv.contains(&address) {
             namesrv.push(address);
         }
     }
@@ -356,6 +356,8 @@ pub(super) mod tests {
     #[test]
     fn the_defaults_follow_the_seeds_and_yield_to_keys() {
         let http = |lines: &str| seeded(lines).unwrap().shared.http_listen.to_string();
+        let nine = Vec::from_iter((1..=9).map(|n| format!("10.0.0.{n}")));
+        assert_eq!(seeded(&format!("seeds = {nine:?}\ninsecure = true")).unwrap().shared.namesrv.len(), 9);
         assert_eq!(http("seeds = ['localhost']"), "127.0.0.1:5557");
         assert_eq!(http("seeds = ['::1']"), "[::1]:5557");
         assert_eq!(http("seeds = ['fd00::1']\ninsecure = true"), "[::]:5557");

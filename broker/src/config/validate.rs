@@ -2,12 +2,12 @@
 
 use ledgermq_protocol::message::record::MAX_BODY_LEN;
 
-use super::group::GROUPS_MAX;
+use super::group::{GROUPS_MAX, MEMBERS_MAX};
 use super::{BrokerConfig, ConfigError};
 
-/// Maximum number of name servers. Each costs one connection and one heartbeat per second for every
-/// group.
-pub(super) const NAMESRV_MAX: usize = 8;
+/// Maximum number of name servers: one beside each seed. Each costs one connection and one
+/// heartbeat per second for every group.
+const NAMESRV_MAX: usize = MEMBERS_MAX;
 
 /// Smallest [`BrokerConfig::disk_keep_bytes`] other than 0.
 const DISK_KEEP_MIN: u64 = 64 << 20;
@@ -61,7 +61,7 @@ impl BrokerConfig {
             "use 1 to 127 letters, digits, '_' and '-'",
         )?;
         check(self.node_id >= 1, "node_id", self.node_id, "give each node a number of 1 or higher")?;
-        check(self.namesrv.len() <= NAMESRV_MAX, "namesrv", self.namesrv.len(), "list at most 8 name servers")?;
+        check(self.namesrv.len() <= NAMESRV_MAX, "namesrv", self.namesrv.len(), "list at most 9 name servers")?;
         for address in &self.namesrv {
             check_host_port("namesrv", address)?;
         }
