@@ -52,8 +52,10 @@ pub(crate) fn namesrv_keys(settings: &NodeSettings) -> Result<Vec<(String, toml:
 /// Returns the id of the cluster to which a seeded node belongs. The name server needs no data
 /// disk, so the mark answers while that disk is missing or in trouble.
 fn born_cluster(seeded: &SeededConfig) -> Option<Uuid> {
-    if let Ok(Some(identity)) = NodeIdentity::read(&seeded.shared.data_dir) {
-        return Some(identity.cluster_id);
+    match NodeIdentity::read(&seeded.shared.data_dir) {
+        Ok(Some(identity)) => return Some(identity.cluster_id),
+        Ok(None) => {}
+        Err(error) => tracing::warn!(%error, "this name server takes its cluster's id from the birth mark"),
     }
     birth::marked_cluster(&seeded.birth_mark_file)
         .inspect_err(|error| tracing::warn!(%error, "this name server serves the first cluster that registers"))

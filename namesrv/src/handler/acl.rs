@@ -84,7 +84,7 @@ pub(super) fn sync(server: &Server, peer: &Peer, request: &RemotingCommand) -> R
         *guarded = Some(theirs.to_owned());
         tracing::warn!(
             "another cluster with the same secret could claim this name server after a restart: add the line \
-             acl.cluster_id = {theirs:?} to its config"
+             acl.cluster_id = {theirs:?} to its config. With --node-config, the next start finds that id by itself"
         );
     }
     Ok(response)
