@@ -4,13 +4,15 @@
 //! families at the same batch in every flush, manual or automatic.
 
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
 
 use ledgermq_dledger::background;
 use ledgermq_dledger::fs::Fs;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, Direction, FlushOptions, IngestExternalFileOptions, IteratorMode,
+    ColumnFamily, ColumnFamilyDescriptor, DB, Direction, Env, FlushOptions, IngestExternalFileOptions, IteratorMode,
     Options, ReadOptions, SstFileWriter, WriteOptions,
 };
 
@@ -65,13 +67,8 @@ impl RocksKv {
         options.set_max_background_jobs(2);
         let families = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), budget.family_options()));
         let failed = |reason: String| KvError { place: dir.display().to_string(), reason };
-        // RocksDB starts its flush and compaction threads when the first store is opened. Open the
-        // store on a low-priority thread, so that RocksDB's threads inherit that priority.
-        let path = dir.to_owned();
-        let opened = background::spawn("rocksdb", move || DB::open_cf_descriptors(&options, path, families))
-            .map_err(|error| failed(error.to_string()))?;
-        let opened = opened.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let db = opened.map_err(|error| failed(error.to_string()))?;
+        start_background_threads();
+        let db = DB::open_cf_descriptors(&options, dir, families).map_err(|error| failed(error.to_string()))?;
         remove_left_runs(dir)?;
         Ok(RocksKv { db, dir: dir.to_owned(), budget: budget.clone(), run: AtomicU64::new(0) })
     }
@@ -79,19 +76,15 @@ impl RocksKv {
     /// Reads a store's data format level without changing a file. Returns `None` for level 1. Also
     /// returns `None` on an error, leaving it to [`Self::open`] to report.
     pub fn peek_level(dir: &Path) -> Option<u32> {
-        let path = Some(dir.to_owned()).filter(|dir| dir.is_dir())?;
-        let peek = move || {
-            let mut options = Options::default();
-            options.set_max_open_files(Self::OPEN_FILES_MAX);
-            // Opening RocksDB read-only needs no complete list of column families, so this works
-            // even if a newer release has added some.
-            let db = DB::open_cf_for_read_only(&options, path, [Family::Meta.name()], false).ok()?;
-            let row = db.get_cf(db.cf_handle(Family::Meta.name())?, rows::meta::LEVEL).ok()??;
-            Some(u32::from_be_bytes(row.try_into().ok()?))
-        };
-        // Open RocksDB on a low-priority thread, because its background threads inherit the
-        // priority of the thread that starts them.
-        background::spawn("rocksdb", peek).ok()?.join().ok()?
+        let dir = Some(dir).filter(|dir| dir.is_dir())?;
+        start_background_threads();
+        let mut options = Options::default();
+        options.set_max_open_files(Self::OPEN_FILES_MAX);
+        // Opening RocksDB read-only needs no complete list of column families, so this works even
+        // if a newer release has added some.
+        let db = DB::open_cf_for_read_only(&options, dir, [Family::Meta.name()], false).ok()?;
+        let row = db.get_cf(db.cf_handle(Family::Meta.name())?, rows::meta::LEVEL).ok()??;
+        Some(u32::from_be_bytes(row.try_into().ok()?))
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -120,6 +113,24 @@ impl RocksKv {
         self.budget.count_ingested_file(writer.file_size());
         Ok(())
     }
+}
+
+/// Starts the flush thread and the compaction thread that all stores of the process share.
+///
+/// RocksDB's threads inherit the priority of the thread that starts them, so a low-priority thread
+/// does that. A store opens at normal priority, because clients wait for the node's start.
+fn start_background_threads() {
+    static STARTED: Once = Once::new();
+    STARTED.call_once(|| {
+        let start = || {
+            if let Ok(mut env) = Env::new() {
+                env.set_high_priority_background_threads(1);
+                env.set_background_threads(1);
+            }
+        };
+        // After a failure, the first store starts these threads itself, at normal priority.
+        let _ = background::spawn("rocksdb", start).map(JoinHandle::join);
+    });
 }
 
 /// Removes files that were written for ingestion and left by a crash. Overwriting one would be
@@ -213,5 +224,30 @@ impl Kv for RocksKv {
         let families = Family::ALL.map(|family| self.family(family));
         let families: Vec<&&ColumnFamily> = families.iter().collect();
         self.db.flush_cfs_opt(&families, &FlushOptions::default()).map_err(|error| self.failed(None, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::{Pid, getpriority_process};
+
+    use super::*;
+
+    /// A flush or a compaction at normal priority would delay commits.
+    #[test]
+    fn flushes_and_compactions_run_at_low_priority() {
+        let dir = tempfile::tempdir().unwrap();
+        let _store = RocksKv::open(dir.path(), &RocksBudget::default()).unwrap();
+        let own = getpriority_process(None).unwrap();
+        let mut lowered = Vec::new();
+        for thread in std::fs::read_dir("/proc/self/task").unwrap().flatten() {
+            let name = std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+            let id = Pid::from_raw(thread.file_name().to_str().unwrap().parse().unwrap());
+            if name.starts_with("rocksdb:") {
+                // 19 is the lowest priority, at which the test itself may run.
+                lowered.push(getpriority_process(id).unwrap() > own.min(18));
+            }
+        }
+        assert_eq!(lowered, [true, true]);
     }
 }
