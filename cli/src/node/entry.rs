@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::adoption::{check_successor, refuse_twin};
 use super::joining::{Joining, Plan};
+use super::mounts::go_missing_together;
 use super::order::{self, Order};
 use super::survey::{Survey, fingerprint};
 use crate::admin::as_node::NodeClient;
@@ -35,6 +36,14 @@ pub(super) async fn enter(seeded: &SeededConfig) -> Result<(BrokerConfig, Option
     let (name, data_dir) = (seeded.name.clone(), seeded.shared.data_dir.clone());
     order::discard(&data_dir)?;
     let home = Home { name, data_dir, mark_file: seeded.birth_mark_file.clone() };
+    // A cluster on loopback has only one machine, and is not meant to outlive a disk.
+    if !seeded.shared.raft_listen.ip().is_loopback() && go_missing_together(&home.data_dir, &home.mark_file) {
+        tracing::warn!(
+            "the birth mark {} is on the disk of data_dir, and protects nothing while that disk is missing: set \
+             birth_mark_file to a file on another disk",
+            home.mark_file.display()
+        );
+    }
     let mut entry = Entry { seeded, lobby, home, sentence, logged: String::new() };
     let identity = loop {
         match Box::pin(entry.attempt()).await? {

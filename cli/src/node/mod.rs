@@ -8,6 +8,7 @@
 mod adoption;
 mod entry;
 mod joining;
+mod mounts;
 mod namesrv;
 pub(crate) mod order;
 mod survey;
