@@ -210,6 +210,12 @@ impl<S: Stamper> GroupHandle<S> {
         self.published.commit.load(Ordering::Acquire)
     }
 
+    /// Returns the index that a follower must apply to have caught up with its leader. `None` while
+    /// no leader has told its commit index since this process started.
+    pub fn catch_up_index(&self) -> Option<u64> {
+        self.published.catch_up_index()
+    }
+
     /// Returns the applied index as of the last batch that the apply thread finished.
     pub fn applied_index(&self) -> u64 {
         self.published.applied.load(Ordering::Acquire)

@@ -424,6 +424,7 @@ impl<S: Stamper> RaftLoop<S> {
                 group.snapshots.pull(slot, order, address);
             }
             group.published.commit.store(group.core.commit_index(), Ordering::Release);
+            group.published.set_catch_up_index(group.core.catch_up_index());
             if let Some(role) = out.role.take() {
                 // Publish the group's time again as soon as the role changes. As a follower, this
                 // replica may have used a wrong local clock. As a leader it sees all members'

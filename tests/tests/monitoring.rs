@@ -158,3 +158,22 @@ fn name_servers_have_probes_and_nodes_remember_a_crash() {
         assert_eq!(crashed(), is_killed);
     }
 }
+
+/// Kubernetes stops the next node as soon as a restarted node is ready. That node must have caught
+/// up by then, or every commit would wait for it.
+#[test]
+fn a_restarted_follower_is_ready_only_once_it_has_caught_up() {
+    let cluster = Cluster::start().unwrap();
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower().unwrap());
+    cluster.terminate(follower.id).unwrap();
+    let load = "bench produce --count 400 --size 262144 --warm-up 0 --in-flight 4 --no-limits";
+    run(&cluster, &Vec::from_iter(load.split(' ')));
+    let committed = cluster.figure(leader.id, "ledgermq_commit_index").unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.restart(follower.id).unwrap());
+        let is_ready = || Ok(http_get(&follower.http, "/readyz").is_ok_and(|page| page.starts_with("HTTP/1.1 200")));
+        await_that("the follower is ready", PATIENCE, is_ready).unwrap();
+        let applied = cluster.figure(follower.id, "ledgermq_applied_index").unwrap();
+        assert!(applied >= committed, "ready at index {applied} of {committed}");
+    });
+}

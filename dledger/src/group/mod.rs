@@ -13,6 +13,7 @@
 //! The same code runs on the raft loop thread and in the simulator. The time and the random seed
 //! are passed in. The only disk access is the bounded catch-up read in `storage.rs`.
 
+mod catch_up;
 mod change;
 mod doubt;
 mod election;
@@ -235,6 +236,7 @@ pub struct GroupCore<S: Stamper> {
     /// `(index, term)`.
     expected: BTreeMap<(u64, u64), (LogPos, u32, RaftId)>,
     announced_commit: u64,
+    catch_up: catch_up::CatchUp,
     notice_at: Option<Duration>,
     /// A command that the application issues without a client request. It is proposed before
     /// anything else.
@@ -377,6 +379,7 @@ impl<S: Stamper> GroupCore<S> {
             last_step: (0, 0),
             expected: BTreeMap::new(),
             announced_commit: commit,
+            catch_up: catch_up::CatchUp::default(),
             notice_at: None,
             own_command: None,
             transfer_to: None,
@@ -451,6 +454,9 @@ impl<S: Stamper> GroupCore<S> {
         if raft.term == 0 || !is_plausible(&raft) {
             tracing::warn!(group = %self.group, peer = from, "dropped a malformed Raft message");
             return;
+        }
+        if raft.term >= self.raft.raft.term {
+            self.catch_up.note(&raft, self.raft.raft.raft_log.last_index());
         }
         if doubt::vote_asked(&raft).is_some() || is_vote(&raft) {
             // Vote messages also carry a commit index. Cap it, so that this replica does not commit

@@ -13,6 +13,8 @@ pub(crate) struct PublishedState {
     pub(crate) commit: AtomicU64,
     /// Applied index, as of the last batch that the apply thread finished.
     pub(crate) applied: AtomicU64,
+    /// The index that a follower must apply to have caught up, plus 1. 0 means that it is unknown.
+    catch_up: AtomicU64,
     /// The reason why this replica should not lead ([`Unfit`]) as a number, as of the last tick. 0
     /// means that there is none.
     unfit: AtomicU8,
@@ -30,6 +32,14 @@ pub(crate) struct PublishedState {
 }
 
 impl PublishedState {
+    pub(crate) fn catch_up_index(&self) -> Option<u64> {
+        self.catch_up.load(Ordering::Relaxed).checked_sub(1)
+    }
+
+    pub(crate) fn set_catch_up_index(&self, index: Option<u64>) {
+        self.catch_up.store(index.map_or(0, |index| index.saturating_add(1)), Ordering::Relaxed);
+    }
+
     pub(crate) fn unfit(&self) -> Option<Unfit> {
         Unfit::of_code(self.unfit.load(Ordering::Relaxed))
     }

@@ -97,6 +97,12 @@ impl<S: Stamper> GroupCore<S> {
         self.raft.raft.raft_log.committed
     }
 
+    /// Returns the index that this replica must apply to have caught up with its leader. `None`
+    /// while no leader has told its commit index.
+    pub(crate) fn catch_up_index(&self) -> Option<u64> {
+        self.catch_up.index()
+    }
+
     /// Returns the index of the last entry, durable or not.
     pub fn last_index(&self) -> u64 {
         self.raft.raft.raft_log.last_index()
