@@ -212,6 +212,8 @@ struct Peer {
     active: bool,
     /// Whether a snapshot is being sent to this peer.
     in_snapshot: bool,
+    /// Whether this peer's clock differs too much from the group's. A follower cannot know that.
+    clock_wrong: bool,
     #[serde(flatten)]
     program: InstalledProgram,
 }
@@ -367,6 +369,7 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
                 lag_bytes: peer.lag_bytes,
                 active: peer.active,
                 in_snapshot: peer.in_snapshot,
+                clock_wrong: peer.clock_off,
                 program: peer.program.map(InstalledProgram::from).unwrap_or_default(),
             })
             .collect(),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_client::CallError;
+use ledgermq_protocol::route::BrokerData;
 use serde_json::Value;
 
 use super::reported::reported_problems;
@@ -50,18 +51,41 @@ impl Findings {
         }
         findings.warnings.extend(silent);
         let listed: BTreeMap<_, _> = views.values().flat_map(|view| view.clone()).collect();
-        for (address, view) in &views {
-            let unknown = listed.keys().filter(|name| !view.contains_key(*name));
-            findings.warnings.extend(unknown.map(|name| format!("the name server {address} does not know {name}")));
-        }
         let mut groups = checkup.groups(listed).await;
         if let Some(denial) = groups.iter().find_map(Group::denial) {
             return Err(denial.clone());
         }
         checkup.find_unheard(&mut groups).await;
+        groups.iter().for_each(|group| findings.judge_routes(group, &views));
         findings.judge(&groups, needs_all);
         findings.warnings.extend(reported_problems(checkup, &groups).await);
         Ok(findings)
+    }
+
+    /// Compares a group with its routes. `views` has the listed groups of each name server.
+    ///
+    /// A member counts as listed under any broker id, because a change of leader takes a moment to
+    /// reach the name servers.
+    fn judge_routes(&mut self, group: &Group, views: &BTreeMap<String, BTreeMap<String, BrokerData>>) {
+        let (name, mut routes) = (&group.name, Vec::new());
+        for (namesrv, view) in views {
+            match view.get(name) {
+                Some(route) => routes.push((namesrv.as_str(), route)),
+                None => self.warnings.push(format!("the name server {namesrv} does not know {name}")),
+            }
+        }
+        let is_voter = |member: &&Member| member.status().is_some_and(|status| status["standing"] == "voter");
+        for Member { address, .. } in group.members.iter().filter(is_voter) {
+            let lacking = routes.iter().filter(|(_, route)| !route.broker_addrs.values().any(|it| it == address));
+            let lacking: Vec<&str> = lacking.map(|(namesrv, _)| *namesrv).collect();
+            let mend = "that node's log says why it cannot register";
+            if lacking.len() == routes.len() && group.leader().is_some_and(|leader| leader.address == *address) {
+                self.errors.push(format!("{name}: no name server lists the leader at {address}: {mend}"));
+            } else if !lacking.is_empty() {
+                let namesrvs = lacking.join(" and ");
+                self.warnings.push(format!("{name}: the member at {address} is not listed by {namesrvs}: {mend}"));
+            }
+        }
     }
 
     fn judge(&mut self, groups: &[Group], needs_all: bool) {
@@ -148,6 +172,8 @@ fn trouble(member: &Member, group: &Group) -> Option<String> {
         "abstains from elections until it has caught up, because it may have lost entries".to_owned()
     } else if let Some(reason) = status["unfit"].as_str() {
         format!("is unfit to lead: {reason}")
+    } else if as_peer["clockWrong"] == true {
+        "has a clock that differs too much from the other members' clocks: run NTP".to_owned()
     } else if status["snapshot"].is_object() || as_peer["inSnapshot"] == true {
         "is catching up from a snapshot".to_owned()
     } else if group.leader().is_some() && status["leader"].is_null() {
@@ -229,6 +255,33 @@ mod tests {
         let mut findings = Findings::default();
         findings.judge(&[], false);
         assert!(findings.errors[1].contains("birth") && !findings.has_all_members);
+    }
+
+    /// Raft may be in order while clients cannot find the leader.
+    #[test]
+    fn a_leader_that_no_name_server_lists_is_an_error() {
+        let group = group(["leader", "follower"].map(|role| json!({"role": role, "standing": "voter"})).to_vec());
+        let judged = |listed: [&[&str]; 2]| {
+            let view = |addresses: &[&str]| {
+                let broker_addrs = (0..).zip(addresses.iter().map(|it| (*it).to_owned())).collect();
+                [("a".to_owned(), BrokerData { broker_addrs, ..BrokerData::default() })].into()
+            };
+            let mut findings = Findings::default();
+            findings.judge_routes(&group, &["s1", "s2"].map(str::to_owned).into_iter().zip(listed.map(view)).collect());
+            (findings.errors.join("|"), findings.warnings.join("|"))
+        };
+        assert_eq!(judged([&["n:1", "n:2"], &["n:2", "n:1"]]), (String::new(), String::new()));
+        let (errors, warnings) = judged([&["n:1"], &["n:2"]]);
+        assert!(errors.is_empty() && warnings.contains("n:1 is not listed by s2") && warnings.contains("n:2 is not"));
+        assert!(judged([&["n:2"], &["n:2"]]).0.starts_with("a: no name server lists the leader at n:1"));
+    }
+
+    /// Only the leader hears enough clocks to know which one is wrong.
+    #[test]
+    fn a_wrong_clock_of_a_follower_is_reported() {
+        let leader = json!({"role": "leader", "leader": 1, "peers": [{"raftId": 2, "clockWrong": true}]});
+        let (errors, ..) = judged(group(vec![leader, json!({"role": "follower", "leader": 1})]), true);
+        assert!(errors.starts_with("a: member 2 at n:2 has a clock that differs"), "{errors}");
     }
 
     /// A group that refuses all sends, or that has too few voters, must not be reported as healthy.
