@@ -23,6 +23,31 @@ tests:
               summary: "a has no leader, and accepts no messages."
               runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
 
+  - name: An outage of all nodes is critical, although it leaves no metrics
+    interval: 5s
+    input_series:
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 1x11 stale
+      - series: up{job="ledgermq-namesrv", cluster="c", instance="s1"}
+        values: 1x1500
+    alert_rule_test:
+      - { eval_time: 70s, alertname: LedgerMQGroupHasNoLeader }
+      - eval_time: 75s
+        alertname: LedgerMQGroupHasNoLeader
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "a has no leader, and accepts no messages."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+      - { eval_time: 115s, alertname: LedgerMQClusterDown }
+      - eval_time: 2h
+        alertname: LedgerMQClusterDown
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: c }
+            exp_annotations:
+              summary: "No node of c serves."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+
   - name: A leader without disk space refuses sends
     interval: 5s
     input_series:
@@ -75,6 +100,18 @@ tests:
             exp_annotations:
               summary: "n1 runs, but a leader does not hear it."
               runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+
+  - name: A member whose disk hangs does not blame the network
+    interval: 5s
+    input_series:
+      - series: ledgermq_member_up{job="ledgermq", cluster="c", instance="n2", broker_name="a", member="1"}
+        values: 0x20
+      - series: ledgermq_replica_info{job="ledgermq", cluster="c", instance="n1", broker_name="a", member="1", standing="voter"}
+        values: 1x20
+      - series: ledgermq_replica_unfit{job="ledgermq", cluster="c", instance="n1", broker_name="a", cause="disk_hangs"}
+        values: 1x20
+    alert_rule_test:
+      - { eval_time: 65s, alertname: LedgerMQMemberUnheard }
 
   - name: A replica is cut off only if its group has a leader
     interval: 5s
@@ -178,14 +215,14 @@ tests:
               summary: "n1 lets scrapes time out: it is frozen, or its machine is gone."
               runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
 
-  - name: A crash shows for two minutes
+  - name: A crash shows for two minutes, even while scrapes fail
     interval: 5s
     input_series:
       - series: ledgermq_crash_recovery_timestamp_seconds{job="ledgermq", cluster="c", instance="n1"}
-        values: 0x9 48x40
+        values: 0x9 48x2 stale _x5 48x30
     alert_rule_test:
       - { eval_time: 45s, alertname: LedgerMQNodeCrashed }
-      - eval_time: 50s
+      - eval_time: 80s
         alertname: LedgerMQNodeCrashed
         exp_alerts:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
@@ -375,6 +412,29 @@ tests:
         values: 0x19 1x20
     alert_rule_test:
       - { eval_time: 95s, alertname: LedgerMQRouteMissing }
+      - { eval_time: 155s, alertname: LedgerMQRouteMissing }
+      - eval_time: 160s
+        alertname: LedgerMQRouteMissing
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: s1 }
+            exp_annotations:
+              summary: "The name server s1 lacks a leader, although each group has one."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
+  - name: A name server has forgotten a whole group
+    interval: 5s
+    input_series:
+      - series: ledgermq_namesrv_ready{job="ledgermq-namesrv", cluster="c", instance="s1"}
+        values: 1x40
+      - series: ledgermq_namesrv_lists_leader{job="ledgermq-namesrv", cluster="c", instance="s1", broker_name="a"}
+        values: 1x40
+      - series: ledgermq_namesrv_lists_leader{job="ledgermq-namesrv", cluster="c", instance="s1", broker_name="b"}
+        values: 1x19 stale
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 1x40
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n4", broker_name="b"}
+        values: 1x40
+    alert_rule_test:
       - { eval_time: 155s, alertname: LedgerMQRouteMissing }
       - eval_time: 160s
         alertname: LedgerMQRouteMissing

@@ -9,12 +9,24 @@
 groups:
   - name: ledgermq-groups
     rules:
+      # Dead nodes export no metrics, so the rule remembers the groups of the last hour.
       - alert: LedgerMQGroupHasNoLeader
-        expr: max by (cluster, broker_name) (ledgermq_leads) == 0
+        expr: |
+          max by (cluster, broker_name) (max_over_time(ledgermq_leads[1h]))
+          unless on (cluster, broker_name) ledgermq_leads == 1
         for: 15s
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.broker_name }} has no leader, and accepts no messages."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+
+      # This alert needs no memory, and lasts as long as Prometheus has a target of the cluster.
+      - alert: LedgerMQClusterDown
+        expr: count by (cluster) (up{job=~"ledgermq|ledgermq-namesrv"}) unless on (cluster) ledgermq_leads
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.cluster }} serves."
           runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
 
       - alert: LedgerMQGroupRefusesSends
@@ -35,11 +47,13 @@ groups:
           runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
 
       # Prometheus reaches the member and the leader does not. A stopped node has no replica_info.
+      # A member whose disk hangs holds its answers back, and has an alert of its own.
       - alert: LedgerMQMemberUnheard
         expr: |
           max by (cluster, instance) (
             ledgermq_replica_info and on (cluster, broker_name, member) ledgermq_member_up == 0
           )
+          unless on (cluster, instance) ledgermq_replica_unfit{cause="disk_hangs"} == 1
         for: 15s
         labels: { severity: warning }
         annotations:
@@ -107,9 +121,10 @@ groups:
           summary: "{{ $labels.instance }} lets scrapes time out: it is frozen, or its machine is gone."
           runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
 
-      # The node itself remembers the crash, which may be over before the next scrape.
+      # The node itself remembers the crash, which may be over before the next scrape. The range
+      # keeps failed scrapes from raising the alert anew.
       - alert: LedgerMQNodeCrashed
-        expr: time() - (ledgermq_crash_recovery_timestamp_seconds > 0) < 120
+        expr: time() - (max_over_time(ledgermq_crash_recovery_timestamp_seconds[2m]) > 0) < 120
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has started again after a crash."
@@ -211,10 +226,13 @@ groups:
           summary: "The name server {{ $labels.instance }} does not answer."
           runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
 
+      # A name server that has forgotten a whole group has no series for it, and lists too few.
       - alert: LedgerMQRouteMissing
         expr: |
-          count by (cluster, instance) (
-            ledgermq_namesrv_ready == 0 or ledgermq_namesrv_lists_leader == 0
+          (
+            count by (cluster, instance) (ledgermq_namesrv_ready == 0 or ledgermq_namesrv_lists_leader == 0)
+            or sum by (cluster, instance) (ledgermq_namesrv_lists_leader or 0 * ledgermq_namesrv_ready)
+              < on (cluster) group_left () count by (cluster) (ledgermq_leads == 1)
           )
           and on (cluster) min by (cluster) (max by (cluster, broker_name) (ledgermq_leads)) == 1
         for: 1m
