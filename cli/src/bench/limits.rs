@@ -78,8 +78,9 @@ impl Limits {
     /// Fails if the folder is not writable or loopback does not work.
     pub(crate) fn measure(folder: &Path) -> Result<Limits> {
         let loopback = loopback().context("cannot measure the speed of the loopback network")?;
-        let disk = disk(folder)
-            .with_context(|| format!("cannot measure the speed of the disk that holds {}", folder.display()))?;
+        let disk = disk(folder).with_context(|| {
+            format!("cannot measure the speed of the disk that holds {} (--no-limits skips that)", folder.display())
+        })?;
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         Ok(Limits { cpus, loopback, disk })
     }
