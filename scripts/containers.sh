@@ -77,8 +77,8 @@ build_image() {
 sends_by_grpc() {
     local endpoints=$1 topic=$2 read
     shift 2
-    "$program" bench produce "--grpc=$endpoints" --topic "$topic" --count 100 --warm-up 0 --in-flight 4 --size 64 "$@" \
-        >"$work/grpc.out" 2>&1 || { cat "$work/grpc.out"; fail "the sends over gRPC failed"; }
+    "$program" bench produce "--grpc=$endpoints" --topic "$topic" --count 100 --warm-up 0 --in-flight 4 --size 64 \
+        --no-limits "$@" >"$work/grpc.out" 2>&1 || { cat "$work/grpc.out"; fail "the sends over gRPC failed"; }
     read=$("$program" consume --topic "$topic" "$@" | wc -l)
     [ "$read" -ge 100 ] || fail "BROKEN PROMISE: only $read of 100 messages sent over gRPC were read"
     say "100 messages were sent over gRPC to $endpoints, and read back"

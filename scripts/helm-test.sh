@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Helm chart on a real Kubernetes cluster of one machine: birth, clients inside and outside,
-# a rolling upgrade under load, upgrades while a member is missing, a lost volume, and a fourth node.
+# a rolling upgrade under load, upgrades with a bad setting or a missing member, a lost volume,
+# another CA, and a fourth node.
 # Exit status 0 only if every step works, and no acknowledged message is lost.
 #
 #   scripts/helm-test.sh
@@ -22,13 +23,14 @@ if [ $# -eq 0 ]; then
     helm lint --quiet --strict "$chart" --set external.enabled=true,serviceMonitor.enabled=true
     says "replicas is below" helm template "$chart" --set replicas=2 || fail "fewer pods than seeds are accepted"
     says "replica'? .*not allowed" helm template "$chart" --set replica=5 || fail "a misspelt value is accepted"
+    says "cannot name a Service" helm template 1mq "$chart" || fail "a name that no Service can have is accepted"
     find_program
     run_inside "$@"
 fi
 
 ### Inside the namespaces, as their first process.
 
-work=$1 program=$2
+work=$1 program=$2 domain=mq.svc.cluster.local
 
 finish() {
     local status=$? pod
@@ -51,12 +53,26 @@ is_ready() { [ "$(field "pod/ledgermq-$1" '.status.conditions[?(@.type=="Ready")
 uids() { for pod; do field "pod/ledgermq-$pod" .metadata.uid; done; }
 secrets() { kubectl get secrets ledgermq-{cluster,admin,tls} --output 'jsonpath={.items[*].data}'; }
 upgrade() { helm upgrade ledgermq "$chart" --reuse-values "$@"; }
+check_log() { kubectl logs job/ledgermq-upgrade-check --all-containers; }
+# evict POD: asks whether `kubectl drain` may evict the pod.
+evict() {
+    kubectl create --raw "/api/v1/namespaces/mq/pods/ledgermq-$1/eviction?dryRun=All" --filename - \
+        <<<"{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"ledgermq-$1\"}}"
+}
 rolled_out() {
     local set
     for set in ledgermq ledgermq-namesrv; do
         kubectl rollout status "statefulset/$set" --timeout "$((2 * patience))s" >/dev/null
     done
     admin 1 health --all-members --wait "${patience}s" >/dev/null
+}
+
+# issue_certificate HOSTS: writes a new CA to own-ca.crt, and its certificate to tls.crt and tls.key.
+issue_certificate() {
+    local request=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
+    quietly "${request[@]}" -subj /CN=own-ca -keyout "$work/own-ca.key" -out "$work/own-ca.crt"
+    quietly "${request[@]}" -subj /CN=ledgermq -CA "$work/own-ca.crt" -CAkey "$work/own-ca.key" \
+        -addext basicConstraints=CA:FALSE -addext "subjectAltName=$1" -keyout "$work/tls.key" -out "$work/tls.crt"
 }
 
 # Prints about 100 numbered lines a second, until the file `enough` exists.
@@ -129,7 +145,8 @@ spec:
 END
 kubectl wait --for condition=Ready pod/client --timeout "${patience}s" >/dev/null
 inside() { kubectl exec --stdin client -- ledgermq "$@" --namesrv ledgermq-namesrv:9876; }
-inside bench produce --grpc=ledgermq-grpc:8081 --count 100 --warm-up 0 --in-flight 4 </dev/null >"$work/grpc.out" 2>&1 ||
+inside bench produce --grpc=ledgermq-grpc:8081 --count 100 --warm-up 0 --in-flight 4 --no-limits \
+    </dev/null >"$work/grpc.out" 2>&1 ||
     { cat "$work/grpc.out"; fail "the sends over gRPC failed inside"; }
 lines inside | tee "$work/inside.sent" | inside produce --topic Orders >"$work/inside.out" &
 producers=($!)
@@ -145,16 +162,29 @@ for producer in "${producers[@]}"; do wait "$producer" || fail "a send failed du
 [ "$(secrets)" = "$kept" ] || fail "the upgrade has changed a generated Secret"
 nothing_is_lost "upgraded in $((SECONDS - from)) s without a failed send"
 
+before=$(uids 0 1 2)
+quietly upgrade --set 'settings=retension_ms = "1h"' && fail "an upgrade began with a misspelt setting"
+says "retention_ms" check_log || fail "the upgrade's check does not name the key that was meant"
+[ "$(uids 0 1 2)" = "$before" ] || fail "a misspelt setting has restarted a pod"
+upgrade --no-hooks --set 'settings=retension_ms = "1h"' >/dev/null
+until_done "the last pod to refuse the setting" says "retension_ms" kubectl logs ledgermq-2
+says retension_ms field pod/ledgermq-0 .metadata.annotations && fail "an old pod has got the bad setting"
+helm rollback ledgermq 2 >/dev/null
+rolled_out
+say "a misspelt setting is refused, and reaches only one pod if it is forced"
+
+until_done "the permission to evict a pod" quietly evict 1
 say "deleting the data volume of ledgermq-0"
 kubectl delete persistentvolumeclaim data-ledgermq-0 --wait=false >/dev/null
 kubectl delete pod ledgermq-0 >/dev/null
 until_done "a word on the lost volume" says "admin join" kubectl logs ledgermq-0
 kubectl logs ledgermq-0 | grep "admin join" | tail -n 1
 is_ready 0 && fail "ledgermq-0 is ready although its volume is empty"
+says "disruption budget" evict 1 || fail "a second node may be evicted"
 
 before=$(uids 1 2)
 quietly upgrade --set rollout.waitSeconds=3,podAnnotations.change=refused && fail "an upgrade began without a member"
-says "broker-a" kubectl logs job/ledgermq-upgrade-check || fail "the upgrade's check does not name the group"
+says "broker-a" check_log || fail "the upgrade's check does not name the group"
 [ "$(uids 1 2)" = "$before" ] || fail "a refused upgrade has restarted a pod"
 say "an upgrade is refused while a member is missing"
 
@@ -183,6 +213,15 @@ admin 0 join replace --config /etc/ledgermq/ledgermq.toml
 rolled_out
 nothing_is_lost "ledgermq-0 has replaced its lost member, and the upgrade has finished"
 
+cp "$work/ca.crt" "$work/first-ca.crt"
+issue_certificate "DNS:*.ledgermq-nodes.$domain,DNS:*.ledgermq-namesrvs.$domain,DNS:ledgermq-namesrv.$domain,IP:$machine"
+cat "$work/first-ca.crt" "$work/own-ca.crt" >"$work/ca.crt"
+kubectl create secret generic own --from-file "$work/ca.crt,$work/tls.crt,$work/tls.key" >/dev/null
+upgrade --set secrets.tls=own >/dev/null
+rolled_out
+cp "$work/own-ca.crt" "$work/ca.crt"
+nothing_is_lost "moved to another CA"
+
 says "can never change" upgrade --set replicas=4,birth.seeds=4 || fail "the seeds can be changed"
 before=$(uids 0 1 2)
 upgrade --set replicas=4 >/dev/null
@@ -195,6 +234,7 @@ say "a fourth node has joined"
 
 helm uninstall ledgermq --cascade foreground --wait --timeout "${patience}s" >/dev/null
 until_done "the pods to end" says "No resources" kubectl get pods --selector app.kubernetes.io/component=node
+cp "$work/first-ca.crt" "$work/ca.crt"
 helm install ledgermq "$chart" --set image.tag=second,spread.machines=preferred,resources.requests.cpu=50m \
     --set "external.enabled=true,tls.extraHosts={$machine},birth.segmentMiB=16,replicas=4,tls.mode=required" >/dev/null
 rolled_out

@@ -1,8 +1,8 @@
 {{/* The name of the nodes' StatefulSet, and the prefix of all other names. */}}
 {{- define "ledgermq.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-ledgermq" .Release.Name) (contains "ledgermq" .Release.Name) -}}
-{{- if gt (len $name) 44 -}}
-{{- fail (printf "the name %s has more than 44 characters: choose a shorter release name" $name) -}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,43}$" $name) -}}
+{{- fail (printf "%s cannot name a Service: choose a release name that begins with a letter, has no dots, and gives at most 44 characters" $name) -}}
 {{- end -}}
 {{- $name -}}
 {{- end -}}
@@ -102,6 +102,23 @@ topologySpreadConstraints:
     labelSelector: {{ toJson $pods }}
 {{- end -}}
 
+{{/* The config keys that differ between the nodes. They need POD_NAME, POD_INDEX and HOST_IP. */}}
+{{- define "ledgermq.nodeVariables" -}}
+- { name: LEDGERMQ_NAME, value: $(POD_NAME) }
+- name: LEDGERMQ_ADVERTISE
+  value: $(POD_NAME).{{ include "ledgermq.name" . }}-nodes.{{ include "ledgermq.domain" . }}
+{{- with .Values.external }}
+{{- if .enabled }}
+{{- $port := ternary (printf "%d$(POD_INDEX)11" (int .nodePortPrefix)) "10911" (eq .type "NodePort") }}
+- name: LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE
+  value: "{{ .host }}:{{ $port }}"
+{{- end }}
+{{- end }}
+{{- range .Values.extraEnv }}
+- {{ toJson . }}
+{{- end }}
+{{- end -}}
+
 {{/* The variables with which `ledgermq admin` signs as the user admin, over TLS. */}}
 {{- define "ledgermq.toolVariables" -}}
 - { name: LEDGERMQ_USER, value: admin }
@@ -121,6 +138,21 @@ topologySpreadConstraints:
       - secret:
           name: {{ include "ledgermq.secret" (list $root (get $kinds .)) }}
           items: [{ key: {{ . }}, path: {{ . }} }]
+      {{- end }}
+{{- end -}}
+
+{{/*
+The volume `config`, with the pod's annotations `ledgermq/FILE` as files. Takes (list FILE...).
+A pod thus keeps the config of its revision, while a shared ConfigMap would give a bad setting of a
+stopped upgrade to every pod that restarts.
+*/}}
+{{- define "ledgermq.configVolume" -}}
+- name: config
+  downwardAPI:
+    items:
+      {{- range . }}
+      - path: {{ . }}
+        fieldRef: { fieldPath: "metadata.annotations['ledgermq/{{ . }}']" }
       {{- end }}
 {{- end -}}
 

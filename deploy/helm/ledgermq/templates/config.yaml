@@ -7,6 +7,7 @@
 {{- if ne $birth $founded }}
 {{- fail (printf "birth and clusterDomain can never change: the cluster was founded with %s. To add nodes, raise only replicas" $founded) }}
 {{- end }}
+# Remembers the values of the birth, which a later upgrade must repeat.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -14,5 +15,3 @@ metadata:
   labels: {{- include "ledgermq.labels" (list . "config") | nindent 4 }}
 data:
   birth.json: {{ quote $birth }}
-  ledgermq.toml: | {{- include "ledgermq.nodeConfig" . | nindent 4 }}
-  namesrv.toml: | {{- include "ledgermq.namesrvConfig" . | nindent 4 }}

@@ -15,7 +15,7 @@ spec:
   template:
     metadata:
       labels: {{ merge (include "ledgermq.selector" $component | fromYaml) .Values.podLabels | toJson }}
-      annotations: {{ merge (dict "ledgermq/config" (include "ledgermq.namesrvConfig" . | sha256sum)) .Values.podAnnotations | toJson }}
+      annotations: {{ merge (dict "ledgermq/namesrv.toml" (include "ledgermq.namesrvConfig" .)) .Values.podAnnotations | toJson }}
     spec:
       {{- include "ledgermq.pod" . | nindent 6 }}
       {{- include "ledgermq.spread" $component | nindent 6 }}
@@ -42,6 +42,5 @@ spec:
             - { name: config, mountPath: /etc/ledgermq, readOnly: true }
             - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
       volumes:
-        - name: config
-          configMap: { name: {{ $name }} }
+        {{- include "ledgermq.configVolume" (list "namesrv.toml") | nindent 8 }}
         {{- include "ledgermq.secretsVolume" (list . "cluster-secret" "tls.crt" "tls.key") | nindent 8 }}

@@ -17,7 +17,7 @@ spec:
   template:
     metadata:
       labels: {{ merge (include "ledgermq.selector" $component | fromYaml) .Values.podLabels | toJson }}
-      annotations: {{ merge (dict "ledgermq/config" (include "ledgermq.nodeConfig" . | sha256sum)) .Values.podAnnotations | toJson }}
+      annotations: {{ merge (dict "ledgermq/ledgermq.toml" (include "ledgermq.nodeConfig" .)) .Values.podAnnotations | toJson }}
     spec:
       {{- include "ledgermq.pod" . | nindent 6 }}
       {{- include "ledgermq.spread" $component | nindent 6 }}
@@ -35,23 +35,11 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.hostIP } }
             - name: LEDGERMQ_REVISION
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['controller-revision-hash']" } }
-            - { name: LEDGERMQ_NAME, value: $(POD_NAME) }
-            - name: LEDGERMQ_ADVERTISE
-              value: $(POD_NAME).{{ $name }}-nodes.{{ include "ledgermq.domain" . }}
-            {{- with .Values.external }}
-            {{- if .enabled }}
-            {{- $port := ternary (printf "%d$(POD_INDEX)11" (int .nodePortPrefix)) "10911" (eq .type "NodePort") }}
-            - name: LEDGERMQ_LISTENERS_EXTERNAL_ADVERTISE
-              value: "{{ .host }}:{{ $port }}"
-            {{- end }}
-            {{- end }}
             # For the start-up probe, and for `kubectl exec … -- ledgermq admin`.
             - name: NAMESRV_ADDR
               value: {{ include "ledgermq.namesrvs" . | quote }}
             {{- include "ledgermq.toolVariables" . | nindent 12 }}
-            {{- range .Values.extraEnv }}
-            - {{ toJson . }}
-            {{- end }}
+            {{- include "ledgermq.nodeVariables" . | nindent 12 }}
           ports:
             - { name: raft, containerPort: 10912 }
             - { name: http, containerPort: 5557 }
@@ -90,8 +78,7 @@ spec:
             - { name: config, mountPath: /etc/ledgermq, readOnly: true }
             - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
       volumes:
-        - name: config
-          configMap: { name: {{ $name }} }
+        {{- include "ledgermq.configVolume" (list "ledgermq.toml") | nindent 8 }}
         {{- include "ledgermq.secretsVolume" (list . "cluster-secret" "password" "ca.crt" "tls.crt" "tls.key") | nindent 8 }}
   volumeClaimTemplates:
     {{- range $volume, $storage := .Values.storage }}

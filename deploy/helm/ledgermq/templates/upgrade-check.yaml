@@ -1,7 +1,8 @@
-{{- if .Values.rollout.needsAllMembers }}
 {{- $name := include "ledgermq.name" . }}
-# A StatefulSet with parallel starts deletes the first pod of a rollout even if another pod is down.
-# This Job therefore fails the upgrade before anything has changed.
+{{- $configs := dict "ledgermq/ledgermq.toml" (include "ledgermq.nodeConfig" .) "ledgermq/namesrv.toml" (include "ledgermq.namesrvConfig" .) }}
+# This Job fails an upgrade before anything has changed. It checks the new settings with the new
+# image. It also checks the members, because a StatefulSet with parallel starts deletes the first pod
+# of a rollout even if another pod is down.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -9,18 +10,37 @@ metadata:
   labels: {{- include "ledgermq.labels" (list . "upgrade-check") | nindent 4 }}
   annotations:
     helm.sh/hook: pre-upgrade
-    # A failed Job stays, because its log names the missing member.
+    # A failed Job stays, because its log names the bad line or the missing member.
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
   template:
     metadata:
       labels: {{ merge (include "ledgermq.selector" (list . "upgrade-check") | fromYaml) .Values.podLabels | toJson }}
+      annotations: {{ merge $configs .Values.podAnnotations | toJson }}
     spec:
       {{- include "ledgermq.pod" . | nindent 6 }}
       restartPolicy: Never
       containers:
-        - name: check
+        {{- range $server, $file := dict "broker" "ledgermq.toml" "namesrv" "namesrv.toml" }}
+        - name: {{ $server }}-config
+          {{- include "ledgermq.container" $ | nindent 10 }}
+          args: [{{ $server }}, --check-config, --config, /etc/ledgermq/{{ $file }}]
+          {{- if eq $server "broker" }}
+          env:
+            # The variables of the first pod, with a placeholder for its machine's address.
+            - { name: POD_NAME, value: {{ $name }}-0 }
+            - { name: POD_INDEX, value: "0" }
+            - { name: HOST_IP, value: localhost }
+            {{- include "ledgermq.nodeVariables" $ | nindent 12 }}
+          {{- end }}
+          resources: {{ toJson $.Values.namesrv.resources }}
+          volumeMounts:
+            - { name: config, mountPath: /etc/ledgermq, readOnly: true }
+            - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
+        {{- end }}
+        {{- if .Values.rollout.needsAllMembers }}
+        - name: members
           {{- include "ledgermq.container" . | nindent 10 }}
           args: [admin, health, --all-members, --wait, {{ int .Values.rollout.waitSeconds }}s]
           env:
@@ -30,6 +50,7 @@ spec:
           resources: {{ toJson .Values.namesrv.resources }}
           volumeMounts:
             - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
+        {{- end }}
       volumes:
-        {{- include "ledgermq.secretsVolume" (list . "password" "ca.crt") | nindent 8 }}
-{{- end }}
+        {{- include "ledgermq.configVolume" (list "ledgermq.toml" "namesrv.toml") | nindent 8 }}
+        {{- include "ledgermq.secretsVolume" (list . "cluster-secret" "password" "ca.crt" "tls.crt" "tls.key") | nindent 8 }}
