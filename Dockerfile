@@ -21,8 +21,11 @@ FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
+ENV CARGO_TARGET_DIR=/target
+# scripts/env.sh compiles RocksDB several times faster than cargo does.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/target \
-    CARGO_TARGET_DIR=/target cargo build --locked --release -p ledgermq \
+    scripts/env.sh >/tmp/variables && . /tmp/variables \
+    && cargo build --locked --release -p ledgermq \
     && docker/files.sh /target/release/ledgermq /image
 
 FROM runtime
