@@ -120,6 +120,10 @@ impl Findings {
             if let Some(room) = member.status().and_then(|status| status["lowDisk"].as_str()) {
                 self.warnings.push(format!("{name}: {id}{place} lacks disk space: {room}"));
             }
+            // Such a member still votes and replicates, so it must not hold up a rolling upgrade.
+            if as_peer(member, group)["clockWrong"] == true {
+                self.warnings.push(format!("{name}: {id}{place} has a clock that differs from the others: run NTP"));
+            }
         }
         let leader = group.leader().and_then(Member::status);
         if leader.is_some_and(|status| status["joint"] == true) {
@@ -155,6 +159,12 @@ impl Findings {
     }
 }
 
+/// Returns the leader's view of a member, or `null`.
+fn as_peer<'a>(member: &Member, group: &'a Group) -> &'a Value {
+    let peers = group.leader().and_then(Member::status).and_then(|leader| leader["peers"].as_array());
+    peers.into_iter().flatten().find(|peer| peer["raftId"].as_u64() == member.raft_id).unwrap_or(&Value::Null)
+}
+
 /// Returns why a member does not do its part in the group, if so.
 fn trouble(member: &Member, group: &Group) -> Option<String> {
     let status = match &member.answer {
@@ -165,15 +175,12 @@ fn trouble(member: &Member, group: &Group) -> Option<String> {
         Answer::Silence => return Some("does not answer".to_owned()),
     };
     let number = |of: &Value, key: &str| of[key].as_u64().unwrap_or_default();
-    let peers = group.leader().and_then(Member::status).and_then(|leader| leader["peers"].as_array());
-    let as_peer = peers.into_iter().flatten().find(|peer| peer["raftId"] == status["raftId"]).unwrap_or(&Value::Null);
+    let as_peer = as_peer(member, group);
     let unapplied = number(status, "commit").saturating_sub(number(status, "applied"));
     Some(if status["role"] == "abstaining" {
         "abstains from elections until it has caught up, because it may have lost entries".to_owned()
     } else if let Some(reason) = status["unfit"].as_str() {
         format!("is unfit to lead: {reason}")
-    } else if as_peer["clockWrong"] == true {
-        "has a clock that differs too much from the other members' clocks: run NTP".to_owned()
     } else if status["snapshot"].is_object() || as_peer["inSnapshot"] == true {
         "is catching up from a snapshot".to_owned()
     } else if group.leader().is_some() && status["leader"].is_null() {
@@ -280,8 +287,8 @@ mod tests {
     #[test]
     fn a_wrong_clock_of_a_follower_is_reported() {
         let leader = json!({"role": "leader", "leader": 1, "peers": [{"raftId": 2, "clockWrong": true}]});
-        let (errors, ..) = judged(group(vec![leader, json!({"role": "follower", "leader": 1})]), true);
-        assert!(errors.starts_with("a: member 2 at n:2 has a clock that differs"), "{errors}");
+        let (_, warnings, has_all) = judged(group(vec![leader, json!({"role": "follower", "leader": 1})]), true);
+        assert!(has_all && warnings.starts_with("a: member 2 at n:2 has a clock that differs"), "{warnings}");
     }
 
     /// A group that refuses all sends, or that has too few voters, must not be reported as healthy.
