@@ -25,7 +25,7 @@ const REFUSAL_FILE: &str = "join-refusal";
 
 /// Bounds of the time that a waiting node gets to take an order. The node looks for one twice a
 /// second, but each silent member costs it some seconds.
-const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(15);
 const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(40);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,7 +41,8 @@ pub(crate) struct OrderArgs {
     /// Config file of the waiting node. May be omitted if the environment holds its settings
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Maximum seconds to wait until the node votes. The node goes on joining after that time
+    /// Maximum seconds to wait until the node votes. The node goes on joining after that time,
+    /// if it has taken the order. It gets at least 15 s for that
     #[arg(long, default_value_t = 600)]
     timeout: u64,
 }
@@ -117,7 +118,9 @@ fn place(dir: &Path, order: &str, timeout: Duration) -> Result<()> {
         .with_context(|| format!("cannot write {}: start the node, and run this as its user", path.display()))?;
     if !holds_within(timeout, || Ok(read_if_there(&path)?.is_none()))? {
         remove_if_there(&path)?;
-        bail!("no node has taken the order: the node must run and see its cluster. Its log says what it waits for");
+        bail!(
+            "no node has taken the order, which is withdrawn: the node must run and see its cluster. Its log says what it waits for"
+        );
     }
     match read_if_there(&dir.join(REFUSAL_FILE))? {
         Some(reason) => bail!("the node does not join: {reason}"),
