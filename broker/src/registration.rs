@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use self::request::{LIFETIME_MS, Statement, changed, register_request};
 use crate::access::Exchange;
-use crate::birth::{self, Outcome};
+use crate::birth;
 use crate::namesrv::link::{Link, NameServerError, REQUEST_TIMEOUT};
 use crate::namesrv::topics::{data_version, topic_table};
 use crate::replica::Replica;
@@ -70,7 +70,7 @@ pub(crate) async fn report(
         link: None,
         told: None,
         groups: 0,
-        claims_names: matches!(birth::peek(&replica.config().now().data_dir), Ok(Some(Outcome::Founder { .. }))),
+        claims_names: birth::is_founded_by_seeds(&replica.config().now().data_dir),
         is_second: false,
         well: None,
         rested: Instant::now(),
@@ -119,7 +119,7 @@ struct Reporter {
     /// Number of broker groups that the name server last reported. It is sent back on registration,
     /// so that a restarted name server waits for all of them.
     groups: usize,
-    /// Whether the node has founded its cluster as a seed. Only such a node claims its names. Other
+    /// Whether seeds have founded the cluster. Only such a cluster claims its names. Other
     /// clusters may share a cluster name, and go on doing so after their nodes get seeded configs.
     claims_names: bool,
     /// Whether the name server has refused this replica as part of a second cluster. It is sent

@@ -138,10 +138,9 @@ fn seeded_configs_adopt_a_listed_cluster_node_by_node() -> Result<()> {
 
     // Another listed cluster has the same name. The adoption must not lock that cluster out.
     site.kill(NAMESRV)?;
-    site.start_namesrv(None)?;
-    site.await_leaders("brokerName", json!(["old"]))?;
     start_listed(&mut site, "other", &[5])?;
-    site.await_leaders("brokerName", json!(["old", "other"]))
+    site.start_namesrv(None)?;
+    site.await_listed(&["old", "other"])
 }
 
 #[test]

@@ -27,7 +27,15 @@ pub(super) enum Standing {
     /// The node is a member of a cluster whose replicas may have voted. A node whose config lists
     /// its groups has no `id` and no `name`. A node that does not serve clients yet has no `client`
     /// address.
-    Living { id: Option<Uuid>, name: Option<String>, cluster: String, cluster_id: Uuid, client: Option<String> },
+    Living {
+        id: Option<Uuid>,
+        name: Option<String>,
+        cluster: String,
+        cluster_id: Uuid,
+        client: Option<String>,
+        #[serde(default)]
+        founded_by_seeds: bool,
+    },
 }
 
 impl Standing {

@@ -269,7 +269,8 @@ impl View<'_> {
         let (own_seed, clients) =
             (self.found_at().map(|at| self.seed(at)), self.answers().filter_map(client).collect());
         let obstacle = self.check_newcomer(cluster_id).err().map(|wait| wait.to_string());
-        Step::End(Outcome::Outsider(Outsider { cluster_id, own_seed, clients, reason, obstacle }))
+        let founded_by_seeds = self.answers().any(|(_, standing)| matches!(standing, Standing::Living { cluster_id: theirs, founded_by_seeds: true, .. } if *theirs == cluster_id));
+        Step::End(Outcome::Outsider(Outsider { cluster_id, founded_by_seeds, own_seed, clients, reason, obstacle }))
     }
 
     fn copied(&self, state: &State) -> BirthError {

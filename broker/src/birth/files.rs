@@ -46,16 +46,26 @@ pub(super) enum Stage {
     /// All replicas were created and may have voted, so none is ever created again.
     Born(Record),
     /// The node has entered an existing cluster.
-    Enrolled { cluster: String, cluster_id: Uuid },
+    Enrolled {
+        cluster: String,
+        cluster_id: Uuid,
+        #[serde(default)]
+        founded_by_seeds: bool,
+    },
 }
 
 impl Stage {
+    /// Whether the folder is a member of a cluster that seeds have founded.
+    pub(super) fn is_founded_by_seeds(&self) -> bool {
+        matches!(self, Stage::Born(_) | Stage::Enrolled { founded_by_seeds: true, .. })
+    }
+
     /// Returns the name and the id of the cluster to which the folder is bound permanently.
     pub(super) fn cluster(&self) -> Option<(&str, Uuid)> {
         match self {
             Stage::Promised | Stage::Accepted(_) => None,
             Stage::Decided(record) | Stage::Born(record) => Some((&record.terms.cluster, record.cluster_id())),
-            Stage::Enrolled { cluster, cluster_id } => Some((cluster, *cluster_id)),
+            Stage::Enrolled { cluster, cluster_id, .. } => Some((cluster, *cluster_id)),
         }
     }
 

@@ -34,6 +34,6 @@ mod wait;
 
 pub use error::BirthError;
 pub use record::{ClientAddress, FoundedGroup, Record, Terms};
-pub(crate) use run::answers_of_running_node;
+pub(crate) use run::{answers_of_running_node, is_founded_by_seeds};
 pub use run::{enrol, found, marked_cluster, peek};
 pub use settings::{Home, Outcome, Outsider, Settings};

@@ -71,8 +71,13 @@ pub async fn found(
 ///
 /// # Errors
 /// A file cannot be written, or the folder belongs to another cluster.
-pub fn enrol(home: &Home, cluster: &str, cluster_id: Uuid) -> Result<(), BirthError> {
-    seed::enrol(&OsFs, home, cluster, cluster_id, Uuid::new_v4())
+pub fn enrol(home: &Home, cluster: &str, cluster_id: Uuid, founded_by_seeds: bool) -> Result<(), BirthError> {
+    seed::enrol(&OsFs, home, cluster, cluster_id, founded_by_seeds)
+}
+
+/// Whether the data folder is a member of a cluster that seeds have founded.
+pub(crate) fn is_founded_by_seeds(data_dir: &Path) -> bool {
+    StateFile::birth(data_dir).read(&OsFs).ok().flatten().is_some_and(|state| state.stage.is_founded_by_seeds())
 }
 
 /// Returns [`Outcome::Founder`] or [`Outcome::Member`] if the data folder belongs to a member. Does
@@ -99,13 +104,13 @@ pub fn marked_cluster(mark_file: &Path) -> Result<Option<Uuid>, BirthError> {
 
 /// Returns the service with which a running node tells the seeds that its cluster lives.
 pub(crate) fn answers_of_running_node(config: &BrokerConfig, secret: Option<&Secret>) -> SideProtocol {
-    // The id and the name only help other nodes to recognise a mistake of their own. A config that
-    // lists its groups must start without a readable birth file.
+    // A config that lists its groups must start without a readable birth file.
     let state = StateFile::birth(&config.data_dir).read(&OsFs).ok().flatten();
+    let founded_by_seeds = state.as_ref().is_some_and(|state| state.stage.is_founded_by_seeds());
     let (id, name) = state.map(|state| (state.id, state.name)).unzip();
     let client = config.groups.first().map(|group| group.advertised());
     let (cluster, cluster_id) = (config.cluster.clone(), config.cluster_id);
-    let standing = Standing::Living { id, name, cluster, cluster_id, client };
+    let standing = Standing::Living { id, name, cluster, cluster_id, client, founded_by_seeds };
     let (answer, key) = (Arc::new(Answer { run: Uuid::new_v4(), standing }), Key::new(secret));
     SideProtocol::new(QUESTION_MAGIC[0], move |stream| {
         let (answer, key) = (Arc::clone(&answer), key.clone());

@@ -110,8 +110,14 @@ impl Seed {
                 Stage::Accepted(record) | Stage::Decided(record) => willing(*id, Some(record)),
                 Stage::Born(_) | Stage::Enrolled { .. } => {
                     let (cluster, cluster_id) = stage.cluster().expect("a member has a cluster");
-                    let name = Some(self.settings.home.name.clone());
-                    Standing::Living { id: Some(*id), name, cluster: cluster.to_owned(), cluster_id, client: None }
+                    Standing::Living {
+                        id: Some(*id),
+                        name: Some(self.settings.home.name.clone()),
+                        cluster: cluster.to_owned(),
+                        cluster_id,
+                        client: None,
+                        founded_by_seeds: stage.is_founded_by_seeds(),
+                    }
                 }
             },
         };
@@ -220,7 +226,13 @@ impl Seed {
 }
 
 /// Records that the data folder has entered an existing cluster: see [`super::enrol`].
-pub(super) fn enrol(fs: &dyn Fs, home: &Home, cluster: &str, cluster_id: Uuid, new_id: Uuid) -> Result<(), BirthError> {
+pub(super) fn enrol(
+    fs: &dyn Fs,
+    home: &Home,
+    cluster: &str,
+    cluster_id: Uuid,
+    founded_by_seeds: bool,
+) -> Result<(), BirthError> {
     let (birth, mark) = (StateFile::birth(&home.data_dir), StateFile::mark(&home.mark_file));
     let cluster_of = |state: &State| state.stage.cluster().map(|(_, id)| id);
     match birth.read(fs)?.as_ref().and_then(cluster_of) {
@@ -230,9 +242,9 @@ pub(super) fn enrol(fs: &dyn Fs, home: &Home, cluster: &str, cluster_id: Uuid, n
     }
     // The folder inherits the id of the lost disk. If that disk was only mounted late, it still
     // matches the mark.
-    let id = mark.read(fs)?.filter(|old| cluster_of(old) == Some(cluster_id)).map_or(new_id, |old| old.id);
-    let state =
-        State { id, name: home.name.clone(), stage: Stage::Enrolled { cluster: cluster.to_owned(), cluster_id } };
+    let id = mark.read(fs)?.filter(|old| cluster_of(old) == Some(cluster_id)).map_or_else(Uuid::new_v4, |old| old.id);
+    let stage = Stage::Enrolled { cluster: cluster.to_owned(), cluster_id, founded_by_seeds };
+    let state = State { id, name: home.name.clone(), stage };
     for file in [mark, birth] {
         file.prepare(fs)?;
         file.write(fs, &state)?;

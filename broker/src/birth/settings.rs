@@ -60,6 +60,8 @@ pub enum Outcome {
 pub struct Outsider {
     /// Id of the running cluster.
     pub cluster_id: Uuid,
+    /// Whether seeds have founded the running cluster.
+    pub founded_by_seeds: bool,
     /// The entry of `seeds` that leads to this node, if there is one.
     pub own_seed: Option<String>,
     /// One client address of each running seed.

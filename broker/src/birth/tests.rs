@@ -43,6 +43,12 @@ fn willing(record: &Record, at: usize) -> Answer {
     Answer { run: Uuid::from_u128(100 + at as u128), standing }
 }
 
+/// Returns the standing of a member of the cluster with the nil id.
+fn living(name: &str, id: Uuid) -> Standing {
+    let (name, cluster) = (Some(name.to_owned()), "prod".to_owned());
+    Standing::Living { id: Some(id), name, cluster, cluster_id: Uuid::nil(), client: None, founded_by_seeds: true }
+}
+
 /// Returns the settings of the first seed.
 fn settings(record: &Record) -> Settings {
     Settings {
@@ -86,8 +92,7 @@ fn a_wrong_clock_or_a_taken_name_keeps_a_node_from_joining() {
     let settings = settings(&record(&["a:1", "b:1"]));
     let obstacle = |seeds: [(&str, i64); 2]| {
         let round = seeds.map(|(name, ahead_hours)| {
-            let (name, cluster) = (Some(name.to_owned()), "prod".to_owned());
-            let standing = Standing::Living { id: None, name, cluster, cluster_id: Uuid::nil(), client: None };
+            let standing = living(name, Uuid::new_v4());
             Ok(Heard { answer: Answer { run: Uuid::new_v4(), standing }, clock_ahead_ms: ahead_hours * 3_600_000 })
         });
         let state = State { id: Uuid::from_u128(1), name: "mq-1".into(), stage: Stage::Promised };
@@ -110,11 +115,11 @@ fn a_wrong_clock_or_a_taken_name_keeps_a_node_from_joining() {
 #[test]
 fn a_clone_of_an_enrolled_node_is_refused() {
     let settings = settings(&record(&["a:1"]));
-    let (id, cluster_id, own_run) = (Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3));
-    let state = State { id, name: "mq-1".into(), stage: Stage::Enrolled { cluster: "prod".into(), cluster_id } };
-    let memory = Memory::Kept { state, is_marked: true };
+    let (id, cluster_id, own_run) = (Uuid::from_u128(1), Uuid::nil(), Uuid::from_u128(3));
+    let stage = Stage::Enrolled { cluster: "prod".into(), cluster_id, founded_by_seeds: true };
+    let memory = Memory::Kept { state: State { id, name: "mq-1".into(), stage }, is_marked: true };
     let step_if_answered_by = |run: Uuid| {
-        let standing = Standing::Living { id: Some(id), name: None, cluster: "prod".into(), cluster_id, client: None };
+        let standing = living("mq-1", id);
         let round = [Ok(Heard { answer: Answer { run, standing }, clock_ahead_ms: 0 })];
         let view = View { settings: &settings, run: own_run, round: &round };
         view.decide(&memory)

@@ -8,8 +8,8 @@ use super::record::{Promise, Record};
 use super::settings::Settings;
 use super::wait::Wait;
 
-/// Maximum difference between the clocks of two new members. A cluster stamps its first messages and
-/// timers with these clocks, and cannot take a time back.
+/// Maximum difference between the clocks of two new members. A cluster stamps its first messages
+/// and timers with these clocks, and cannot take a time back.
 const CLOCK_SPREAD_MAX_MS: u64 = 5 * 60_000;
 
 /// One node's view after a round.

@@ -91,6 +91,9 @@ pub(crate) struct Invitation {
     pub(crate) broker_name: String,
     highest_raft_id: u64,
     pub(crate) members: Vec<ReportedMember>,
+    /// The Raft ids of the members without a vote.
+    #[serde(default)]
+    pub(crate) learners: Vec<u64>,
     /// The Raft address of the preferred leader. Older releases do not report it.
     pub(crate) preferred_peer: Option<String>,
     birth: Birth,

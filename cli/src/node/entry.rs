@@ -86,7 +86,8 @@ impl Entry<'_> {
             // Refuse another node's folder before it can replace this node's mark.
             self.seeded.resolve(&identity)?;
             if birth::peek(data_dir)?.is_none() {
-                birth::enrol(&self.home, &identity.cluster, identity.cluster_id)?;
+                let founded_by_seeds = Plan::read(data_dir)?.is_some_and(|plan| plan.founded_by_seeds);
+                birth::enrol(&self.home, &identity.cluster, identity.cluster_id, founded_by_seeds)?;
             }
         }
         let (_running, stop) = watch::channel(false);
@@ -216,7 +217,7 @@ impl Entry<'_> {
 
     /// Writes a plan to join if the operator has permitted that. Returns the node's next sentence.
     async fn consider_joining(&self, outsider: &Outsider) -> Result<String> {
-        let Outsider { cluster_id, own_seed, clients, reason, obstacle } = outsider;
+        let Outsider { cluster_id, founded_by_seeds, own_seed, clients, reason, obstacle } = outsider;
         let (data_dir, reason) = (&self.home.data_dir, reason.trim_end_matches('.'));
         let survey = async {
             if let Some(obstacle) = obstacle {
@@ -231,7 +232,7 @@ impl Entry<'_> {
         let survey = survey.await;
         let ordered = order::peek(data_dir)?;
         let plan_for = |order: &Order| match &survey {
-            Ok(survey) => survey.plan(order),
+            Ok(survey) => survey.plan(order, ordered.is_some(), *founded_by_seeds),
             Err(error) => bail!("{error:#}"),
         };
         let plan = ordered.clone().or(self.seeded.join.map(Order::Word)).map(|order| plan_for(&order));

@@ -44,6 +44,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) cluster_id: Uuid,
+    #[serde(default)]
+    pub(super) founded_by_seeds: bool,
     /// The Raft address of this node.
     pub(super) raft: String,
     /// The Raft address of the node that leaves.

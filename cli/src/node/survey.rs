@@ -82,6 +82,14 @@ impl Survey {
         self.members().map(|member| canonical(&member.peer)).collect()
     }
 
+    /// Returns the names of the groups in which a member at the address `node` votes.
+    fn votes_of(&self, node: &str) -> BTreeSet<&str> {
+        let votes = |group: &Invitation| {
+            group.members.iter().any(|it| canonical(&it.peer) == node && !group.learners.contains(&it.raft_id))
+        };
+        self.groups.iter().filter(|(_, group)| votes(group)).map(|(name, _)| name.as_str()).collect()
+    }
+
     fn token(&self, node: &str) -> JoinWord {
         let there = self.members().filter(|member| canonical(&member.peer) == node);
         JoinWord::Replace(fingerprint(there.map(|member| member.replica)))
@@ -90,6 +98,14 @@ impl Survey {
     /// Says how the empty node can join.
     pub(super) fn advice(&self) -> String {
         let nodes = self.nodes();
+        let is_learner = |group: &Invitation| {
+            group.members.iter().any(|it| canonical(&it.peer) == self.own && group.learners.contains(&it.raft_id))
+        };
+        if self.groups.values().any(is_learner) {
+            return "An earlier join at this address has not finished. If its data is lost for good, run \
+                    `ledgermq admin join HOW -c CONFIG` beside this node, with the HOW of that join"
+                .to_owned();
+        }
         if nodes.contains(&self.own) {
             return format!(
                 "If the data is lost for good, run `ledgermq admin join replace -c CONFIG` beside this node, or \
@@ -106,7 +122,7 @@ impl Survey {
     }
 
     /// Returns the Raft address of the node that `order` replaces, if it replaces one.
-    fn lost_node(&self, order: &Order) -> Result<Option<String>> {
+    fn lost_node(&self, order: &Order, is_command: bool) -> Result<Option<String>> {
         let (nodes, own) = (self.nodes(), &self.own);
         let lost = match order {
             Order::Word(JoinWord::Add) => None,
@@ -124,17 +140,26 @@ impl Survey {
             let known = Vec::from_iter(nodes.iter().map(String::as_str)).join(", ");
             ensure!(nodes.contains(lost), "no member has the Raft address {lost}: the members are at {known}");
         }
+        // A command may repeat a join that has lost its disk, unless that costs a group a further
+        // voter. A config key may not, because the disk of that join may only be late.
+        let own_votes = self.votes_of(own);
+        let repeats = lost.as_ref().map_or(own_votes.is_empty(), |lost| own_votes.is_disjoint(&self.votes_of(lost)));
         ensure!(
-            !nodes.contains(own) || lost.as_ref() == Some(own),
+            !nodes.contains(own) || lost.as_ref() == Some(own) || (is_command && repeats),
             "a member has this node's address {own}, so this node can only replace that member"
         );
         Ok(lost)
     }
 
     /// Draws new replicas for `order`: one for each group, or for each group of the lost node.
-    pub(super) fn plan(&self, order: &Order) -> Result<Plan> {
-        let lost = self.lost_node(order)?;
-        let is_lost = |member: &&ReportedMember| Some(canonical(&member.peer)) == lost;
+    /// Members at this node's own address leave in any case. `is_command` is false for the config
+    /// key `join`.
+    pub(super) fn plan(&self, order: &Order, is_command: bool, founded_by_seeds: bool) -> Result<Plan> {
+        let lost = self.lost_node(order, is_command)?;
+        let is_lost = |member: &&ReportedMember| {
+            let node = canonical(&member.peer);
+            node == self.own || Some(node) == lost
+        };
         let groups = self.groups.values().filter(|group| lost.is_none() || group.members.iter().any(|it| is_lost(&it)));
         let groups: Vec<&Invitation> = groups.collect();
         let names: Vec<&str> = groups.iter().map(|group| group.broker_name.as_str()).collect();
@@ -154,7 +179,13 @@ impl Survey {
             }
         });
         let cluster_id = groups.first().context("the cluster has no group")?.cluster().0;
-        Ok(Plan { cluster_id, raft: self.own.clone(), replaces: lost.clone(), replicas: replicas.collect() })
+        Ok(Plan {
+            cluster_id,
+            founded_by_seeds,
+            raft: self.own.clone(),
+            replaces: lost.clone(),
+            replicas: replicas.collect(),
+        })
     }
 }
 
@@ -179,7 +210,7 @@ mod tests {
     }
 
     fn replaced(survey: &Survey, order: Order) -> Result<Vec<u64>, String> {
-        survey.plan(&order).map(|plan| plan.replicas[0].replaces.clone()).map_err(|error| error.to_string())
+        survey.plan(&order, true, true).map(|plan| plan.replicas[0].replaces.clone()).map_err(|error| error.to_string())
     }
 
     /// A `join` that is left in a config must not replace a member whose disk is only late.
@@ -194,6 +225,19 @@ mod tests {
         assert!(replaced(&lost, Order::ReplaceAt("a:10912".to_owned())).unwrap_err().contains("only replace"));
         let late = survey("c", Uuid::from_u128(4 << 100));
         assert!(replaced(&late, Order::Word(token)).unwrap_err().contains("has been used"));
+    }
+
+    /// A node that has lost its disk during a join must be able to repeat that join.
+    #[test]
+    fn a_command_repeats_an_unfinished_join() {
+        let mut wiped = survey("d", Uuid::from_u128(3 << 100));
+        let group = wiped.groups.get_mut("broker-a").unwrap();
+        let learner = ReportedMember { raft_id: 4, peer: "d:10912".to_owned(), ..group.members[0].clone() };
+        (group.members, group.learners) = ([&group.members[..], &[learner]].concat(), vec![4]);
+        assert!(wiped.advice().contains("has not finished"));
+        assert_eq!(replaced(&wiped, Order::Word(JoinWord::Add)), Ok(vec![4]));
+        assert_eq!(replaced(&wiped, Order::ReplaceAt("c:10912".to_owned())), Ok(vec![3, 4]));
+        assert!(wiped.plan(&Order::Word(JoinWord::Add), false, true).is_err(), "the disk may only be late");
     }
 
     #[test]

@@ -79,13 +79,25 @@ fn nodes_that_join_at_once_get_their_own_raft_ids() -> Result<()> {
 
     // A node at a new address takes the place of a dead one.
     site.kill(3)?;
-    site.configure(6, &[1, 2, 3], "advertise = '127.0.0.1'")?;
+    // No leader reaches this node's Raft address, so its first join cannot finish.
+    let unreachable = format!("raft_advertise = '{}'\nraft_listen = '{}'", site.raft(6), site.raft(7));
+    site.configure(6, &[1, 2, 3], &unreachable)?;
     site.start(6)?;
     site.await_waiting(6, &format!("the silent node {}", site.raft(3)))?;
     assert!(site.fail(&["admin", "join", "replace", "-c", &site.config(6)])?.contains("no member has"));
     assert!(site.fail(&["admin", "join", "add", "-c", &site.config(1)])?.contains("in a cluster already"));
-    let joined = site.run(&["admin", "join", &format!("replace:{}", site.raft(3)), "-c", &site.config(6)])?;
-    assert!(joined.contains("broker-a (Raft id 6)"), "{joined}");
-    site.await_leaders("voters", json!([[1, 2, 4, 5, 6]]))?;
+    let (how, config) = (format!("replace:{}", site.raft(3)), site.config(6));
+    assert!(site.fail(&["admin", "join", &how, "-c", &config, "--timeout", "0"])?.contains("goes on joining"));
+    site.await_leaders("learners", json!([[6]]))?;
+    site.lose_disk(6)?;
+    site.configure(6, &[1, 2, 3], "advertise = '127.0.0.1'")?;
+    site.start(6)?;
+    site.await_waiting(6, "has not finished")?;
+    let joined = site.run(&["admin", "join", &how, "-c", &config])?;
+    assert!(joined.contains("broker-a (Raft id 7)"), "{joined}");
+    site.await_leaders("voters", json!([[1, 2, 4, 5, 7]]))?;
+    site.await_leaders("learners", json!([[]]))?;
+    let birth = std::fs::read_to_string(site.path(6, "data/birth"))?;
+    assert!(birth.contains(r#""founded_by_seeds":true"#), "the node would not claim its cluster's names: {birth}");
     site.await_stored(&["acknowledged"])
 }

@@ -3,14 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use ledgermq_tests::alone::{self, Alone};
-use ledgermq_tests::cluster::{PATIENCE, await_that, claim_ports, signal};
+use ledgermq_tests::cluster::{PATIENCE, await_that, claim_ports, http_get, signal};
 use ledgermq_tests::program;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -181,12 +179,15 @@ impl Site {
         Ok(page)
     }
 
+    /// Waits until the name server lists these groups at the same time.
+    pub(super) fn await_listed(&self, groups: &[&str]) -> Result<()> {
+        let lists_all = |page: String| groups.iter().all(|group| page.contains(&format!("broker_name=\"{group}\"")));
+        let is_listed = || Ok(http_get(&self.address(71), "/metrics").is_ok_and(lists_all));
+        await_that(&format!("the name server lists {groups:?}"), PATIENCE, is_listed).map(drop)
+    }
+
     fn page(&self, machine: u16, path: &str) -> Result<String> {
-        let (mut stream, mut page) = (TcpStream::connect(self.http(machine))?, String::new());
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes())?;
-        stream.read_to_string(&mut page)?;
-        Ok(page)
+        http_get(&self.http(machine), path)
     }
 
     /// Returns a command of the program that acts as the first user.

@@ -244,9 +244,9 @@ async fn empty_nodes_beside_a_living_one_found_nothing() {
     }
 
     let home = &machines.settings[1].home;
-    birth::enrol(home, &record.terms.cluster, record.cluster_id()).unwrap();
+    birth::enrol(home, &record.terms.cluster, record.cluster_id(), true).unwrap();
     assert_eq!(machines.begin(1).end().await.unwrap(), Outcome::Member { cluster_id: record.cluster_id() });
-    assert!(matches!(birth::enrol(home, "other", uuid::Uuid::new_v4()), Err(BirthError::Taken { .. })));
+    assert!(matches!(birth::enrol(home, "other", uuid::Uuid::new_v4(), true), Err(BirthError::Taken { .. })));
     living.stop().await.unwrap();
     machines.empty_folder(1);
     machines.begin(1).says("holds no data, but the mark").await;
