@@ -1,8 +1,8 @@
 # The LedgerMQ image holds the program, its libraries, and folders for volumes. It has no shell and
 # no packages, and does not run as root.
 #
-# `docker compose up` builds the image, and needs BuildKit. The first build compiles RocksDB, which
-# takes about ten minutes on two cores. Later builds reuse the unchanged parts.
+# `docker compose up` builds the image, and needs BuildKit. The first build takes about 25 minutes
+# on two cores. Later builds reuse the unchanged parts.
 
 FROM scratch AS runtime
 USER 65532:65532
