@@ -53,7 +53,7 @@ use self::group_use::record_uses;
 use self::grpc::GrpcPorts;
 use self::health::Health;
 use self::layer::{OpenState, set_up};
-use self::leading::{give_back, step_aside, step_aside_if_locked_out};
+use self::leading::{give_back, step_aside, step_aside_if_locked_out, step_aside_if_unlisted};
 use self::port::Port;
 use self::security::Security;
 use self::timers::run_timers;
@@ -332,6 +332,7 @@ impl BrokerNode {
             }
             timers.spawn(step_aside(Arc::clone(replica), Arc::clone(forwarder.links())));
             timers.spawn(step_aside_if_locked_out(Arc::clone(replica), Arc::clone(forwarder.links())));
+            timers.spawn(step_aside_if_unlisted(Arc::clone(replica), Arc::clone(forwarder.links())));
             timers.spawn(majority_room::watch(Arc::clone(replica), Arc::clone(forwarder.links())));
             timers.spawn(retention::retain(Arc::clone(replica), config.groups.len()));
             replica.identity().members.follow(&replica.log.handle.membership());

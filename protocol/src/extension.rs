@@ -233,6 +233,9 @@ pub mod field {
     /// In a registration: "true" if it lists only the changed topics. Other topics stay as they
     /// are.
     pub const PARTIAL: &str = "ledgermq_partial";
+    /// In the response to [`super::code::LEDGER_MAY_LEAD`]: "true" if a name server lists the
+    /// member, otherwise "false". Older releases omit the field.
+    pub const LISTED: &str = "ledgermq_listed";
     /// In the response to [`super::code::LEDGER_ROOM`]: the number of bytes that retention should
     /// free on the responding member's disk, in decimal.
     pub const MISSING_BYTES: &str = "ledgermq_missing_bytes";

@@ -1,5 +1,6 @@
 //! LEDGER_MAY_LEAD: a leader asks whether this member would take the leadership over.
 
+use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
@@ -21,6 +22,8 @@ pub fn may_lead(replica: &Replica, _: &RemotingCommand, responder: Responder) {
     if let Some(reason) = lockout(&replica.guard) {
         return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, reason);
     }
-    let answer = responder.command(ResponseCode::SUCCESS);
+    // An unlisted member does not refuse, because all name servers may be down.
+    let mut answer = responder.command(ResponseCode::SUCCESS);
+    answer.ext.insert_display(field::LISTED, replica.listings.is_listed());
     responder.send(answer);
 }

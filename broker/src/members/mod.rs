@@ -77,10 +77,20 @@ impl MemberLinks {
 
     /// Asks a member whether it would accept the leadership.
     pub async fn may_lead(&self, member: RaftId) -> bool {
-        let Some(link) = self.link(member) else { return false };
-        let question = RemotingCommand::request(code::LEDGER_MAY_LEAD, 0);
-        let answer = tokio::time::timeout(QUESTION_TIMEOUT, link.ask(question)).await;
-        matches!(answer, Ok(Ok(answer)) if answer.code == ResponseCode::SUCCESS)
+        self.offer_to_lead(member).await.is_some()
+    }
+
+    /// Asks a member whether a name server lists it. Returns `None` if the member would not accept
+    /// the leadership, or runs an older release.
+    pub(crate) async fn is_listed(&self, member: RaftId) -> Option<bool> {
+        self.offer_to_lead(member).await?.ext.get(field::LISTED)?.parse().ok()
+    }
+
+    /// Returns a member's response, if the member would accept the leadership.
+    async fn offer_to_lead(&self, member: RaftId) -> Option<RemotingCommand> {
+        let (link, question) = (self.link(member)?, RemotingCommand::request(code::LEDGER_MAY_LEAD, 0));
+        let answer = tokio::time::timeout(QUESTION_TIMEOUT, link.ask(question)).await.ok()?.ok()?;
+        (answer.code == ResponseCode::SUCCESS).then_some(answer)
     }
 
     /// Requests the disk space status of all `members` except this replica. Members that do not

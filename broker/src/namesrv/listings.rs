@@ -28,6 +28,12 @@ impl Listings {
         });
     }
 
+    /// Whether clients can find this replica: false if the last report to every name server failed.
+    pub(crate) fn is_listed(&self) -> bool {
+        let all = self.0.borrow();
+        all.is_empty() || all.values().any(Option::is_some)
+    }
+
     /// Waits at most [`WAIT_MAX`] until all reachable name servers have this version of the topic
     /// table or a later one.
     pub(crate) async fn reach(&self, version: u64) {

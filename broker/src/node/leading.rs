@@ -14,8 +14,8 @@ use crate::members::hand_over::{hand_over_to, hand_over_to_any};
 use crate::replica::Replica;
 use crate::server::forward::Forwarder;
 
-/// Interval at which a leader checks two things: whether the preferred leader is healthy enough to
-/// take over, and whether this node can still authenticate users.
+/// Interval at which a leader checks whether the preferred leader is healthy enough to take over,
+/// and whether clients can still find this node and sign in.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of consecutive checks that must find the preferred leader healthy, so that a flapping
@@ -42,6 +42,10 @@ const DEAD_DISK_CHECKS: u32 = 40;
 /// Number of periodic self-checks that a leader with a full disk waits between two attempts to hand
 /// its leadership to a member with free space.
 const FULL_DISK_RETRY_CHECKS: u32 = 10;
+
+/// Number of consecutive checks that must find another voter listed, and the leader not. After a
+/// name server's outage, a leader may register up to 4 s later than its followers.
+const UNLISTED_CHECKS: u32 = 5;
 
 /// Maximum number of entries by which the preferred leader may lag and still count as healthy.
 const LAG_MAX: u64 = 1_000;
@@ -85,6 +89,9 @@ pub(super) async fn give_back(replica: Arc<Replica>, links: Arc<MemberLinks>, pr
             continue;
         }
         well = 0;
+        if replica.listings.is_listed() && links.is_listed(preferred).await == Some(false) {
+            continue;
+        }
         let handed_over = hand_over_to(&replica, &links, preferred, "the member is the preferred leader").await;
         if !handed_over {
             rest = BACKOFF_CHECKS;
@@ -161,6 +168,30 @@ pub(super) async fn step_aside_if_locked_out(replica: Arc<Replica>, links: Arc<M
             && let Some(reason) = lockout(&replica.guard)
         {
             hand_over_to_any(&replica, &links, reason).await;
+        }
+    }
+}
+
+/// Hands the leadership over while the name servers list another voter, and not this replica.
+/// RocketMQ's producers send only to a listed leader. Runs until the task is aborted.
+pub(super) async fn step_aside_if_unlisted(replica: Arc<Replica>, links: Arc<MemberLinks>) {
+    let mut looks = 0;
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let mut successor = None;
+        if replica.serves() && !replica.listings.is_listed() {
+            let own = replica.identity().raft_id;
+            for voter in replica.log.handle.membership().voters.iter().copied().filter(|voter| *voter != own) {
+                if links.is_listed(voter).await == Some(true) {
+                    successor = Some(voter);
+                    break;
+                }
+            }
+        }
+        looks = if successor.is_some() { looks + 1 } else { 0 };
+        if let Some(successor) = successor.filter(|_| looks >= UNLISTED_CHECKS) {
+            looks = 0;
+            hand_over_to(&replica, &links, successor, "no name server lists this replica").await;
         }
     }
 }
