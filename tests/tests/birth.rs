@@ -71,6 +71,26 @@ fn the_birth_waits_for_a_late_seed_and_survives_kills() -> Result<()> {
     site.await_stored(&["born"])
 }
 
+/// RocketMQ's producers send only to a leader that a name server lists.
+#[test]
+fn a_node_that_no_name_server_lists_does_not_lead() -> Result<()> {
+    let mut site = Site::founded(ONE_GROUP)?;
+    site.kill(1)?;
+    // Machine 9 does not exist, so its ports refuse connections.
+    site.configure(1, &[1, 2, 3], &format!("{ONE_GROUP}\nnamesrv = ['{}']", site.http(9)))?;
+    site.start(1)?;
+    // Without a name server, all members are equal, and the preferred leader takes over.
+    site.kill(NAMESRV)?;
+    site.await_log(1, "the leader is ready to serve")?;
+    site.start_namesrv(Some(1))?;
+    site.await_log(1, "handed_over=true")?;
+    assert!(site.log(1).contains("no name server lists this replica"));
+    site.run(&["admin", "health", "--wait", "1m"])?;
+    let words = site.fail(&["admin", "health", "--all-members"])?;
+    assert!(words.contains(&format!("no name server lists the member at {}", site.client(1, 0))), "{words}");
+    site.send("found")
+}
+
 /// Creates a cluster `prod` without seeds, with one group on these machines, and starts its nodes.
 fn start_listed(site: &mut Site, group: &str, machines: &[u16]) -> Result<()> {
     let birth = format!("{group}.json");

@@ -56,8 +56,8 @@ impl Findings {
             return Err(denial.clone());
         }
         checkup.find_unheard(&mut groups).await;
-        groups.iter().for_each(|group| findings.judge_routes(group, &views));
         findings.judge(&groups, needs_all);
+        groups.iter().for_each(|group| findings.judge_routes(group, &views, needs_all));
         findings.warnings.extend(reported_problems(checkup, &groups).await);
         Ok(findings)
     }
@@ -66,7 +66,7 @@ impl Findings {
     ///
     /// A member counts as listed under any broker id, because a change of leader takes a moment to
     /// reach the name servers.
-    fn judge_routes(&mut self, group: &Group, views: &BTreeMap<String, BTreeMap<String, BrokerData>>) {
+    fn judge_routes(&mut self, group: &Group, views: &BTreeMap<String, BTreeMap<String, BrokerData>>, needs_all: bool) {
         let (name, mut routes) = (&group.name, Vec::new());
         for (namesrv, view) in views {
             match view.get(name) {
@@ -79,8 +79,12 @@ impl Findings {
             let lacking = routes.iter().filter(|(_, route)| !route.broker_addrs.values().any(|it| it == address));
             let lacking: Vec<&str> = lacking.map(|(namesrv, _)| *namesrv).collect();
             let mend = "that node's log says why it cannot register";
-            if lacking.len() == routes.len() && group.leader().is_some_and(|leader| leader.address == *address) {
-                self.errors.push(format!("{name}: no name server lists the leader at {address}: {mend}"));
+            if lacking.len() == routes.len() {
+                let leads = group.leader().is_some_and(|leader| leader.address == *address);
+                let role = if leads { "leader" } else { "member" };
+                let problem = format!("{name}: no name server lists the {role} at {address}: {mend}");
+                if leads || needs_all { &mut self.errors } else { &mut self.warnings }.push(problem);
+                self.has_all_members = false;
             } else if !lacking.is_empty() {
                 let namesrvs = lacking.join(" and ");
                 self.warnings.push(format!("{name}: the member at {address} is not listed by {namesrvs}: {mend}"));
@@ -150,6 +154,9 @@ impl Findings {
                 "{name} has only one voter, so its messages depend on one node: make its learners voters with \
                  `admin raft promote`"
             ));
+        } else if voters == 1 && status["highestRaftId"].as_u64() > Some(1) {
+            self.warnings
+                .push(format!("{name} has only one voter left, so its messages depend on one node: add nodes"));
         } else if voters > 1 && sound <= needed {
             self.warnings.push(format!(
                 "{name} has no voter to spare: {sound} of {voters} are sound, and {needed} are needed; stop no node \
@@ -274,7 +281,8 @@ mod tests {
                 [("a".to_owned(), BrokerData { broker_addrs, ..BrokerData::default() })].into()
             };
             let mut findings = Findings::default();
-            findings.judge_routes(&group, &["s1", "s2"].map(str::to_owned).into_iter().zip(listed.map(view)).collect());
+            let views = ["s1", "s2"].map(str::to_owned).into_iter().zip(listed.map(view)).collect();
+            findings.judge_routes(&group, &views, false);
             (findings.errors.join("|"), findings.warnings.join("|"))
         };
         assert_eq!(judged([&["n:1", "n:2"], &["n:2", "n:1"]]), (String::new(), String::new()));
@@ -299,6 +307,8 @@ mod tests {
         assert_eq!((&*errors, &*warnings), ("", "a: member 1 at n:1 lacks disk space: 5 MiB"));
         let (errors, ..) = judged(json!({"role": "leader", "leader": 1, "sendsRefused": "no room"}));
         assert_eq!(errors, "a accepts no messages: no room");
+        let (_, warnings, _) = judged(json!({"role": "leader", "leader": 1, "voters": [1], "highestRaftId": 3}));
+        assert!(warnings.starts_with("a has only one voter left"), "{warnings}");
         for (voters, learners, warning) in [
             (vec![1], vec![2], "a has only one voter"),
             (vec![1], vec![], ""),
