@@ -29,7 +29,7 @@ tests:
       - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
         values: 1x11 stale
       - series: up{job="ledgermq-namesrv", cluster="c", instance="s1"}
-        values: 1x1500
+        values: 1x800
     alert_rule_test:
       - { eval_time: 70s, alertname: LedgerMQGroupHasNoLeader }
       - eval_time: 75s
@@ -40,7 +40,7 @@ tests:
               summary: "a has no leader, and accepts no messages."
               runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
       - { eval_time: 115s, alertname: LedgerMQClusterDown }
-      - eval_time: 2h
+      - eval_time: 63m
         alertname: LedgerMQClusterDown
         exp_alerts:
           - exp_labels: { severity: critical, cluster: c }
@@ -442,6 +442,33 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: s1 }
             exp_annotations:
               summary: "The name server s1 lacks a leader, although each group has one."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
+  - name: An unlisted follower is a warning, and the loss of all name servers is critical
+    interval: 5s
+    input_series:
+      - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 1x40
+      - series: ledgermq_listed{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 1x19 0x20
+      - series: ledgermq_listed{job="ledgermq", cluster="c", instance="n2", broker_name="a"}
+        values: 0x40
+    alert_rule_test:
+      - eval_time: 60s
+        alertname: LedgerMQNodeUnlisted
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n2 }
+            exp_annotations:
+              summary: "n2 cannot register at any name server."
+              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+      - { eval_time: 160s, alertname: LedgerMQNodeUnlisted }
+      - { eval_time: 155s, alertname: LedgerMQLeaderUnlisted }
+      - eval_time: 160s
+        alertname: LedgerMQLeaderUnlisted
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "No name server lists the leader of a, so new clients cannot find it."
               runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
 
   - name: The lags of all Raft groups add up

@@ -226,6 +226,22 @@ groups:
           summary: "The name server {{ $labels.instance }} does not answer."
           runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
 
+      - alert: LedgerMQLeaderUnlisted
+        expr: count by (cluster, broker_name) (ledgermq_listed == 0 and ledgermq_leads == 1)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No name server lists the leader of {{ $labels.broker_name }}, so new clients cannot find it."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
+      - alert: LedgerMQNodeUnlisted
+        expr: count by (cluster, instance) (ledgermq_listed == 0 and on (cluster, broker_name) ledgermq_listed == 1)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot register at any name server."
+          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+
       # A name server that has forgotten a whole group has no series for it, and lists too few.
       - alert: LedgerMQRouteMissing
         expr: |
