@@ -101,15 +101,17 @@ impl Survey {
         let is_learner = |group: &Invitation| {
             group.members.iter().any(|it| canonical(&it.peer) == self.own && group.learners.contains(&it.raft_id))
         };
-        if self.groups.values().any(is_learner) {
+        let is_unfinished = self.groups.values().any(is_learner);
+        if is_unfinished && self.votes_of(&self.own).is_empty() {
             return "An earlier join at this address has not finished. If its data is lost for good, run \
-                    `ledgermq admin join HOW -c CONFIG` beside this node, with the HOW of that join"
+                    `ledgermq admin join add -c CONFIG` beside this node, or `replace:HOST` as in that join"
                 .to_owned();
         }
         if nodes.contains(&self.own) {
+            let again = if is_unfinished { ". To repeat an unfinished `replace:HOST`, use that word" } else { "" };
             return format!(
                 "If the data is lost for good, run `ledgermq admin join replace -c CONFIG` beside this node, or \
-                 restart it with join = \"{}\" (variable LEDGERMQ_JOIN)",
+                 restart it with join = \"{}\" (variable LEDGERMQ_JOIN){again}",
                 self.token(&self.own)
             );
         }
@@ -238,6 +240,9 @@ mod tests {
         assert_eq!(replaced(&wiped, Order::Word(JoinWord::Add)), Ok(vec![4]));
         assert_eq!(replaced(&wiped, Order::ReplaceAt("c:10912".to_owned())), Ok(vec![3, 4]));
         assert!(wiped.plan(&Order::Word(JoinWord::Add), false, true).is_err(), "the disk may only be late");
+        wiped.own = canonical("c");
+        wiped.groups.get_mut("broker-a").unwrap().members[3].peer = canonical("c");
+        assert!(wiped.advice().contains(&wiped.token("c:10912").to_string()), "a token must stay available");
     }
 
     #[test]
