@@ -279,6 +279,8 @@ impl Reporter {
             }
             _ => {}
         }
+        let is_denied = matches!(&result, Err(NameServerError::Refused { code: ResponseCode::NO_PERMISSION, .. }));
+        self.replica.listings.note_access(namesrv, result.is_ok() || (self.link.is_some() && !is_denied));
         self.is_second = is_second || (self.is_second && result.is_err());
         self.well = Some(result.is_ok());
         if let Err(error) = result {

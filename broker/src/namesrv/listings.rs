@@ -1,43 +1,67 @@
 //! Tracks which version of a Raft group's topics each name server has. A topic creation responds
 //! only after waiting for the name servers, because its client may request the route next.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Maximum wait for the name servers. Clients time out after 3 s.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The version of the group's topic table that each name server has, by address. `None` means that
-/// the last report to it failed.
-pub(crate) struct Listings(watch::Sender<BTreeMap<String, Option<u64>>>);
+/// What a replica knows of its registration at each name server.
+pub(crate) struct Listings {
+    /// The version of the group's topic table that each name server has, by address. `None` means
+    /// that the last report to it failed.
+    versions: watch::Sender<BTreeMap<String, Option<u64>>>,
+    /// The name servers that this node cannot connect to, or that deny it access.
+    closed: Mutex<BTreeSet<String>>,
+}
 
 impl Listings {
     /// Creates the record of which topic table version each name server has. Initially none has
     /// received any.
     pub(crate) fn new(namesrvs: &[String]) -> Self {
-        Self(watch::Sender::new(namesrvs.iter().map(|namesrv| (namesrv.clone(), Some(0))).collect()))
+        let versions = namesrvs.iter().map(|namesrv| (namesrv.clone(), Some(0))).collect();
+        Self { versions: watch::Sender::new(versions), closed: Mutex::default() }
     }
 
     /// Records the version of the topic table that a name server acknowledged, or `None` after a
     /// failed registration.
     pub(crate) fn note(&self, namesrv: &str, version: Option<u64>) {
-        self.0.send_if_modified(|all| {
+        self.versions.send_if_modified(|all| {
             all.get_mut(namesrv).is_some_and(|listed| std::mem::replace(listed, version) != version)
         });
     }
 
     /// Whether clients can find this replica: false if the last report to every name server failed.
     pub(crate) fn is_listed(&self) -> bool {
-        let all = self.0.borrow();
+        let all = self.versions.borrow();
         all.is_empty() || all.values().any(Option::is_some)
+    }
+
+    /// Records whether this node can connect to a name server, and has access there.
+    pub(crate) fn note_access(&self, namesrv: &str, has_access: bool) {
+        let mut closed = self.closed.lock();
+        if has_access {
+            closed.remove(namesrv)
+        } else {
+            closed.insert(namesrv.to_owned())
+        };
+    }
+
+    /// Whether this node has access to no name server. Another leader would help only then: a name
+    /// server that refuses a leader's term or topics would refuse every leader.
+    pub(crate) fn is_shut_out(&self) -> bool {
+        let count = self.versions.borrow().len();
+        count > 0 && self.closed.lock().len() == count
     }
 
     /// Waits at most [`WAIT_MAX`] until all reachable name servers have this version of the topic
     /// table or a later one.
     pub(crate) async fn reach(&self, version: u64) {
-        let mut listings = self.0.subscribe();
+        let mut listings = self.versions.subscribe();
         let reached = listings.wait_for(|all| all.values().flatten().all(|listed| *listed >= version));
         // Ignore the timeout: the topic exists even if a name server is slow.
         let _ = tokio::time::timeout(WAIT_MAX, reached).await;

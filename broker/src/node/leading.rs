@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ledgermq_dledger::{Membership, RaftId, Role, Unfit};
+use ledgermq_dledger::{GroupStatus, Membership, PeerStatus, RaftId, Role, Unfit};
 
 use crate::access::lockout;
 use crate::config::MemberConfig;
 use crate::members::MemberLinks;
-use crate::members::hand_over::{hand_over_to, hand_over_to_any};
+use crate::members::hand_over::{hand_over_to, hand_over_to_any, hand_over_to_other};
 use crate::replica::Replica;
 use crate::server::forward::Forwarder;
 
@@ -47,10 +47,10 @@ const FULL_DISK_RETRY_CHECKS: u32 = 10;
 /// name server's outage, a leader may register up to 4 s later than its followers.
 const UNLISTED_CHECKS: u32 = 5;
 
-/// Maximum number of entries by which the preferred leader may lag and still count as healthy.
+/// Maximum number of entries by which a successor may lag and still count as healthy.
 const LAG_MAX: u64 = 1_000;
 
-/// Number of periodic checks of the preferred leader to skip after a failed hand-over to it.
+/// Number of periodic checks of a successor to skip after a failed hand-over.
 const BACKOFF_CHECKS: u32 = 30;
 
 /// Time without requests after which a draining node assumes that its clients use another address.
@@ -64,6 +64,11 @@ fn heir_of(member: &MemberConfig, now: &Membership) -> RaftId {
     let is_there = |id: &RaftId| now.members.get(id).is_some_and(|info| info.peer == member.raft);
     let heir = now.voters.iter().copied().find(is_there).filter(|_| !now.contains(member.raft_id));
     heir.unwrap_or(member.raft_id)
+}
+
+/// Whether a member's log and clock would let it take over at once, and keep the leadership.
+fn keeps_up(peer: &PeerStatus, leader: &GroupStatus) -> bool {
+    peer.matched + LAG_MAX >= leader.last.index && !peer.clock_off
 }
 
 /// Hands the leadership back to `preferred` once that member has been healthy for a while. Runs
@@ -83,7 +88,7 @@ pub(super) async fn give_back(replica: Arc<Replica>, links: Arc<MemberLinks>, pr
         let preferred = heir_of(&preferred, &status.membership);
         let peer = status.peers.iter().find(|peer| peer.raft_id == preferred);
         silent = if peer.is_some_and(|peer| peer.active) { 0 } else { silent + 1 };
-        let follows = peer.is_some_and(|peer| peer.matched + LAG_MAX >= status.last.index && !peer.clock_off);
+        let follows = peer.is_some_and(|peer| keeps_up(peer, &status));
         well = if follows && silent <= SILENT_CHECKS_MAX { well + 1 } else { 0 };
         if well < HEALTHY_CHECKS {
             continue;
@@ -172,26 +177,30 @@ pub(super) async fn step_aside_if_locked_out(replica: Arc<Replica>, links: Arc<M
     }
 }
 
-/// Hands the leadership over while the name servers list another voter, and not this replica.
-/// RocketMQ's producers send only to a listed leader. Runs until the task is aborted.
+/// Hands the leadership to a listed voter while this node has access to no name server. RocketMQ's
+/// producers send only to a listed leader. Runs until the task is aborted.
 pub(super) async fn step_aside_if_unlisted(replica: Arc<Replica>, links: Arc<MemberLinks>) {
     let mut looks = 0;
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        let mut successor = None;
-        if replica.serves() && !replica.listings.is_listed() {
-            let own = replica.identity().raft_id;
-            for voter in replica.log.handle.membership().voters.iter().copied().filter(|voter| *voter != own) {
-                if links.is_listed(voter).await == Some(true) {
-                    successor = Some(voter);
-                    break;
-                }
+        if !replica.serves() || !replica.listings.is_shut_out() {
+            looks = 0;
+            continue;
+        }
+        let Some(status) = replica.log.handle.status().await else { return };
+        let mut unsuited = Vec::new();
+        for peer in &status.peers {
+            let is_able = status.membership.voters.contains(&peer.raft_id) && peer.active && keeps_up(peer, &status);
+            if !is_able || links.is_listed(peer.raft_id).await != Some(true) {
+                unsuited.push(peer.raft_id);
             }
         }
-        looks = if successor.is_some() { looks + 1 } else { 0 };
-        if let Some(successor) = successor.filter(|_| looks >= UNLISTED_CHECKS) {
+        looks = if unsuited.len() < status.peers.len() { looks + 1 } else { 0 };
+        if looks >= UNLISTED_CHECKS {
             looks = 0;
-            hand_over_to(&replica, &links, successor, "no name server lists this replica").await;
+            if !hand_over_to_other(&replica, &links, &unsuited, "no name server lists this replica").await {
+                tokio::time::sleep(LOOK_INTERVAL * BACKOFF_CHECKS).await;
+            }
         }
     }
 }
