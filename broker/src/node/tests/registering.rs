@@ -244,15 +244,23 @@ async fn a_refused_plain_connection_is_not_used_again() {
     cluster.stop().await;
 }
 
+/// Waits until a node has noted that its only name server answers with `code`.
+async fn await_refusal(code: i32, is_shut_out: bool) {
+    let address = Listening { code, ..Listening::default() }.start().await;
+    let cluster = Cluster::start_with(1, |config| config.namesrv = vec![address.clone()]).await;
+    let listings = &cluster.nodes[0].replicas[0].listings;
+    await_that("the refusal is noted", || !listings.is_listed() && listings.is_shut_out() == is_shut_out).await;
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_denial_shuts_a_node_out() {
+    await_refusal(ResponseCode::NO_PERMISSION, true).await;
+}
+
 /// A name server may refuse whoever leads, as it does for a while after a restore. A hand-over
 /// would then start that wait anew, and the leadership would circle.
 #[tokio::test]
-async fn only_a_denial_shuts_a_node_out() {
-    for (code, is_shut_out) in [(ResponseCode::SYSTEM_ERROR, false), (ResponseCode::NO_PERMISSION, true)] {
-        let address = Listening { code, ..Listening::default() }.start().await;
-        let cluster = Cluster::start_with(1, |config| config.namesrv = vec![address.clone()]).await;
-        let listings = &cluster.nodes[0].replicas[0].listings;
-        await_that("the refusal is noted", || !listings.is_listed() && listings.is_shut_out() == is_shut_out).await;
-        cluster.stop().await;
-    }
+async fn another_refusal_does_not_shut_a_node_out() {
+    await_refusal(ResponseCode::SYSTEM_ERROR, false).await;
 }
