@@ -6,6 +6,7 @@
 //! its part is an error too.
 
 mod findings;
+mod listings;
 mod reported;
 
 use std::io::ErrorKind;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_client::CallError;
-use ledgermq_protocol::route::BrokerData;
 use serde_json::Value;
 
+use super::listings::{Gap, Listings};
 use super::reported::reported_problems;
 use crate::admin::checkup::{Answer, Checkup, Group, Member};
 use crate::admin::wording::{NO_BROKER, namesrv_problem};
@@ -56,37 +56,29 @@ impl Findings {
             return Err(denial.clone());
         }
         checkup.find_unheard(&mut groups).await;
+        let mut listings = Listings::default();
+        views.iter().for_each(|(namesrv, view)| listings.add(namesrv, view));
+        listings.confirm(checkup, &groups).await;
         findings.judge(&groups, needs_all);
-        groups.iter().for_each(|group| findings.judge_routes(group, &views, needs_all));
+        groups.iter().for_each(|group| findings.judge_routes(group, &listings, needs_all));
         findings.warnings.extend(reported_problems(checkup, &groups).await);
         Ok(findings)
     }
 
-    /// Compares a group with its routes. `views` has the listed groups of each name server.
-    ///
-    /// A member counts as listed under any broker id, because a change of leader takes a moment to
-    /// reach the name servers.
-    fn judge_routes(&mut self, group: &Group, views: &BTreeMap<String, BTreeMap<String, BrokerData>>, needs_all: bool) {
-        let (name, mut routes) = (&group.name, Vec::new());
-        for (namesrv, view) in views {
-            match view.get(name) {
-                Some(route) => routes.push((namesrv.as_str(), route)),
-                None => self.warnings.push(format!("the name server {namesrv} does not know {name}")),
-            }
-        }
-        let is_voter = |member: &&Member| member.status().is_some_and(|status| status["standing"] == "voter");
-        for Member { address, .. } in group.members.iter().filter(is_voter) {
-            let lacking = routes.iter().filter(|(_, route)| !route.broker_addrs.values().any(|it| it == address));
-            let lacking: Vec<&str> = lacking.map(|(namesrv, _)| *namesrv).collect();
-            let mend = "that node's log says why it cannot register";
-            if lacking.len() == routes.len() {
+    /// Records the members of a group that clients cannot find.
+    fn judge_routes(&mut self, group: &Group, listings: &Listings, needs_all: bool) {
+        let (name, mend) = (&group.name, "that node's log says why it cannot register");
+        let ignorant = listings.ignorant_of(group);
+        self.warnings.extend(ignorant.map(|namesrv| format!("the name server {namesrv} does not know {name}")));
+        for Gap { member: Member { address, .. }, namesrvs, is_total } in listings.gaps(group) {
+            if is_total {
                 let leads = group.leader().is_some_and(|leader| leader.address == *address);
                 let role = if leads { "leader" } else { "member" };
                 let problem = format!("{name}: no name server lists the {role} at {address}: {mend}");
                 if leads || needs_all { &mut self.errors } else { &mut self.warnings }.push(problem);
                 self.has_all_members = false;
-            } else if !lacking.is_empty() {
-                let namesrvs = lacking.join(" and ");
+            } else {
+                let namesrvs = namesrvs.join(" and ");
                 self.warnings.push(format!("{name}: the member at {address} is not listed by {namesrvs}: {mend}"));
             }
         }
@@ -205,6 +197,7 @@ fn trouble(member: &Member, group: &Group) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use ledgermq_protocol::route::BrokerData;
     use serde_json::json;
 
     use super::*;
@@ -275,20 +268,21 @@ mod tests {
     #[test]
     fn a_leader_that_no_name_server_lists_is_an_error() {
         let group = group(["leader", "follower"].map(|role| json!({"role": role, "standing": "voter"})).to_vec());
-        let judged = |listed: [&[&str]; 2]| {
-            let view = |addresses: &[&str]| {
+        let judged = |answers: &[(&str, &[&str])]| {
+            let (mut findings, mut listings) = (Findings::default(), Listings::default());
+            for (namesrv, addresses) in answers {
                 let broker_addrs = (0..).zip(addresses.iter().map(|it| (*it).to_owned())).collect();
-                [("a".to_owned(), BrokerData { broker_addrs, ..BrokerData::default() })].into()
-            };
-            let mut findings = Findings::default();
-            let views = ["s1", "s2"].map(str::to_owned).into_iter().zip(listed.map(view)).collect();
-            findings.judge_routes(&group, &views, false);
+                listings.add(namesrv, &[("a".to_owned(), BrokerData { broker_addrs, ..BrokerData::default() })].into());
+            }
+            findings.judge_routes(&group, &listings, false);
             (findings.errors.join("|"), findings.warnings.join("|"))
         };
-        assert_eq!(judged([&["n:1", "n:2"], &["n:2", "n:1"]]), (String::new(), String::new()));
-        let (errors, warnings) = judged([&["n:1"], &["n:2"]]);
+        // The second name server lists the leader only at a later look.
+        let later = judged(&[("s1", &["n:2", "n:1"]), ("s2", &["n:2"]), ("s2", &["n:1"])]);
+        assert_eq!(later, (String::new(), String::new()));
+        let (errors, warnings) = judged(&[("s1", &["n:1"]), ("s2", &["n:2"])]);
         assert!(errors.is_empty() && warnings.contains("n:1 is not listed by s2") && warnings.contains("n:2 is not"));
-        assert!(judged([&["n:2"], &["n:2"]]).0.starts_with("a: no name server lists the leader at n:1"));
+        assert!(judged(&[("s1", &["n:2"])]).0.starts_with("a: no name server lists the leader at n:1"));
     }
 
     /// Only the leader hears enough clocks to know which one is wrong.
