@@ -82,10 +82,11 @@ impl<S: Stamper> GroupSlot<S> {
         }
         let told = membership.members.iter().filter(|(_, info)| !info.peer.is_empty());
         let mut peers: BTreeMap<RaftId, String> = told.map(|(id, info)| (*id, info.peer.clone())).collect();
-        for (id, address) in self.addresses.iter().filter(|(id, _)| !membership.has_removed(**id)) {
+        let own = self.core.raft_id();
+        for (id, address) in self.addresses.iter().filter(|(id, _)| !membership.is_removed_for(**id, own)) {
             peers.entry(*id).or_insert_with(|| address.clone());
         }
-        peers.remove(&self.core.raft_id());
+        peers.remove(&own);
         peers
     }
 

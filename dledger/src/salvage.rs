@@ -212,10 +212,11 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
     let mut meta = opened.core.closing_meta();
     let removed = others(opened.core.membership(), survivor.raft_id);
     let removals = removals(opened.core.membership(), survivor.raft_id);
-    // A survivor that was still joining may lack the entry that names its replica.
-    let own = MemberInfo { replica: meta.identity.replica, ..MemberInfo::default() };
-    let is_named = opened.core.membership().contains(survivor.raft_id);
-    let context = if is_named { Vec::new() } else { encode_members(&[(survivor.raft_id, own)]) };
+    // The entry that adds the survivor must name its replica, or no member can apply that entry.
+    // Even a listed survivor loses its row if it is the outgoing voter of a joint change.
+    let listed = opened.core.membership().members.get(&survivor.raft_id).cloned();
+    let own = listed.unwrap_or_else(|| MemberInfo { replica: meta.identity.replica, ..MemberInfo::default() });
+    let context = encode_members(&[(survivor.raft_id, own)]);
     meta.term = meta.term.max(survivor.last.term) + TERM_JUMP;
     meta.vote = survivor.raft_id;
     let mut tail = opened.writer.tail();

@@ -203,6 +203,12 @@ impl Membership {
         id <= self.highest && !self.contains(id)
     }
 
+    /// Whether the replica `own` must ignore the replica `id` as removed. A membership that is
+    /// older than `own` proves no removal, because a forced recovery can add its survivor again.
+    pub(crate) fn is_removed_for(&self, id: RaftId, own: RaftId) -> bool {
+        own <= self.highest && self.has_removed(id)
+    }
+
     /// Whether a joint configuration is in force. It is left automatically, and no other change is
     /// accepted until then.
     pub fn is_joint(&self) -> bool {

@@ -441,7 +441,7 @@ impl<S: Stamper> GroupCore<S> {
             return;
         }
         let from = message.raft.from;
-        if self.retired || (self.membership.has_removed(from) && !plant::on(Bug::RemovedStillCounts)) {
+        if self.retired || (self.membership.is_removed_for(from, self.raft_id) && !plant::on(Bug::RemovedStillCounts)) {
             return;
         }
         let run = message.run;

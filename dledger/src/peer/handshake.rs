@@ -318,7 +318,7 @@ impl Hello {
                     .map_err(|reason| format!("it claims to be replica {raft_id} of group {group}, but {reason}"))?;
                 Ok(if member.peer == self.address { Known::Member } else { Known::NotYet })
             }
-            None if membership.has_removed(raft_id) => Ok(Known::Removed),
+            None if membership.is_removed_for(raft_id, ours.raft_id) => Ok(Known::Removed),
             None => {
                 let address = &self.address;
                 is_named(address).map_err(|reason| format!("it says that it is reached at {address}, but {reason}"))?;

@@ -405,7 +405,7 @@ impl<H: Host> World<H> {
                 if let Some(message) = self.network.arrive(parcel)
                     && self.greet(from, to)?
                 {
-                    if self.live(to).core.membership().has_removed(from) {
+                    if self.live(to).core.membership().is_removed_for(from, to) {
                         let run = self.node(from).run;
                         let after = self.rng.random_range(0..500 * MS);
                         self.schedule(after, Event::ToldRemoved { node: from, run, by: to });

@@ -9,10 +9,11 @@ use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::group::{Flush, GroupTuning, MemberChange};
 use ledgermq_dledger::log::Doubts;
 use ledgermq_dledger::replica::{self, OpenError, OpenReplica, Supply};
+use ledgermq_dledger::salvage::{self, Successor};
 use ledgermq_dledger::{AppliedState, ApplyError, Frame, FramePos, MemberInfo, Membership, Role, StateMachine};
 use uuid::Uuid;
 
-use super::rig::{ALL, CLUSTER, GROUP, One, Plain, START, elect, exchange, pass};
+use super::rig::{ALL, CLUSTER, GROUP, Nothing, One, Plain, START, elect, exchange, pass};
 
 /// The payload of the entries before the growth.
 static EARLY: [u8; 100_000] = [7; 100_000];
@@ -228,4 +229,29 @@ fn a_replica_in_doubt_learns_a_commit_from_the_removed_leader() {
     assert!(old.core.last_index() > new.core.last_index());
     (*old, *new) = (One::start(dir.path(), 1, &tuning()), One::start(dir.path(), 2, &tuning()));
     assert_eq!(elect(&mut all, &[1, 2]), 2);
+}
+
+/// The log of a survivor ends with its own replacement. The survivor must lead after the recovery,
+/// and a new member must follow it past the entry that removes it.
+#[test]
+fn a_survivor_that_was_being_replaced_leads_and_takes_a_new_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut all = with_learner(dir.path());
+    all[0].core.change_membership(&[MemberChange::Promote(2), MemberChange::Remove(1)], false).unwrap();
+    all[0].settle();
+    drop(all);
+    let fs: Arc<dyn Fs> = Arc::new(OsFs);
+    // The test rig knows only one group id.
+    let successor = Successor { group: GROUP, now_ms: 1, is_copy: false };
+    let folder = dir.path().join("1");
+    salvage::unsafe_recover(&fs, &folder, successor, |_: &_, _: &_| Ok((Plain::default(), Nothing::default())))
+        .unwrap();
+
+    // The new member applies each entry before the next one arrives.
+    let one_by_one = GroupTuning { message_bytes_max: 1, inflight_max: 1, ..tuning() };
+    let mut all = ALL.map(|n| One::start(dir.path(), n, &one_by_one));
+    elect(&mut all, &[1]);
+    all[0].core.change_membership(&[learner(3)], false).unwrap();
+    pass(&mut all, &[1], 20, &[1, 3]);
+    assert_eq!(all[2].core.membership().learners, [3]);
 }
