@@ -486,7 +486,10 @@ impl<S: Stamper> GroupCore<S> {
                 // Drop the append if the disk has no space, because a failed write ends the node.
                 // The leader sends it again later.
                 let has_place = headers.last().is_none_or(|last| self.raft.store().view().has_place(last.pos));
-                if !has_place
+                // raft-rs writes nothing of an append that does not continue the log. Without its
+                // rejection, a new leader would never offer the snapshot that frees this disk.
+                let continues_log = self.raft.raft.raft_log.match_term(raft.index, raft.log_term);
+                if (continues_log && !has_place)
                     || self.apply_lag_bytes() > self.tuning.apply_lag_bytes_max * 4
                     || self.unwritten_bytes > self.tuning.unwritten_bytes_max
                 {

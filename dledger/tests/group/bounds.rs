@@ -132,3 +132,33 @@ fn a_follower_without_room_waits_for_it() {
     pass(&mut all, &[leader], 10, &ALL);
     assert_eq!(all[2].core.last_index(), all[place(leader)].core.last_index());
 }
+
+/// A new leader first sends the entries of its own term, for which a full follower has no space.
+/// The leader must still learn that this follower needs a snapshot.
+#[test]
+fn a_new_leader_offers_a_snapshot_to_a_follower_without_room() {
+    static PAYLOAD: [u8; 200_000] = [7; 200_000];
+    let (dir, tuning, disk) = (tempfile::tempdir().unwrap(), GroupTuning::default(), SimFs::new());
+    disk.set_capacity(Some(1 << 20));
+    let fs: Arc<dyn Fs> = Arc::new(disk);
+    let mut all: Vec<One> = (1..=2).map(|n| One::born(dir.path(), n, &tuning)).collect();
+    all.push(One::born_on(&fs, dir.path(), 3, &tuning, Supply::Background { pace: 1 << 30 }));
+    let begun = Instant::now();
+    while all[2].view.has_place(LogPos(0)) {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the segment supply does not notice the full disk");
+        std::thread::yield_now();
+    }
+    let old = elect(&mut all, &[1, 2]);
+    for ticket in 0..8 {
+        all[place(old)].propose(ticket, &PAYLOAD);
+        pass(&mut all, &[old], 2, &[1, 2]);
+    }
+    let new = 3 - old;
+    all[place(new)].core.keep_log_from(LogPos(1 << 20));
+    all[place(old)].core.transfer_leader(new);
+    pass(&mut all, &[old], 2, &[1, 2]);
+    assert!(all[place(new)].leads() && all[place(new)].view.first().0 > 1);
+
+    pass(&mut all, &[new], 10, &ALL);
+    assert_eq!((all[place(new)].checkpoints.len(), all[2].core.last_index()), (1, 0));
+}
