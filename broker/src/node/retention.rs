@@ -34,8 +34,12 @@ pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
         {
             restored = None;
         }
-        let conditions = conditions(&replica);
-        if !replica.serves() || restored.is_some() {
+        let mut conditions = conditions(&replica);
+        // A full disk refuses the entry with the pause, so only deletion by age may wait for it.
+        if restored.is_some() {
+            conditions.retention.ms = 0;
+        }
+        if !replica.serves() {
             planner.lock().follow(&conditions);
             continue;
         }
