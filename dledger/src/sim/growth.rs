@@ -131,7 +131,7 @@ impl<H: Host> World<H> {
         self.hold_restarts();
         self.kill(holder, Death::Killed)?;
         self.end(FOUNDER, Death::PowerCut, Left::Nothing)?;
-        self.host.lose_state(&mut self.nodes[FOUNDER as usize - 1].store);
+        self.delete_state(FOUNDER);
         self.restart(FOUNDER)?;
         let founder = self.node(FOUNDER).live.as_ref().map(|live| &live.core);
         let lost = founder.is_some_and(|core| core.is_stateless() && core.last_index() < self.acknowledged_index);

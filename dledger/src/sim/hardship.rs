@@ -147,7 +147,7 @@ impl<H: Host> World<H> {
             self.node_mut(id).stalled_until = self.now;
             self.stop_cleanly(id)?;
         }
-        self.host.lose_state(&mut self.nodes[id as usize - 1].store);
+        self.delete_state(id);
         let pause_ms = self.rng.random_range(0..1_000);
         self.run_for(Duration::from_millis(pause_ms))?;
         self.restart(id)?;

@@ -54,6 +54,10 @@ impl<H: Host> World<H> {
         let run = node.run;
         let live = node.live.as_ref().expect("just opened");
         if live.core.is_stateless() {
+            // A snapshot would heal this node, and so hide that it had deleted too much of its log.
+            if !node.without_state && !node.lossy && live.core.doubts().is_none() {
+                return Err(Violation::new("state-survives", format!("node {id} cannot rebuild its state")));
+            }
             self.count("start without a state");
         }
         let live = self.nodes[id as usize - 1].live.as_ref().expect("just opened");
@@ -96,6 +100,11 @@ impl<H: Host> World<H> {
         {
             return;
         }
+        self.delete_state(id);
+    }
+
+    /// Deletes the applied state of a node that is down.
+    pub(super) fn delete_state(&mut self, id: RaftId) {
         let node = &mut self.nodes[id as usize - 1];
         self.host.lose_state(&mut node.store);
         // Record the lost state now: the start may fail before the replica can report it.

@@ -266,8 +266,7 @@ impl<H: Host> World<H> {
         self.hold_restarts();
         self.end_as(id, death, Left::Nothing)?;
         if death == Death::Killed {
-            let World { host, nodes, .. } = self;
-            host.lose_state(&mut nodes[id as usize - 1].store);
+            self.delete_state(id);
         }
         self.release_restarts();
         self.restart(id)
