@@ -138,6 +138,17 @@ fn groups_share_full_disks_by_the_rules() {
     assert!(seeds.end - seeds.start < DISK_SEEDS || missing.is_empty(), "{missing:?} never occurred");
 }
 
+/// In seed 9204, a second shortage follows a plan that left a group out. In the other seeds, a full
+/// member has stalled in the group that would free its disk. Few seeds reach either state.
+#[test]
+fn rare_states_of_full_disks_follow_the_rules() {
+    for seed in [9_204, 10_633, 12_653, 64_811] {
+        if let Err(failure) = disks::run(seed) {
+            panic!("{failure}");
+        }
+    }
+}
+
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn wrong_decisions_on_full_disks_are_found() {

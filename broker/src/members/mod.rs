@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use self::link::Link;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
-use crate::retention::RoomReport;
+use crate::retention::{RoomReport, Verdict};
 
 /// Longest wait for a member's answer about its own state.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -95,15 +95,15 @@ impl MemberLinks {
     }
 
     /// Polls the disks of all `members` except this replica. Members that do not respond in time
-    /// are omitted. `groups` is the number of groups on this node.
+    /// are omitted. `verdict` is that of the last poll, and `groups` counts this node's groups.
     pub(crate) async fn rooms(
         &self,
         members: &[RaftId],
-        calls_for_room: bool,
+        verdict: &Verdict,
         groups: u64,
     ) -> HashMap<RaftId, RoomReport> {
-        let question = room::question(calls_for_room);
-        let asked = members.iter().map(|member| (*member, self.ask_each(&[*member], &question, QUESTION_TIMEOUT)));
+        let ask = |member| self.ask_each(&[member], &room::question(verdict.calls(member)), QUESTION_TIMEOUT);
+        let asked = members.iter().map(|member| (*member, ask(*member)));
         let mut reports = HashMap::new();
         for (member, mut asked) in asked.collect::<Vec<_>>() {
             if let Some(Ok(Some(answer))) = asked.join_next().await {

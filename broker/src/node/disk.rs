@@ -1,6 +1,7 @@
 //! The task that measures the node's disk, and runs its [`DiskPlanner`] over all Raft groups.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::replica::Replica;
@@ -47,6 +48,7 @@ impl SharedDisk {
                 end: log.published().0,
                 is_forced: replica.config().rules().retention.forced,
                 called_at: *replica.disk.called_at.lock(),
+                is_calling: replica.disk.is_calling.load(Ordering::Relaxed),
             }
         };
         let logs: Vec<LogOnDisk> = self.replicas.iter().map(on_disk).collect();

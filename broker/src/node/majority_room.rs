@@ -33,7 +33,7 @@ async fn lead(replica: &Replica, links: &MemberLinks, term: u64, groups: u64) {
     while leads() {
         if Instant::now() >= next_poll || replica.disk.room.missing_bytes() > 0 {
             let called = verdict.calls_for_room();
-            let Some(voters) = poll(replica, links, called, groups).await.filter(|_| leads()) else { return };
+            let Some(voters) = poll(replica, links, &verdict, groups).await.filter(|_| leads()) else { return };
             let (kept, own) = (replica.tables().kept().pos, replica.config().rules().retention);
             verdict = majority.judge(Instant::now(), &voters, kept, own);
             replica.disk.majority_room.note(verdict.clone());
@@ -49,10 +49,10 @@ async fn lead(replica: &Replica, links: &MemberLinks, term: u64, groups: u64) {
 }
 
 /// Asks all voters. Returns `None` if the log has stopped.
-async fn poll(replica: &Replica, links: &MemberLinks, calls_for_room: bool, groups: u64) -> Option<Vec<Voter>> {
+async fn poll(replica: &Replica, links: &MemberLinks, verdict: &Verdict, groups: u64) -> Option<Vec<Voter>> {
     let own = replica.identity().raft_id;
-    let mut reports = links.rooms(&replica.log.handle.membership().voters, calls_for_room, groups).await;
-    reports.insert(own, replica.disk.report(calls_for_room, replica.config().rules().retention));
+    let mut reports = links.rooms(&replica.log.handle.membership().voters, verdict, groups).await;
+    reports.insert(own, replica.disk.report(verdict.calls(own), replica.config().rules().retention));
     let status = replica.log.handle.status().await?;
     let voter = |&id: &RaftId| {
         let peer = status.peers.iter().find(|peer| peer.raft_id == id);

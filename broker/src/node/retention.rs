@@ -73,7 +73,7 @@ fn conditions(replica: &Replica) -> Conditions {
         retention,
         now: Instant::now(),
         reached_ms,
-        lacks_room: verdict.lacks_room || verdict.has_stalled_voter || replica.disk.room.missing_bytes() > 0,
+        lacks_room: verdict.lacks_room || !verdict.stalled.is_empty() || replica.disk.room.missing_bytes() > 0,
         disk_start: verdict.disk_start,
     }
 }

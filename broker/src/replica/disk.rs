@@ -25,6 +25,8 @@ pub struct Disk {
     pub(crate) wish: Mutex<DiskWish>,
     /// When this group's leader last called for room.
     pub(crate) called_at: Mutex<Option<Instant>>,
+    /// Whether the leader's latest poll carried a call for room.
+    pub(crate) is_calling: AtomicBool,
     /// What this replica, as leader, has deleted for lack of space.
     pub(crate) early_deletions: EarlyDeletions,
     /// This replica's broker name and Raft id, for the error text when a send is rejected for lack
@@ -40,6 +42,7 @@ impl Disk {
             majority_room: MajorityRoom::default(),
             wish: Mutex::default(),
             called_at: Mutex::default(),
+            is_calling: AtomicBool::new(false),
             early_deletions: EarlyDeletions::default(),
             identity,
         }
@@ -62,6 +65,7 @@ impl Disk {
         if calls_for_room {
             *self.called_at.lock() = Some(Instant::now());
         }
+        self.is_calling.store(calls_for_room, Ordering::Relaxed);
         let (wish, refusal) = (*self.wish.lock(), self.room.is_low().then(|| self.full_disk()));
         RoomReport { missing_bytes: self.room.missing_bytes(), wish, refusal, retention: Some(retention) }
     }

@@ -42,6 +42,8 @@ pub struct LogOnDisk {
     pub is_forced: bool,
     /// When the group's leader last called for room, because its running majority lacks space.
     pub called_at: Option<Instant>,
+    /// Whether the leader's latest poll carried a call for room.
+    pub is_calling: bool,
 }
 
 /// The free space of the disk, with the sums of [`LogOnDisk`]'s positions at that time.
@@ -86,7 +88,9 @@ impl DiskPlanner {
     ) -> Option<Vec<u64>> {
         let free_bytes = self.expected_free_bytes(now, free_bytes, logs);
         let is_recent = |at: Option<Instant>, span| at.is_some_and(|at| now.saturating_duration_since(at) < span);
-        let is_called = logs.iter().any(|log| is_recent(log.called_at, CALL_LASTS));
+        // A plan ends with the last call. It may leave out a group, so the next shortage would
+        // otherwise take that group's share from the others.
+        let is_called = logs.iter().any(|log| log.is_calling && is_recent(log.called_at, CALL_LASTS));
         // A plan stays until the disk has twice its reserve. Otherwise the quickest leader would
         // end the shortage with its younger segments, and older ones of other groups would stay.
         let missing_bytes = match self.freeing_since {
@@ -154,13 +158,15 @@ mod tests {
 
     impl Disk {
         fn new() -> Disk {
-            let log = LogOnDisk { removed: 0, kept: 0, end: 500, is_forced: true, called_at: None };
+            let log = LogOnDisk { removed: 0, kept: 0, end: 500, is_forced: true, called_at: None, is_calling: false };
             Disk { planner: DiskPlanner::new(100), logs: [log; 2], began: Instant::now() }
         }
 
         fn plan(&mut self, second: u64, free_bytes: u64, callers: &[usize]) -> Option<Vec<u64>> {
             let now = self.began + Duration::from_secs(second);
-            callers.iter().for_each(|at| self.logs[*at].called_at = Some(now));
+            for at in callers {
+                (self.logs[*at].called_at, self.logs[*at].is_calling) = (Some(now), true);
+            }
             let offer = |at: usize, _| {
                 let age_ms = 10 - at as u64;
                 let candidate = |end| Candidate { end, freed_bytes: 10, age_ms, is_consumed: false };
@@ -195,6 +201,16 @@ mod tests {
         assert_eq!(disk.plan(2, 149, &[0]), Some(vec![60, 0]));
         assert_eq!(disk.plan(3, 150, &[0]), Some(vec![50, 0]));
         assert_eq!(disk.plan(9, 150, &[]), None);
+    }
+
+    #[test]
+    fn a_new_shortage_does_not_inherit_a_plan_that_left_a_group_out() {
+        let mut disk = Disk::new();
+        disk.plan(0, 140, &[1]);
+        assert_eq!(disk.plan(5, 140, &[1]), Some(vec![0, 60]));
+        disk.logs[1].is_calling = false;
+        assert_eq!(disk.plan(6, 140, &[]), Some(vec![0, 0]));
+        assert_eq!(disk.plan(7, 140, &[1]), Some(vec![60, 0]));
     }
 
     #[test]

@@ -75,15 +75,21 @@ pub struct Verdict {
     pub refusal: Option<String>,
     /// The voters that should not lead, because their disks are nearly full.
     pub nearly_full: Vec<RaftId>,
-    /// Whether a voter takes no more entries for lack of room. Only a snapshot can free its disk,
-    /// so retention must not keep old segments for it.
-    pub has_stalled_voter: bool,
+    /// The voters that take no more entries for lack of room. Only a snapshot can free their disks,
+    /// so retention must not keep old segments for them.
+    pub stalled: Vec<RaftId>,
 }
 
 impl Verdict {
     /// Whether the leader calls for room: it asks its members for plans, and will follow them.
     pub fn calls_for_room(&self) -> bool {
         self.lacks_room && self.retention.is_some_and(|retention| retention.forced)
+    }
+
+    /// Whether the next poll of `voter` carries the call for room. A stalled voter learns of no
+    /// deletion, so its plan must not count on this group.
+    pub fn calls(&self, voter: RaftId) -> bool {
+        self.calls_for_room() && !self.stalled.contains(&voter)
     }
 }
 
@@ -119,8 +125,7 @@ impl Majority {
         self.note(now, voters, kept, own);
         let quorum = voters.len() / 2 + 1;
         // `starts` has one wish for each voter that counts. `None` stands for a disk with room.
-        let (mut running, mut starts) = (Vec::new(), Vec::new());
-        let mut has_stalled_voter = false;
+        let (mut running, mut starts, mut stalled) = (Vec::new(), Vec::new(), Vec::new());
         for voter in voters {
             let history = &self.voters[&voter.id];
             let silence = history.silent_since.map_or(Duration::ZERO, |since| now - since);
@@ -131,7 +136,7 @@ impl Majority {
                 running.push(voter);
                 starts.push(self.wanted_start(voter));
             } else {
-                has_stalled_voter = true;
+                stalled.push(voter.id);
             }
         }
         starts.sort_unstable();
@@ -148,7 +153,7 @@ impl Majority {
             disk_start: needed.copied().flatten().unwrap_or(0),
             refusal: running.iter().copied().chain(voters).find_map(refusal_of).filter(|_| !can_store),
             nearly_full: voters.iter().filter(is_nearly_full).map(|voter| voter.id).collect(),
-            has_stalled_voter,
+            stalled,
         }
     }
 

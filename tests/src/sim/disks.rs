@@ -55,6 +55,7 @@ struct Replica {
     kept: u64,
     end: u64,
     called_at: Option<Instant>,
+    is_calling: bool,
     wish: DiskWish,
 }
 
@@ -203,8 +204,8 @@ impl World {
         }
         let hosted: Vec<_> = self.hosted(node).collect();
         let on_disk = |(group, replica): &(&Group, &Replica)| {
-            let Replica { removed, kept, end, called_at, .. } = **replica;
-            LogOnDisk { removed, kept, end, is_forced: group.retention.forced, called_at }
+            let Replica { removed, kept, end, called_at, is_calling, .. } = **replica;
+            LogOnDisk { removed, kept, end, is_forced: group.retention.forced, called_at, is_calling }
         };
         let logs: Vec<_> = hosted.iter().map(on_disk).collect();
         let offer = |at: usize, bytes: u64| {
@@ -264,10 +265,11 @@ impl World {
         };
         let voters: Vec<Voter> = group.replicas.iter().map(voter).collect();
         let Group { leader: Some(leader), replicas, kept, retention, .. } = &mut self.groups[at] else { return };
-        leader.verdict = leader.majority.judge(now, &voters, *kept, *retention);
-        for (replica, _) in replicas.iter_mut().zip(&voters).filter(|(_, voter)| calls && voter.is_active) {
-            replica.called_at = Some(now);
+        for (replica, voter) in replicas.iter_mut().zip(&voters).filter(|(_, voter)| voter.is_active) {
+            replica.is_calling = leader.verdict.calls(voter.id);
+            replica.called_at = replica.is_calling.then_some(now).or(replica.called_at);
         }
+        leader.verdict = leader.majority.judge(now, &voters, *kept, *retention);
     }
 
     fn can_commit(&self, group: &Group) -> bool {

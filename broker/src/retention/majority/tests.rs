@@ -109,6 +109,6 @@ fn a_voter_that_stands_still_without_room_is_reported() {
     let mut leader = Leader::new();
     for (second, index, is_stalled) in [(0, 5, false), (9, 5, false), (10, 5, true), (11, 6, false)] {
         let verdict = leader.poll(second, 0, &[roomy(), roomy(), Voter { behind_at: Some(index), ..full(9) }]);
-        assert_eq!((verdict.has_stalled_voter, verdict.calls_for_room()), (is_stalled, false), "second {second}");
+        assert_eq!((!verdict.stalled.is_empty(), verdict.calls_for_room()), (is_stalled, false), "second {second}");
     }
 }

@@ -128,7 +128,7 @@ impl Oracle {
 }
 
 /// Returns the bytes on a disk that must go before segment `last` of group `at`, in that group and
-/// in its `rivals`.
+/// in its `rivals`. A replica that is stuck learns of no deletion, so its segments cannot go.
 fn bytes_ahead(world: &World, disk: &DiskState, at: usize, last: u64, rivals: &[usize]) -> u64 {
     let (own, held) = (&world.groups[at], &disk.segments[at]);
     let urgency = |group: &Group, n: u64| {
@@ -144,7 +144,8 @@ fn bytes_ahead(world: &World, disk: &DiskState, at: usize, last: u64, rivals: &[
         let group = &world.groups[*rival];
         disk.segments[*rival].clone().take_while(|n| urgency(group, *n) > least).count() as u64 * group.segment_bytes
     };
-    (last - held.start) * own.segment_bytes + rivals.iter().map(ahead).sum::<u64>()
+    (last - held.start) * own.segment_bytes
+        + rivals.iter().filter(|rival| !disk.is_stuck[**rival]).map(ahead).sum::<u64>()
 }
 
 /// Checks the end of a run. A group that can commit and may delete must have a running majority

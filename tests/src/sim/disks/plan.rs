@@ -55,7 +55,15 @@ impl Group {
         ages_ms.sort_unstable();
         ages_ms.iter().rev().for_each(|age_ms| group.append(group.segment_bytes, BEGIN_MS - age_ms, rng));
         let end = group.end;
-        let replica = |&node| Replica { node, removed: 0, kept: 0, end, called_at: None, wish: DiskWish::Nothing };
+        let replica = |&node| Replica {
+            node,
+            removed: 0,
+            kept: 0,
+            end,
+            called_at: None,
+            is_calling: false,
+            wish: DiskWish::Nothing,
+        };
         group.replicas = members.iter().map(replica).collect();
         group
     }
