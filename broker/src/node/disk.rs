@@ -55,13 +55,16 @@ impl SharedDisk {
         // All ages count from one time, so that the groups' segments can be compared.
         let now_ms = self.replicas[0].log.time_ms();
         let offer = |at: usize, bytes| {
-            let (replica, rules) = (&self.replicas[at], self.replicas[at].config().rules());
+            let replica = &self.replicas[at];
+            // Read the flag first: once it is cleared, the rules hold the pause.
+            let (awaits_pause, rules) = (replica.disk.awaits_pause.load(Ordering::Acquire), replica.config().rules());
             let candidates = self.stocks[at].candidates(logs[at].kept, bytes, now_ms).unwrap_or_else(|error| {
                 tracing::error!(%error, "delayed messages cannot be read");
                 replica.end_if_damaged(&error);
                 Vec::new()
             });
-            Offer { retention_ms: rules.retention.ms, is_paused: now_ms < rules.paused_until_ms, candidates }
+            let is_paused = awaits_pause || now_ms < rules.paused_until_ms;
+            Offer { retention_ms: rules.retention.ms, is_paused, candidates }
         };
         let starts = self.planner.plan(Instant::now(), free_bytes, &logs, offer);
         for (at, replica) in self.replicas.iter().enumerate() {

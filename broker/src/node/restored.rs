@@ -33,16 +33,19 @@ pub(super) struct Restored {
     mark: PathBuf,
     /// When the mark was made, in ms since 1970.
     marked_ms: u64,
+    /// Store time of the backup's last message. A message that is stored before the pause, such as
+    /// a delayed one that has come due, must not shorten the pause.
+    last_store_ms: u64,
 }
 
 impl Restored {
     /// Reads the mark in `group_dir`, if there is one.
-    pub(super) fn find(group_dir: &Path) -> Option<Restored> {
+    pub(super) fn find(group_dir: &Path, last_store_ms: u64) -> Option<Restored> {
         let mark = group_dir.join(FILE);
         let modified = std::fs::metadata(&mark).ok()?.modified().ok();
         let marked_ms =
             modified.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).map_or(u128::MAX, |it| it.as_millis());
-        Some(Restored { mark, marked_ms: marked_ms.min(wall_clock_ms().unsigned_abs().into()) as u64 })
+        Some(Restored { mark, marked_ms: marked_ms.min(wall_clock_ms().unsigned_abs().into()) as u64, last_store_ms })
     }
 
     /// Proposes the pause if this replica leads. Returns whether the pause is in the log.
@@ -51,7 +54,7 @@ impl Restored {
         if !is_paused() && replica.serves() {
             let _change = replica.topic_locks.lock(&[names::AUTO_CREATE_TOPIC]).await;
             let now_ms = replica.log.time_ms().max(self.marked_ms);
-            let pause_ms = pause_ms(now_ms, replica.tables().last_store_ms(), replica.config().rules().retention.ms);
+            let pause_ms = pause_ms(now_ms, self.last_store_ms, replica.config().rules().retention.ms);
             if let Some(put) = replica.config().pause_retention(now_ms + pause_ms)
                 && let Outcome::Answered(Answer::Done { index }) = replica.log.call(Command::PutTopic(put)).await
             {

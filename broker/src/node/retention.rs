@@ -26,7 +26,7 @@ pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let planner = Arc::new(Mutex::new(Planner::new(replica.applied.waiting.clone())));
     let mut warned: Option<Instant> = None;
-    let mut restored = Restored::find(&group_dir);
+    let mut restored = Restored::find(&group_dir, replica.tables().last_store_ms());
     loop {
         looks.tick().await;
         if let Some(restore) = &restored
@@ -34,11 +34,8 @@ pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
         {
             restored = None;
         }
-        let mut conditions = conditions(&replica);
-        // A full disk refuses the entry with the pause, so only deletion by age may wait for it.
-        if restored.is_some() {
-            conditions.retention.ms = 0;
-        }
+        replica.disk.awaits_pause.store(restored.is_some(), Ordering::Release);
+        let conditions = conditions(&replica);
         if !replica.serves() {
             planner.lock().follow(&conditions);
             continue;
@@ -66,7 +63,7 @@ fn conditions(replica: &Replica) -> Conditions {
     // The verdict may be a second old. An operator's change must not wait for the next one.
     let mut retention = verdict.retention.map_or(Retention::OFF, |agreed| agreed.relaxed_to(rules.retention));
     let reached_ms = replica.log.clock.reached_ms();
-    if reached_ms < Some(rules.paused_until_ms) {
+    if replica.disk.awaits_pause.load(Ordering::Acquire) || reached_ms < Some(rules.paused_until_ms) {
         retention.ms = 0;
     }
     Conditions {

@@ -27,6 +27,9 @@ pub struct Disk {
     pub(crate) called_at: Mutex<Option<Instant>>,
     /// Whether the leader's latest poll carried a call for room.
     pub(crate) is_calling: AtomicBool,
+    /// Whether the replica may come from a backup whose pause of retention is not in the log yet. A
+    /// full disk refuses that entry, so no segment may count as expired meanwhile.
+    pub(crate) awaits_pause: AtomicBool,
     /// What this replica, as leader, has deleted for lack of space.
     pub(crate) early_deletions: EarlyDeletions,
     /// This replica's broker name and Raft id, for the error text when a send is rejected for lack
@@ -43,6 +46,7 @@ impl Disk {
             wish: Mutex::default(),
             called_at: Mutex::default(),
             is_calling: AtomicBool::new(false),
+            awaits_pause: AtomicBool::new(true),
             early_deletions: EarlyDeletions::default(),
             identity,
         }
