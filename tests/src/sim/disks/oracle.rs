@@ -17,6 +17,9 @@ const RESTART_MS: u64 = 45_000;
 /// Steps for which a group must have been able to commit before other groups leave it its share.
 const STEADY_STEPS: u64 = 20;
 
+/// Steps for which a running replica must have taken no entry before its disk may plan without it.
+const STALL_STEPS: u64 = 40;
+
 /// One disk in one step.
 struct DiskState {
     /// Bytes that the disk lacks to twice its reserve; 0 unless it is full. A disk is full from
@@ -26,6 +29,8 @@ struct DiskState {
     segments: Vec<std::ops::Range<u64>>,
     /// For each group, whether the disk is too full to take the leader's entries.
     is_stuck: Vec<bool>,
+    /// For each group, whether the replica has been stuck for [`STALL_STEPS`] while its node ran.
+    is_stalled: Vec<bool>,
     now_ms: u64,
 }
 
@@ -35,6 +40,8 @@ pub(super) struct Oracle {
     disks: Vec<VecDeque<DiskState>>,
     /// For each group, the number of steps for which it has been able to commit.
     steady_steps: Vec<u64>,
+    /// For each node and group, the number of steps for which the running replica has been behind.
+    behind_steps: Vec<Vec<u64>>,
 }
 
 /// How urgently the manual wants a segment deleted.
@@ -55,6 +62,7 @@ impl Oracle {
     /// Records the state at the beginning of a step.
     pub(super) fn observe(&mut self, world: &World) {
         self.disks.resize_with(world.nodes.len(), VecDeque::new);
+        self.behind_steps.resize(world.nodes.len(), vec![0; world.groups.len()]);
         self.steady_steps.resize(world.groups.len(), 0);
         for (steps, group) in self.steady_steps.iter_mut().zip(&world.groups) {
             *steps = if world.can_commit(group) { *steps + 1 } else { 0 };
@@ -72,7 +80,11 @@ impl Oracle {
                 group.replicas.iter().any(|it| it.node == node && (it.end < group.end || group.has_uncommitted))
             };
             let is_stuck = if missing_bytes > 0 { world.groups.iter().map(is_behind).collect() } else { Vec::new() };
-            states.push_back(DiskState { missing_bytes, segments, is_stuck, now_ms: world.now_ms() });
+            for (steps, group) in self.behind_steps[node].iter_mut().zip(&world.groups) {
+                *steps = if world.runs(node) && is_behind(group) { *steps + 1 } else { 0 };
+            }
+            let is_stalled = self.behind_steps[node].iter().map(|steps| *steps >= STALL_STEPS).collect();
+            states.push_back(DiskState { missing_bytes, segments, is_stuck, is_stalled, now_ms: world.now_ms() });
             if states.len() > REACTION_STEPS {
                 states.pop_front();
             }
@@ -128,7 +140,7 @@ impl Oracle {
 }
 
 /// Returns the bytes on a disk that must go before segment `last` of group `at`, in that group and
-/// in its `rivals`. A replica that is stuck learns of no deletion, so its segments cannot go.
+/// in its `rivals`. A stalled replica learns of no deletion, so its segments cannot go.
 fn bytes_ahead(world: &World, disk: &DiskState, at: usize, last: u64, rivals: &[usize]) -> u64 {
     let (own, held) = (&world.groups[at], &disk.segments[at]);
     let urgency = |group: &Group, n: u64| {
@@ -145,7 +157,7 @@ fn bytes_ahead(world: &World, disk: &DiskState, at: usize, last: u64, rivals: &[
         disk.segments[*rival].clone().take_while(|n| urgency(group, *n) > least).count() as u64 * group.segment_bytes
     };
     (last - held.start) * own.segment_bytes
-        + rivals.iter().filter(|rival| !disk.is_stuck[**rival]).map(ahead).sum::<u64>()
+        + rivals.iter().filter(|rival| !disk.is_stalled[**rival]).map(ahead).sum::<u64>()
 }
 
 /// Checks the end of a run. A group that can commit and may delete must have a running majority
