@@ -55,7 +55,8 @@ impl<H: Host> World<H> {
         let live = node.live.as_ref().expect("just opened");
         if live.core.is_stateless() {
             // A snapshot would heal this node, and so hide that it had deleted too much of its log.
-            if !node.without_state && !node.lossy && live.core.doubts().is_none() {
+            let has_cause = node.is_state_deleted || node.without_state || node.lossy || !live.core.doubts().is_none();
+            if !has_cause {
                 return Err(Violation::new("state-survives", format!("node {id} cannot rebuild its state")));
             }
             self.count("start without a state");
@@ -108,7 +109,7 @@ impl<H: Host> World<H> {
         let node = &mut self.nodes[id as usize - 1];
         self.host.lose_state(&mut node.store);
         // Record the lost state now: the start may fail before the replica can report it.
-        node.without_state = true;
+        (node.without_state, node.is_state_deleted) = (true, true);
     }
 
     /// Kills a node. If automatic restarts are enabled, it starts again later.

@@ -117,6 +117,9 @@ pub(super) struct SimNode<H: Host> {
     pub(super) lossy: bool,
     /// Whether the node had lost its applied state when it last died.
     pub(super) without_state: bool,
+    /// Whether the simulator has deleted the node's state, and no snapshot has replaced it since.
+    /// The replica reports a state earlier, as soon as it accepts a snapshot.
+    pub(super) is_state_deleted: bool,
     /// Whether a sync failure is scheduled.
     pub(super) sync_will_fail: bool,
     /// Whether the node loses its unsynced writes (a power cut) when its disk reaches the scheduled
@@ -162,6 +165,7 @@ impl<H: Host> SimNode<H> {
             written_off: false,
             lossy: false,
             without_state: false,
+            is_state_deleted: false,
             sync_will_fail: false,
             off_is_power_cut: false,
         })

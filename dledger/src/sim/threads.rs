@@ -299,6 +299,7 @@ impl<H: Host> World<H> {
         };
         if task.restore.is_some() {
             self.checks.committed(id, at)?;
+            self.node_mut(id).is_state_deleted = false;
             self.count("snapshot installed");
         }
         for (frame, membership) in &task.frames {
