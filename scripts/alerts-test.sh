@@ -12,7 +12,7 @@
 # LEDGERMQ_BIN names the program; otherwise it is built. More: docs/metrics.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
+. scripts/lib/setup.sh
 
 case "${1:-}" in -h | --help) usage scripts/alerts-test.sh && exit ;; esac
 need_command python3 python3

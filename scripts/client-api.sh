@@ -6,8 +6,8 @@
 #   scripts/client-api.sh --record   packs the latest release's sources into tests/data/interfaces, so that comparing needs no git history
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
-. scripts/release.sh
+. scripts/lib/setup.sh
+. scripts/lib/release.sh
 
 archive_of() { say "tests/data/interfaces/${1:0:7}/client.tar.gz"; }
 case "$*" in

@@ -12,7 +12,7 @@
 # built on the host. The clusters of `admin birth` run the program LEDGERMQ_OLD_BIN, if that is set.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/containers.sh
+. scripts/lib/containers.sh
 
 ### Outside the namespaces: install, build, and create the namespaces.
 

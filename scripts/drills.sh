@@ -12,9 +12,9 @@
 # that have passed with the same sources and the same --times. More: docs/internals/contributing.md.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-. scripts/setup.sh
-. scripts/suite.sh
-. scripts/release.sh
+. scripts/lib/setup.sh
+. scripts/lib/suite.sh
+. scripts/lib/release.sh
 
 times=2 anew=no names=()
 while [ "$#" -gt 0 ]; do

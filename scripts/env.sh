@@ -4,7 +4,7 @@
 #   eval "$(scripts/env.sh)"
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
+. scripts/lib/setup.sh
 case "${1:-}" in -h | --help)
     usage scripts/env.sh
     exit 0

@@ -8,7 +8,7 @@
 # compiler. cargo-fuzz with a nightly compiler adds the address sanitizer (fuzz/README.md).
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
+. scripts/lib/setup.sh
 case "${1:-}" in -h | --help)
     usage scripts/fuzz.sh
     exit 0

@@ -10,8 +10,8 @@
 # comes from LEDGERMQ_BIN, or is built on the host. The script needs root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/containers.sh
-. scripts/kubernetes.sh
+. scripts/lib/containers.sh
+. scripts/lib/kubernetes.sh
 
 chart=deploy/helm/ledgermq
 

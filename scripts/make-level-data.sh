@@ -8,9 +8,9 @@
 # More: tests/data/README.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
-. scripts/suite.sh
-. scripts/release.sh
+. scripts/lib/setup.sh
+. scripts/lib/suite.sh
+. scripts/lib/release.sh
 
 case "${1:-}" in
     -h | --help)

@@ -16,8 +16,8 @@ set -euo pipefail
 script=$(realpath "$0")
 [ -z "${LEDGERMQ_BIN:-}" ] || LEDGERMQ_BIN=$(realpath "$LEDGERMQ_BIN")
 cd "${script%/*}/.."
-. scripts/setup.sh
-. scripts/machines.sh
+. scripts/lib/setup.sh
+. scripts/lib/machines.sh
 
 options=("$@") late_s=0 kills=no birth_only=no work=""
 while [ $# -gt 0 ]; do

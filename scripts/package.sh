@@ -13,7 +13,7 @@
 set -euo pipefail
 caller=$PWD
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
+. scripts/lib/setup.sh
 
 from_caller() { (cd "$caller" && realpath -m -- "$1"); }
 

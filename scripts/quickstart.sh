@@ -21,7 +21,7 @@
 # feature planted-bugs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
+. scripts/lib/setup.sh
 
 groups=3 messages=200000 dir="" base_port=9876 secure=no keep=no drill=failover plant="" protocol=()
 while [ $# -gt 0 ]; do

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Records the folder in tests/data/interfaces of the latest release, which scripts/release.sh names.
+# Records the folder in tests/data/interfaces of the latest release (see scripts/lib/release.sh).
 # Run it after a release, and after adding a probe. Read the diff: a probe that failed is recorded as
 # failing. More: docs/internals/contributing.md.
 #
 #   scripts/record-interfaces.sh
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
-. scripts/suite.sh
-. scripts/release.sh
+. scripts/lib/setup.sh
+. scripts/lib/suite.sh
+. scripts/lib/release.sh
 
 case "$*" in
     "") ;;

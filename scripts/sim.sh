@@ -7,8 +7,8 @@
 #   scripts/sim.sh --planted [N]        searches N seeds (2000) for each planted bug
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/setup.sh
-. scripts/suite.sh
+. scripts/lib/setup.sh
+. scripts/lib/suite.sh
 setup_build
 
 planted=no seeds="" first=1 bug=""

@@ -14,8 +14,8 @@
 # first one. More: docs/internals/contributing.md.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-. scripts/setup.sh
-. scripts/suite.sh
+. scripts/lib/setup.sh
+. scripts/lib/suite.sh
 
 quick=no drills=no hunts=0 names=()
 unset LEDGERMQ_SIM_PLANT LEDGERMQ_SCENARIO LEDGERMQ_PLANTED_BIN LEDGERMQ_RECORD_INTERFACES
@@ -111,7 +111,7 @@ python_lints() {
 
 # The second run of clippy sees the program as it is shipped, without planted bugs.
 lints() {
-    every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/*.sh deploy/package/{start,debian/p*} && python_lints &&
+    every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/{,lib/}*.sh deploy/package/{start,debian/p*} && python_lints &&
         cargo clippy "${everything[@]}" --all-targets -- -D warnings &&
         cargo clippy --locked --workspace --bins --examples -- -D warnings
 }

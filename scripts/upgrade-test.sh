@@ -9,8 +9,8 @@
 # $HOME/.cache/ledgermq/releases. More: docs/internals/contributing.md.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-. scripts/setup.sh
-. scripts/release.sh
+. scripts/lib/setup.sh
+. scripts/lib/release.sh
 
 case "${1:-}" in
     -h | --help)

@@ -33,9 +33,10 @@ pub fn first_release() -> Result<PathBuf> {
     build_release(0)
 }
 
-/// Builds the release at this place in the list of `scripts/release.sh`.
+/// Builds the release at this place in the list of `scripts/lib/release.sh`.
 fn build_release(place: i32) -> Result<PathBuf> {
-    let build = format!(". scripts/setup.sh && . scripts/release.sh && release_program ${{RELEASED_COMMITS[{place}]}}");
+    let build =
+        format!(". scripts/lib/setup.sh && . scripts/lib/release.sh && release_program ${{RELEASED_COMMITS[{place}]}}");
     let built = run(Command::new("bash").args(["-c", &build]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")))?;
     Ok(String::from_utf8(built.stdout)?.trim_end().into())
 }
@@ -67,7 +68,10 @@ pub fn require(name: &str, package: &str) -> Result<()> {
     let found = std::env::var_os("PATH").is_some_and(|path| {
         std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).any(|dir| dir.join(name).is_file())
     });
-    anyhow::ensure!(found, "this test needs `{name}`: install the Debian package {package} (scripts/setup.sh does it)");
+    anyhow::ensure!(
+        found,
+        "this test needs `{name}`: install the Debian package {package} (scripts/lib/setup.sh does it)"
+    );
     Ok(())
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn library(dir: &Path) -> Result<PathBuf> {
     let library = dir.join("clocks.so");
     let mut compiler = Command::new("cc");
     compiler.args(["-Wall", "-Wextra", "-Werror", "-O2", "-fPIC", "-shared", "-o"]).arg(&library).arg(source);
-    let status = compiler.status().context("cc: install a C compiler (scripts/setup.sh does it)")?;
+    let status = compiler.status().context("cc: install a C compiler (scripts/lib/setup.sh does it)")?;
     ensure!(status.success(), "clocks.c does not compile: {status}");
     Ok(library)
 }

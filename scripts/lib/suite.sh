@@ -1,5 +1,5 @@
 # Functions that build and run tests. scripts/test.sh, drills.sh and sim.sh source this file after
-# scripts/setup.sh.
+# scripts/lib/setup.sh.
 # shellcheck shell=bash
 
 # scripts/results.awk reads the output.

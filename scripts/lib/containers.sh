@@ -2,7 +2,7 @@
 # twice: outside it installs and builds, and inside private namespaces it tests.
 # shellcheck shell=bash
 
-. scripts/setup.sh
+. scripts/lib/setup.sh
 
 # Timeout of every wait, in seconds.
 patience=180

@@ -1,6 +1,6 @@
 # A Kubernetes cluster of one machine, for scripts/helm-test.sh: etcd, the control plane, a kubelet
 # on containerd, kube-proxy and CoreDNS. It runs inside that script's namespaces, and pulls no image.
-# shellcheck shell=bash disable=SC2154 # $work and $engine come from scripts/containers.sh.
+# shellcheck shell=bash disable=SC2154 # $work and $engine come from scripts/lib/containers.sh.
 
 # The machine's address. It exists only in the script's network namespace.
 machine=192.0.2.7

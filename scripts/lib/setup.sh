@@ -1,6 +1,6 @@
 # Installs what the other scripts need. They source it in the repository's root:
 #
-#   . scripts/setup.sh
+#   . scripts/lib/setup.sh
 #   setup_build      # to build and run ledgermq
 #   setup_compose    # also a container engine for the compose cluster
 #   setup_tests      # also the tools of scripts/test.sh

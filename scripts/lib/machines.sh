@@ -1,5 +1,6 @@
 # Fresh Debian machines with systemd, for scripts/package-test.sh. Machine N has the address
-# 10.0.0.N, and its own network namespace and root folder. Source this file after scripts/setup.sh.
+# 10.0.0.N, and its own network namespace and root folder. Source this file after
+# scripts/lib/setup.sh.
 #
 #   setup_machines     # installs the tools, and downloads a clean Debian once
 #   make_network DIR   # in new network, mount, cgroup and PID namespaces; the machines live in DIR

@@ -1,4 +1,5 @@
-# Unpacks and builds earlier revisions. Source it after scripts/setup.sh, in the repository's root:
+# Unpacks and builds earlier revisions. Source it after scripts/lib/setup.sh, in the repository's
+# root:
 #
 #   sources=$(release_source "$RELEASED_COMMIT") || exit
 #   program=$(release_program "$RELEASED_COMMIT") || exit    # after setup_build
