@@ -7,6 +7,8 @@
 #
 # On Debian and Ubuntu, apt installs the missing packages. Elsewhere the script lists them and
 # stops. It installs only apt's packages, and tools in $LEDGERMQ_TOOLS.
+#
+# The link scripts/setup.sh keeps the path that the releases have.
 # shellcheck shell=bash
 
 # One target folder for all clones, so that dependencies are compiled once.
