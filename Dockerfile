@@ -1,5 +1,5 @@
-# The LedgerMQ image holds the program, its libraries, and folders for volumes. It has no shell and
-# no packages, and does not run as root.
+# The LedgerMQ image holds the program, its libraries, their licences, and folders for volumes. It
+# has no shell and no packages, and does not run as root.
 #
 # `docker compose up` builds the image, and needs BuildKit. The first build takes about 25 minutes
 # on two cores. Later builds reuse the unchanged parts.
@@ -18,7 +18,7 @@ COPY files /
 COPY --chown=65532:65532 volumes /nodes
 
 FROM rust:1.95-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
 ENV CARGO_TARGET_DIR=/target

@@ -1,19 +1,40 @@
 #!/bin/sh
-# `docker/files.sh PROGRAM FOLDER` collects the files of the image. It copies the program and its
-# libraries into FOLDER/files, and creates empty folders for volumes in FOLDER/volumes. The
-# Dockerfile and scripts/compose-test.sh run it.
+# `docker/files.sh PROGRAM FOLDER` collects the files of the image. It copies the program, its
+# libraries and their licences into FOLDER/files, and creates empty folders for volumes in
+# FOLDER/volumes. The Dockerfile and scripts/compose-test.sh run it.
 set -eu
 program=$1
 files=$2/files
 volumes=$2/volumes
+repository=$(dirname "$0")/..
+doc=$files/usr/share/doc
 
-mkdir -p "$files/usr/local/bin" "$files/etc"
+# add_licence LIBRARY: copies the copyright file of the library's Debian package, and prints where
+# the library comes from. Dpkg knows some files below /usr by their path without that prefix.
+add_licence() {
+    file=$(realpath "$1")
+    package=$(dpkg-query --search "$file" 2>/dev/null || dpkg-query --search "${file#/usr}" 2>/dev/null) || return
+    package=${package%%: *}
+    name=${package%:*}
+    install -D -m 644 "/usr/share/doc/$name/copyright" "$doc/$name/copyright" || return
+    # The copyright files refer to these texts.
+    cp -RL /usr/share/common-licenses "$files/usr/share" || return
+    dpkg-query --show --showformat "$1: package $name, source package \${source:Package} \${source:Version}\n" "$package"
+}
+
+mkdir -p "$files/usr/local/bin" "$files/etc" "$doc/ledgermq"
+cp "$repository/LICENSE" "$doc/ledgermq"
+# A program from a package brings its notices, which may be of another release than these sources.
+packaged=$(dirname "$(realpath "$program")")/../share/doc/ledgermq/THIRD-PARTY-NOTICES
+if [ -f "$packaged" ]; then cat "$packaged"; else "$repository/scripts/notices.py"; fi >"$doc/ledgermq/THIRD-PARTY-NOTICES"
+
 # Keep the symbols for backtraces. Strip the line numbers, which would be most of the image.
 strip --strip-debug -o "$files/usr/local/bin/ledgermq" "$program"
 for library in $(ldd "$program" | grep -o '/[^ ]*'); do
     mkdir -p "$files$(dirname "$library")"
     cp -L "$library" "$files$library"
-done
+    add_licence "$library" || echo "warning: add the licence of $library before you pass the image on" >&2
+done >"$doc/ledgermq/SYSTEM-LIBRARIES"
 # Look host names up in /etc/hosts, and then in the engine's DNS, which knows the other containers.
 echo 'hosts: files dns' >"$files/etc/nsswitch.conf"
 

@@ -8,8 +8,9 @@
 #   --revision N   the number after the program's version in the package's version (1)
 #   --no-image     do not ask for a container engine
 #
-# LEDGERMQ_BIN names an existing program, and skips the release build. The packages need the C
-# library of this machine or a newer one, so build them on the oldest system that you run.
+# LEDGERMQ_BIN names an existing program of these sources, and skips the release build. Cargo is still
+# needed, for the third-party notices. The packages need the C library of this machine or a newer
+# one, so build them on the oldest system that you run.
 set -euo pipefail
 caller=$PWD
 cd "$(dirname "$0")/.."
@@ -42,6 +43,7 @@ done
 
 need_command dpkg-shlibdeps dpkg-dev
 need_command strip binutils
+need_command python3 python3
 install_missing
 if [ -n "${LEDGERMQ_BIN:-}" ]; then
     built=$(from_caller "$LEDGERMQ_BIN")
@@ -103,6 +105,8 @@ add_files() {
     "$program" completions fish | put usr/share/fish/vendor_completions.d/ledgermq.fish
     man_page | gzip -9n | put usr/share/man/man1/ledgermq.1.gz
     put usr/share/doc/ledgermq/copyright <deploy/package/debian/copyright
+    put usr/share/doc/ledgermq/LICENSE <LICENSE
+    scripts/notices.py | put usr/share/doc/ledgermq/THIRD-PARTY-NOTICES
     for file in deploy/package/ledgermq.toml deploy/monitoring/{alerts.yml,dashboard.json,prometheus.yml}; do
         put "usr/share/doc/ledgermq/examples/${file##*/}" <"$file"
     done

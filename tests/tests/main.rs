@@ -49,6 +49,7 @@ mod members;
 mod monitoring;
 mod mqadmin;
 mod name_servers;
+mod notices;
 mod partitions;
 mod pauses;
 mod peer_tls;
