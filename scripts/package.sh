@@ -105,7 +105,9 @@ add_files() {
     "$program" completions fish | put usr/share/fish/vendor_completions.d/ledgermq.fish
     man_page | gzip -9n | put usr/share/man/man1/ledgermq.1.gz
     put usr/share/doc/ledgermq/copyright <deploy/package/debian/copyright
-    put usr/share/doc/ledgermq/LICENSE <LICENSE
+    for file in LICENSE ./*.md docs/*.md docs/internals/*.md; do
+        put "usr/share/doc/ledgermq/$file" <"$file"
+    done
     scripts/notices.py | put usr/share/doc/ledgermq/THIRD-PARTY-NOTICES
     for file in deploy/package/ledgermq.toml deploy/monitoring/{alerts.yml,dashboard.json,prometheus.yml}; do
         put "usr/share/doc/ledgermq/examples/${file##*/}" <"$file"
