@@ -7,6 +7,7 @@ evaluation_interval: 5s
 tests:
   - name: An election is no outage, but 15 s without a leader are one
     interval: 5s
+    external_labels: { ledgermq_manual: "https://example.com/ledgermq/" }
     input_series:
       - series: ledgermq_leads{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
         values: 1x3 0x20
@@ -21,7 +22,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a has no leader, and accepts no messages."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+              runbook_url: https://example.com/ledgermq/docs/metrics.md#a-group-has-no-leader
 
   - name: An outage of all nodes is critical, although it leaves no metrics
     interval: 5s
@@ -38,7 +39,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a has no leader, and accepts no messages."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+              runbook_url: docs/metrics.md#a-group-has-no-leader
       - { eval_time: 115s, alertname: LedgerMQClusterDown }
       - eval_time: 63m
         alertname: LedgerMQClusterDown
@@ -46,7 +47,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c }
             exp_annotations:
               summary: "No node of c serves."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+              runbook_url: docs/metrics.md#a-group-has-no-leader
 
   - name: A leader without disk space refuses sends
     interval: 5s
@@ -61,7 +62,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a refuses sends, because its disks are full."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+              runbook_url: docs/operations.md#a-full-disk
 
   - name: A restart of 90 s is no missing member
     interval: 5s
@@ -79,7 +80,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a lacks a member. One more failure may stop the group."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+              runbook_url: docs/metrics.md#a-node-is-down
 
   - name: A member counts as unheard only while its process answers scrapes
     interval: 5s
@@ -99,7 +100,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1 }
             exp_annotations:
               summary: "n1 runs, but a leader does not hear it."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+              runbook_url: docs/metrics.md#the-network-fails
 
   - name: A member whose disk hangs does not blame the network
     interval: 5s
@@ -129,7 +130,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1 }
             exp_annotations:
               summary: "n1 does not hear a leader that serves."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+              runbook_url: docs/metrics.md#the-network-fails
 
   - name: Only a member that runs counts as lagging
     interval: 5s
@@ -146,7 +147,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, broker_name: a, member: "2" }
             exp_annotations:
               summary: "Member 2 of a lacks over 256 MiB of the log."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-lags
+              runbook_url: docs/operations.md#a-replica-lags
 
   - name: One unplanned election shows for two minutes, and hand-overs never show
     interval: 5s
@@ -163,7 +164,7 @@ tests:
           - exp_labels: { severity: info, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a has lost its leader, and has elected another."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+              runbook_url: docs/metrics.md#leaders-change
       - { eval_time: 180s, alertname: LedgerMQLeaderLost }
 
   - name: Many unplanned elections are a warning
@@ -179,7 +180,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a keeps losing its leader."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+              runbook_url: docs/metrics.md#leaders-change
 
   - name: A restart of 90 s is no dead node
     interval: 5s
@@ -195,7 +196,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
             exp_annotations:
               summary: "n1 does not answer."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+              runbook_url: docs/metrics.md#a-node-is-down
 
   - name: A refused scrape is no hang, but a timeout is one
     interval: 5s
@@ -213,7 +214,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
             exp_annotations:
               summary: "n1 lets scrapes time out: it is frozen, or its machine is gone."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+              runbook_url: docs/metrics.md#a-node-is-down
 
   - name: A crash shows for two minutes, even while scrapes fail
     interval: 5s
@@ -228,7 +229,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
             exp_annotations:
               summary: "n1 has started again after a crash."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+              runbook_url: docs/metrics.md#a-node-is-down
       - { eval_time: 170s, alertname: LedgerMQNodeCrashed }
 
   - name: A birth may take ten minutes
@@ -244,7 +245,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
             exp_annotations:
               summary: "n1 is not part of a cluster. Its /readyz says why."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-waits
+              runbook_url: docs/metrics.md#a-node-waits
 
   - name: A wrong clock is seen by its node, or by the node's leader
     interval: 5s
@@ -263,7 +264,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1 }
             exp_annotations:
               summary: "The clock of n1 differs from the other nodes."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-clock-is-wrong
+              runbook_url: docs/metrics.md#a-clock-is-wrong
 
   - name: A replica may abstain while it catches up
     interval: 5s
@@ -278,7 +279,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq, broker_name: a }
             exp_annotations:
               summary: "n1 does not vote in a."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-abstains
+              runbook_url: docs/operations.md#a-replica-abstains
 
   - name: One burst of refusals is no overload
     interval: 5s
@@ -297,7 +298,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
             exp_annotations:
               summary: "n1 keeps refusing clients, because it is at a limit."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#overload
+              runbook_url: docs/operations.md#overload
 
   - name: Either certificate counts
     interval: 5s
@@ -314,7 +315,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
             exp_annotations:
               summary: "A certificate of n1 expires within 14 days."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-certificate-expires
+              runbook_url: docs/metrics.md#a-certificate-expires
 
   - name: One slow sync is no hanging disk
     interval: 5s
@@ -331,7 +332,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1 }
             exp_annotations:
               summary: "The disk of n1 finishes no writes."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-disk-hangs
+              runbook_url: docs/metrics.md#a-disk-hangs
 
   - name: A disk is full below its reserve
     interval: 5s
@@ -348,7 +349,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c, instance: n1 }
             exp_annotations:
               summary: "The disk of n1 has less free space than its reserve."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+              runbook_url: docs/operations.md#a-full-disk
 
   - name: An early deletion is critical only if it takes unconsumed messages
     interval: 1m
@@ -365,7 +366,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a has deleted messages before their time, because its disks are full."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#early-deletion
+              runbook_url: docs/operations.md#early-deletion
       - { eval_time: 4m, alertname: LedgerMQUnconsumedMessagesDeleted }
       - eval_time: 7m
         alertname: LedgerMQUnconsumedMessagesDeleted
@@ -373,7 +374,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a has deleted unconsumed messages, because its disks are full."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#early-deletion
+              runbook_url: docs/operations.md#early-deletion
       - { eval_time: 70m, alertname: LedgerMQUnconsumedMessagesDeleted }
 
   - name: A deletion before a node's first scrape raises the alert
@@ -390,7 +391,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a has deleted unconsumed messages, because its disks are full."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#early-deletion
+              runbook_url: docs/operations.md#early-deletion
       - { eval_time: 61m, alertname: LedgerMQUnconsumedMessagesDeleted }
 
   - name: A disk fills up below three times its reserve
@@ -408,7 +409,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1 }
             exp_annotations:
               summary: "The disk of n1 is filling up. Retention will soon delete messages early."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+              runbook_url: docs/operations.md#a-full-disk
 
   - name: Damage shows although it was repaired between two scrapes
     interval: 5s
@@ -425,7 +426,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n1, broker_name: a }
             exp_annotations:
               summary: "The disk of n1 has damaged the log of a."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-damaged-disk
+              runbook_url: docs/operations.md#a-damaged-disk
 
   - name: A name server may restart
     interval: 5s
@@ -442,7 +443,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: s1, job: ledgermq-namesrv }
             exp_annotations:
               summary: "The name server s1 does not answer."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+              runbook_url: docs/metrics.md#a-name-server-fails
 
   - name: A name server is not blamed for a group without a leader
     interval: 5s
@@ -462,7 +463,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: s1 }
             exp_annotations:
               summary: "The name server s1 lacks a leader, although each group has one."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+              runbook_url: docs/metrics.md#a-name-server-fails
 
   - name: A name server has forgotten a whole group
     interval: 5s
@@ -485,7 +486,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: s1 }
             exp_annotations:
               summary: "The name server s1 lacks a leader, although each group has one."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+              runbook_url: docs/metrics.md#a-name-server-fails
 
   - name: An unlisted follower is a warning, and the loss of all name servers is critical
     interval: 5s
@@ -503,7 +504,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, instance: n2 }
             exp_annotations:
               summary: "n2 cannot register at any name server."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+              runbook_url: docs/metrics.md#a-name-server-fails
       - { eval_time: 160s, alertname: LedgerMQNodeUnlisted }
       - { eval_time: 155s, alertname: LedgerMQLeaderUnlisted }
       - eval_time: 160s
@@ -512,7 +513,7 @@ tests:
           - exp_labels: { severity: critical, cluster: c, broker_name: a }
             exp_annotations:
               summary: "No name server lists the leader of a, so new clients cannot find it."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+              runbook_url: docs/metrics.md#a-name-server-fails
 
   - name: The lags of all Raft groups add up
     interval: 5s
@@ -529,7 +530,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, consumer_group: g, topic: t }
             exp_annotations:
               summary: "g is over 100,000 messages behind in t."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+              runbook_url: docs/metrics.md#consumers-fall-behind
 
   - name: Old dead letters at a new leader are no news
     interval: 5s
@@ -546,7 +547,7 @@ tests:
           - exp_labels: { severity: warning, cluster: c, consumer_group: g }
             exp_annotations:
               summary: "g has given up on messages."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+              runbook_url: docs/metrics.md#consumers-fall-behind
 
   - name: A parked transaction needs an operator
     interval: 5s
@@ -561,4 +562,4 @@ tests:
           - exp_labels: { severity: warning, cluster: c, broker_name: a }
             exp_annotations:
               summary: "a has transactions that no producer decides."
-              runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/messaging.md#transactions
+              runbook_url: docs/messaging.md#transactions

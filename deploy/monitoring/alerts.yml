@@ -5,6 +5,7 @@
 #   info       something happened and has healed: send it to a chat, not to a pager
 #
 # The rules need the job names of prometheus.yml. The target label `cluster` tells clusters apart.
+# The external label `ledgermq_manual` is the base of the runbook links.
 # After a change, run `promtool test rules alerts.test.yml`.
 groups:
   - name: ledgermq-groups
@@ -18,7 +19,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.broker_name }} has no leader, and accepts no messages."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-group-has-no-leader"
 
       # This alert needs no memory, and lasts as long as Prometheus has a target of the cluster.
       - alert: LedgerMQClusterDown
@@ -27,7 +28,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No node of {{ $labels.cluster }} serves."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-group-has-no-leader
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-group-has-no-leader"
 
       - alert: LedgerMQGroupRefusesSends
         expr: max by (cluster, broker_name) (ledgermq_refuses_sends) == 1
@@ -35,7 +36,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.broker_name }} refuses sends, because its disks are full."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#a-full-disk"
 
       # The wait is longer than a restart.
       - alert: LedgerMQMemberMissing
@@ -44,7 +45,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.broker_name }} lacks a member. One more failure may stop the group."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-node-is-down"
 
       # Prometheus reaches the member and the leader does not. A stopped node has no replica_info.
       # A member whose disk hangs holds its answers back, and has an alert of its own.
@@ -58,7 +59,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} runs, but a leader does not hear it."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#the-network-fails"
 
       - alert: LedgerMQReplicaCutOff
         expr: |
@@ -69,7 +70,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not hear a leader that serves."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#the-network-fails
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#the-network-fails"
 
       - alert: LedgerMQMemberLags
         expr: |
@@ -78,7 +79,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Member {{ $labels.member }} of {{ $labels.broker_name }} lacks over 256 MiB of the log."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-lags
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#a-replica-lags"
 
       # A counter catches a fault that is over before the next scrape. Hand-overs do not count.
       - alert: LedgerMQLeaderLost
@@ -89,7 +90,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "{{ $labels.broker_name }} has lost its leader, and has elected another."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#leaders-change"
 
       - alert: LedgerMQLeadersUnstable
         expr: |
@@ -99,7 +100,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.broker_name }} keeps losing its leader."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#leaders-change
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#leaders-change"
 
   - name: ledgermq-nodes
     rules:
@@ -110,7 +111,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-node-is-down"
 
       # A node that restarts refuses the scrape at once.
       - alert: LedgerMQNodeHangs
@@ -119,7 +120,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} lets scrapes time out: it is frozen, or its machine is gone."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-node-is-down"
 
       # The node itself remembers the crash, which may be over before the next scrape. The range
       # keeps failed scrapes from raising the alert anew.
@@ -128,7 +129,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has started again after a crash."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-is-down
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-node-is-down"
 
       - alert: LedgerMQNodeWaitsForBirth
         expr: ledgermq_waits_for_birth == 1
@@ -136,7 +137,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not part of a cluster. Its /readyz says why."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-node-waits
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-node-waits"
 
       # A follower hears only its leader, so the leader often knows better.
       - alert: LedgerMQClockWrong
@@ -149,7 +150,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the other nodes."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-clock-is-wrong
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-clock-is-wrong"
 
       - alert: LedgerMQReplicaAbstains
         expr: ledgermq_abstains == 1
@@ -157,7 +158,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not vote in {{ $labels.broker_name }}."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-replica-abstains
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#a-replica-abstains"
 
       - alert: LedgerMQClientsRefused
         expr: |
@@ -167,7 +168,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} keeps refusing clients, because it is at a limit."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#overload
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#overload"
 
       - alert: LedgerMQCertificateExpires
         expr: |
@@ -176,7 +177,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires within 14 days."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-certificate-expires
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-certificate-expires"
 
   - name: ledgermq-disks
     rules:
@@ -186,7 +187,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} finishes no writes."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-disk-hangs
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-disk-hangs"
 
       - alert: LedgerMQDiskFull
         expr: min by (cluster, instance) (ledgermq_disk_free_bytes - ledgermq_disk_reserve_bytes) < 0
@@ -194,7 +195,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} has less free space than its reserve."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#a-full-disk"
 
       # A node that starts on a full disk can delete before its first scrape, and shows no increase.
       - alert: LedgerMQUnconsumedMessagesDeleted
@@ -207,7 +208,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.broker_name }} has deleted unconsumed messages, because its disks are full."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#early-deletion
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#early-deletion"
 
       - alert: LedgerMQMessagesDeletedEarly
         expr: |
@@ -219,7 +220,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.broker_name }} has deleted messages before their time, because its disks are full."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#early-deletion
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#early-deletion"
 
       # Retention deletes early from 1.5 times the reserve.
       - alert: LedgerMQDiskFillsUp
@@ -228,7 +229,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is filling up. Retention will soon delete messages early."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-full-disk
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#a-full-disk"
 
       # A repair takes less time than a scrape, and the disk is still suspect afterwards.
       - alert: LedgerMQLogDamaged
@@ -239,7 +240,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} has damaged the log of {{ $labels.broker_name }}."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/operations.md#a-damaged-disk
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#a-damaged-disk"
 
   - name: ledgermq-name-servers
     rules:
@@ -249,7 +250,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The name server {{ $labels.instance }} does not answer."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-name-server-fails"
 
       - alert: LedgerMQLeaderUnlisted
         expr: count by (cluster, broker_name) (ledgermq_listed == 0 and ledgermq_leads == 1)
@@ -257,7 +258,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No name server lists the leader of {{ $labels.broker_name }}, so new clients cannot find it."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-name-server-fails"
 
       - alert: LedgerMQNodeUnlisted
         expr: count by (cluster, instance) (ledgermq_listed == 0 and on (cluster, broker_name) ledgermq_listed == 1)
@@ -265,7 +266,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot register at any name server."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-name-server-fails"
 
       # A name server that has forgotten a whole group has no series for it, and lists too few.
       - alert: LedgerMQRouteMissing
@@ -280,7 +281,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The name server {{ $labels.instance }} lacks a leader, although each group has one."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#a-name-server-fails
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-name-server-fails"
 
   - name: ledgermq-consumers
     rules:
@@ -294,14 +295,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.consumer_group }} is over 100,000 messages behind in {{ $labels.topic }}."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#consumers-fall-behind"
 
       - alert: LedgerMQDeadLetters
         expr: sum by (cluster, consumer_group) (increase(ledgermq_consumer_dead_letters_total[10m])) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.consumer_group }} has given up on messages."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/metrics.md#consumers-fall-behind
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#consumers-fall-behind"
 
       - alert: LedgerMQTransactionsParked
         expr: max by (cluster, broker_name) (ledgermq_half_messages_parked) > 0
@@ -309,4 +310,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.broker_name }} has transactions that no producer decides."
-          runbook_url: https://github.com/ledgermq/ledgermq/blob/main/docs/messaging.md#transactions
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/messaging.md#transactions"

@@ -5,6 +5,9 @@ global:
   scrape_interval: 5s
   scrape_timeout: 4s
   evaluation_interval: 5s
+  external_labels:
+    # The base of the alerts' runbook links: the folder that holds the manual's `docs`.
+    ledgermq_manual: file:///usr/share/doc/ledgermq/
 
 rule_files:
   - alerts.yml

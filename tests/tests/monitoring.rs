@@ -128,13 +128,14 @@ fn promtool_accepts_the_files() {
 /// An operator whom an alert wakes must find it in the manual, and its link must lead to a heading.
 #[test]
 fn every_alert_has_a_runbook_and_a_unit_test() {
+    const BASE: &str = "{{ $externalLabels.ledgermq_manual }}";
     let [manual, tests] =
         ["docs/metrics.md", "deploy/monitoring/alerts.test.yml"].map(in_repository).map(read_to_string);
     let (manual, tests) = (manual.unwrap(), tests.unwrap());
     for [name, _, _, runbook] in alerts() {
         assert!(manual.contains(&format!("`{name}`")), "docs/metrics.md does not name {name}");
         assert!(tests.contains(&format!("alertname: {name}\n")), "no unit test makes {name} fire");
-        let (page, anchor) = runbook.split_once("/blob/main/").unwrap().1.split_once('#').unwrap();
+        let (page, anchor) = runbook.strip_prefix(BASE).unwrap().split_once('#').unwrap();
         let page = read_to_string(in_repository(page)).unwrap();
         assert!(crate::house::has_anchor(&page, anchor), "{runbook} leads to no heading");
     }
