@@ -3,7 +3,7 @@
 
 The script measures rates and latencies, then kills leaders, for one system after the other. Each
 system has three nodes and one Raft group. The exit status is 0 only if LedgerMQ lost no message and
-accepted every receipt. docs/performance.md explains the method.
+accepted every receipt. docs/internals/grpc-comparison.md explains the method.
 """
 
 import argparse
