@@ -1,44 +1,59 @@
-//! Padded Base64, with the standard or the URL-safe alphabet.
+//! The two Base64 alphabets of the protocol, and the rule for what a peer may send in them.
 
-/// The URL-safe Base64 alphabet.
-pub const FOR_URLS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-/// The standard Base64 alphabet.
-pub const STANDARD: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+use base64::engine::{DecodePaddingMode, GeneralPurposeConfig};
+use base64::{Engine, alphabet};
+
+/// Writes padding. Reads text without padding too, and ignores the unused bits of the last digit.
+const TOLERANT: GeneralPurposeConfig =
+    PAD.with_decode_padding_mode(DecodePaddingMode::Indifferent).with_decode_allow_trailing_bits(true);
+
+/// Base64 with the URL-safe alphabet.
+pub const FOR_URLS: &GeneralPurpose = &GeneralPurpose::new(&alphabet::URL_SAFE, TOLERANT);
+/// Base64 with the standard alphabet.
+pub const STANDARD: &GeneralPurpose = &GeneralPurpose::new(&alphabet::STANDARD, TOLERANT);
 
 /// Encodes `bytes` as padded Base64.
-pub fn encode(alphabet: &[u8; 64], bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    text.extend(digits(alphabet, bytes).map(char::from));
-    text
+pub fn encode(alphabet: &GeneralPurpose, bytes: &[u8]) -> String {
+    alphabet.encode(bytes)
 }
 
-/// Returns the characters that [`encode`] would produce, without allocating.
-pub(crate) fn digits(alphabet: &[u8; 64], bytes: &[u8]) -> impl Iterator<Item = u8> {
-    bytes.chunks(3).flat_map(|chunk| {
-        let bits = chunk.iter().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        [0, 1, 2, 3].map(|n| if n <= chunk.len() { alphabet[(bits >> (18 - 6 * n)) as usize & 63] } else { b'=' })
-    })
-}
-
-/// Decodes Base64 with or without padding. Returns `None` if the text is not valid in this
-/// alphabet.
-pub fn decode(alphabet: &[u8; 64], text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_end_matches('=').as_bytes();
+/// Decodes Base64 that ends with at most two padding characters, whether its length needs them or
+/// not. Returns `None` if the text is not valid in this alphabet.
+pub fn decode(alphabet: &GeneralPurpose, text: &str) -> Option<Vec<u8>> {
+    let digits = text.trim_end_matches('=');
     if text.len() - digits.len() > 2 {
         return None;
     }
-    let mut bytes = Vec::with_capacity(digits.len() * 3 / 4);
-    for chunk in digits.chunks(4) {
-        let mut bits = 0u32;
-        for digit in chunk {
-            bits = bits << 6 | alphabet.iter().position(|known| known == digit)? as u32;
+    alphabet.decode(digits).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_alphabet_writes_padding_and_reads_only_its_own_digits() {
+        assert_eq!([STANDARD, FOR_URLS].map(|alphabet| encode(alphabet, b"\xfb\xff")), ["+/8=", "-_8="]);
+        assert_eq!(decode(FOR_URLS, "-_8=").unwrap(), b"\xfb\xff");
+        assert_eq!((decode(FOR_URLS, "+/8="), decode(STANDARD, "-_8=")), (None, None));
+    }
+
+    /// The releases accept these forms in acknowledgements and recall handles.
+    #[test]
+    fn wrong_padding_and_unused_bits_are_tolerated() {
+        for (texts, bytes) in [
+            (&["", "=", "=="][..], ""),
+            (&["QQ", "QQ=", "QQ==", "QR=="], "A"),
+            (&["QUI", "QUI=", "QUI==", "QUJ"], "AB"),
+            (&["QUJD", "QUJD=", "QUJD=="], "ABC"),
+        ] {
+            for text in texts {
+                assert_eq!(decode(STANDARD, text).as_deref(), Some(bytes.as_bytes()), "{text}");
+            }
         }
-        bits <<= 6 * (4 - chunk.len());
-        match chunk.len() {
-            // A final chunk of one Base64 digit is invalid: its six bits are too few for a byte.
-            1 => return None,
-            len => bytes.extend_from_slice(&bits.to_be_bytes()[1..len]),
+        for text in ["Q", "QUJDR==", "QQ===", "QQ==QQ", "Q=Q", "QQ\n", "é"] {
+            assert_eq!(decode(STANDARD, text), None, "{text}");
         }
     }
-    Some(bytes)
 }

@@ -8,13 +8,14 @@
 
 use std::fmt;
 
+use base64::Engine;
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 
 use super::command::RemotingCommand;
 use super::ext_fields::ExtLimit;
-use crate::base64;
+use crate::base64::STANDARD;
 use crate::extension::field;
 
 /// The header field that holds the name of the user who signed the request.
@@ -135,9 +136,7 @@ impl SigningKey {
         let hash = mac.finalize().into_bytes();
 
         let mut digits = [0; SIGNATURE_LEN];
-        for (place, digit) in digits.iter_mut().zip(base64::digits(base64::STANDARD, &hash)) {
-            *place = digit;
-        }
+        STANDARD.encode_slice(hash, &mut digits).expect("20 bytes fit into 28 digits");
         digits
     }
 }
