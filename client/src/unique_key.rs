@@ -10,6 +10,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ledgermq_protocol::message::id::month_start_ms;
+
 static KEYS: LazyLock<Keys> = LazyLock::new(|| Keys::new(local_ip(), rand::random()));
 
 /// The state from which a process generates the unique keys of messages. A forked child gets a copy
@@ -76,17 +78,10 @@ pub(crate) fn local_ip() -> Ipv4Addr {
     }
 }
 
-/// Returns the milliseconds since the start of the current UTC month, which is less than 2^32. The
-/// date is computed from the civil calendar's 400-year cycle of 146,097 days, counted from 1
-/// March 0000.
+/// Returns the milliseconds since the start of the current UTC month, which is less than 2^32.
 fn ms_since_month_began(now_ms: u64) -> u64 {
-    const DAY_MS: u64 = 86_400_000;
-    let day_of_era = (now_ms / DAY_MS + 719_468) % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day_of_month = day_of_year - (153 * month + 2) / 5;
-    day_of_month * DAY_MS + now_ms % DAY_MS
+    let now_ms = now_ms.cast_signed();
+    now_ms.abs_diff(month_start_ms(now_ms))
 }
 
 #[cfg(test)]

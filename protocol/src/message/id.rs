@@ -8,6 +8,8 @@
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 
+use time::UtcDateTime;
+
 use thiserror::Error;
 
 /// Number of hex digits of a message id that contains an IPv4 address.
@@ -117,19 +119,12 @@ pub fn uniq_key_time_ms(key: &str, now_ms: i64) -> Option<i64> {
     if this_month <= now_ms { Some(this_month) } else { Some(month_start_ms(start - 1) + since_month_ms) }
 }
 
-/// Returns the start of the UTC month that contains `now_ms`.
-fn month_start_ms(now_ms: i64) -> i64 {
+/// Returns the start of the UTC month that contains `now_ms`. Both are ms since 1970. The calendar
+/// ends with the year 9999, and each later day counts as the first of a month.
+pub fn month_start_ms(now_ms: i64) -> i64 {
     const DAY_MS: i64 = 86_400_000;
-    let days = now_ms.div_euclid(DAY_MS);
-    // Compute the day of the month with the usual civil-calendar algorithm, which counts days from
-    // 1 March of the year 0.
-    let shifted = days + 719_468;
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day_of_month = day_of_year - (153 * month + 2) / 5;
-    (days - day_of_month) * DAY_MS
+    let day_of_month = UtcDateTime::from_unix_timestamp(now_ms.div_euclid(1_000)).map_or(1, UtcDateTime::day);
+    (now_ms.div_euclid(DAY_MS) - i64::from(day_of_month - 1)) * DAY_MS
 }
 
 #[cfg(test)]
