@@ -7,47 +7,51 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
 use webpki::EndEntityCert;
+use yasna::tags::{TAG_IA5STRING, TAG_OID, TAG_PRINTABLESTRING, TAG_SEQUENCE, TAG_SET, TAG_UTF8STRING};
+use yasna::{ASN1Result, BERReader};
 
 /// The object identifier of a common name, 2.5.4.3, in DER.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
-
-/// The DER tags of UTF8String, PrintableString and IA5String. All three hold valid UTF-8.
-const TEXT_TAGS: [u8; 3] = [12, 19, 22];
 
 /// Returns the names in a certificate: the subject's common name, then the DNS names, then the
 /// URIs.
 pub(super) fn names(certificate: &CertificateDer<'_>) -> Box<[String]> {
     let Ok(parsed) = EndEntityCert::try_from(certificate) else { return Box::default() };
-    let names = common_name(parsed.subject()).into_iter().chain(parsed.valid_dns_names());
-    names.chain(parsed.valid_uri_names()).map(str::to_owned).collect()
+    let alternatives = parsed.valid_dns_names().chain(parsed.valid_uri_names());
+    common_name(parsed.subject()).into_iter().chain(alternatives.map(str::to_owned)).collect()
 }
 
-/// Returns the common name in a certificate's DER-encoded subject. Returns `None` if there are
+/// Returns the common name in the contents of a certificate's subject. Returns `None` if there are
 /// several, because the CA may have checked only one of them.
-fn common_name(subject: &[u8]) -> Option<&str> {
-    // A subject is a list of sets. Each set holds pairs of an object identifier and a value.
-    let pairs = elements(subject).flat_map(|(_, set)| elements(set));
-    let mut values = pairs.filter_map(|(_, pair)| {
-        let mut pair = elements(pair);
-        pair.next().filter(|(_, identifier)| *identifier == COMMON_NAME).and(pair.next())
-    });
-    match (values.next(), values.next()) {
-        (Some((tag, value)), None) if TEXT_TAGS.contains(&tag) => str::from_utf8(value).ok(),
-        _ => None,
-    }
+fn common_name(subject: &[u8]) -> Option<String> {
+    // webpki strips the subject's own tag and length, which the parser needs.
+    let subject = yasna::construct_der(|writer| writer.write_sequence(|sets| sets.next().write_der(subject)));
+    let mut names = Vec::new();
+    let mut read_attribute = |attribute: BERReader<'_, '_>| {
+        attribute.read_sequence(|pair| {
+            // `read_oid` would refuse the 128-bit numbers in identifiers below 2.25.
+            let identifier = pair.next().read_tagged_implicit(TAG_OID, |identifier| identifier.read_bytes())?;
+            let value = text(pair.next())?;
+            if identifier == COMMON_NAME {
+                names.push(value);
+            }
+            Ok(())
+        })
+    };
+    // A subject is a list of sets of attributes. BER, unlike DER, allows a set in any order.
+    yasna::parse_ber(&subject, |sets| sets.read_sequence_of(|set| set.read_set_of(&mut read_attribute))).ok()?;
+    let [name] = <[_; 1]>::try_from(names).ok()?;
+    name
 }
 
-/// Iterates over consecutive DER elements, as tag and contents. It stops at a malformed one.
-fn elements(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (tag, len, after) = match rest {
-            [tag, len @ ..=0x7F, after @ ..] | [tag, 0x81, len, after @ ..] => (*tag, usize::from(*len), after),
-            [tag, 0x82, high, low, after @ ..] => (*tag, usize::from(u16::from_be_bytes([*high, *low])), after),
-            _ => return None,
-        };
-        let (contents, after) = after.split_at_checked(len)?;
-        rest = after;
-        Some((tag, contents))
+/// Reads a value of any type, and returns it if it is text in UTF-8. `read_tagged_der` of yasna 0.6
+/// would do the same, but it panics on a length near 2^64.
+fn text(value: BERReader<'_, '_>) -> ASN1Result<Option<String>> {
+    let tag = value.lookahead_tag()?;
+    value.read_tagged_implicit(tag, |value| match tag {
+        TAG_UTF8STRING | TAG_PRINTABLESTRING | TAG_IA5STRING => Ok(String::from_utf8(value.read_bytes()?).ok()),
+        TAG_SEQUENCE | TAG_SET => value.read_sequence_of(|part| text(part).map(drop)).map(|()| None),
+        _ => value.read_bytes().map(|_| None),
     })
 }
 
@@ -95,8 +99,27 @@ mod tests {
     #[test]
     fn an_ambiguous_or_cut_subject_has_no_common_name() {
         let one = b"\x31\x0a\x30\x08\x06\x03\x55\x04\x03\x0c\x01a";
-        assert_eq!(common_name(one), Some("a"));
+        assert_eq!(common_name(one).as_deref(), Some("a"));
         assert_eq!(common_name(&one.repeat(2)), None);
         assert!((0..one.len()).all(|len| common_name(&one[..len]).is_none()));
+        let endless = b"\x31\x11\x30\x0f\x06\x03\x55\x04\x03\x0c\x88\xff\xff\xff\xff\xff\xff\xff\xff";
+        assert_eq!(common_name(endless), None);
+    }
+
+    /// Unusual attributes must not hide the common name, or its user could not sign in.
+    #[test]
+    fn the_common_name_is_found_among_unusual_attributes() {
+        let element = |tag: u8, contents: &[u8]| [&[tag, contents.len() as u8], contents].concat();
+        let attribute = |identifier: &[u8], value: &[u8]| element(0x30, &[&element(6, identifier), value].concat());
+        let uuid_identifier = [&[0x69][..], &[0x81; 18], &[1]].concat();
+        let unsorted = [
+            attribute(&uuid_identifier, b"\x0c\x01u"),
+            // A postal address is a list, and this organization's name is in UTF-16.
+            attribute(&[0x55, 4, 16], b"\x30\x03\x0c\x01p"),
+            attribute(&[0x55, 4, 10], b"\x1e\x02\x00o"),
+            // Some CAs write an underscore into a PrintableString, which has no such character.
+            attribute(COMMON_NAME, b"\x13\x03a_b"),
+        ];
+        assert_eq!(common_name(&element(0x31, &unsorted.concat())).as_deref(), Some("a_b"));
     }
 }
