@@ -12,6 +12,7 @@
 //!
 //! ```text
 //! sim, salvage                  run a replica without a node: the simulator, `unsafe-recover`
+//! plain                         the hooks of an application that appends its records unchanged
 //! node                          starts the threads and connects them
 //! handle, raft_loop             the interface of a running group, and the thread that drives Raft
 //! replica, inspect              open the files of a replica: to run it, or to examine it
@@ -44,6 +45,7 @@ pub mod log;
 pub mod log_io;
 mod node;
 mod peer;
+pub mod plain;
 pub mod plant;
 mod program;
 mod queue;

@@ -12,8 +12,8 @@
 #![allow(clippy::print_stdout, reason = "a benchmark that prints")]
 
 mod limits;
+mod machine;
 mod node;
-mod plain;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ledgermq_dledger::fs::OsFs;
 use ledgermq_dledger::group::GroupTuning;
+use ledgermq_dledger::plain::{Answers, Plain};
 use ledgermq_dledger::{GroupHandle, GroupId, GroupSetup, MemberAddress, Node, NodeConfig, Outcome, Proposal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::Result;
-use crate::plain::{Answers, Nothing, Plain};
+use crate::machine::Nothing;
 
 /// Runs until standard input ends. Arguments: Raft id, folder, cluster, group, addresses of all
 /// members.
