@@ -12,12 +12,13 @@ use crate::consumer::{
     PushConsumerConfig, Verdict,
 };
 use crate::core::Core;
+use crate::decision::Decision;
 use crate::error::{CallError, ConfigError};
 use crate::message::ReceivedMessage;
 use crate::metrics::Metrics;
 use crate::ping::{Ping, ping};
 use crate::producer::{Producer, ProducerConfig};
-use crate::transaction::{Decision, TransactionProducer};
+use crate::transaction::TransactionProducer;
 
 /// A handle to a cluster, from which producers and consumers are created. Cheap to clone. Its
 /// connections and tasks end at [`Client::shutdown`], or when all its clones, producers, consumers

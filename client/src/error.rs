@@ -1,6 +1,8 @@
 //! The error types, grouped by how the caller can react. Every error of a write says whether its
 //! outcome is unknown.
 
+mod remark;
+
 use std::sync::Arc;
 
 use ledgermq_protocol::json::object_map::MessageQueue;
@@ -11,9 +13,9 @@ use ledgermq_protocol::names::NameError;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use thiserror::Error;
 
-use crate::denial::is_denial;
-use crate::tls::HANDSHAKE_FAILED;
-use crate::transaction::Decision;
+use crate::decision::Decision;
+
+pub(crate) use self::remark::is_denial;
 
 /// A single request on a connection got no response.
 #[derive(Debug, Clone, Error)]
@@ -541,6 +543,9 @@ pub enum ConfigError {
     #[error("no tokio runtime: create this consumer or producer inside a tokio runtime")]
     NoRuntime,
 }
+
+/// The start of the error text of a failed handshake.
+pub(crate) const HANDSHAKE_FAILED: &str = "the TLS handshake failed";
 
 /// The advice in the error for a name server address without a port.
 pub(crate) const PORT_MISSING: &str = "add the port";

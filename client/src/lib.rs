@@ -194,6 +194,7 @@ mod connection;
 mod connections;
 mod consumer;
 mod core;
+mod decision;
 mod denial;
 mod error;
 mod inbound;
@@ -225,6 +226,7 @@ pub use consumer::{
     PullConsumer, PullConsumerConfig, PullResult, PullStatus, PushConsumer, PushConsumerConfig, StartAt, Subscription,
     TopicStream, Unacked, Verdict,
 };
+pub use decision::Decision;
 pub use error::{
     CallError, Cause, ConfigError, MessageError, NotAssigned, PullError, RecallError, ReplyError, RequestError,
     RouteProblem, SendError,
@@ -238,5 +240,5 @@ pub use route::TopicRoute;
 pub use rustls;
 pub use signature::{AccessKey, RequestSigner, Unsigned};
 pub use tls::Tls;
-pub use transaction::{Decision, TransactionProducer};
+pub use transaction::TransactionProducer;
 pub use unpack::UnpackError;

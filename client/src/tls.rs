@@ -13,10 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::error::ConfigError;
-
-/// The start of the error text of a failed handshake.
-pub(crate) const HANDSHAKE_FAILED: &str = "the TLS handshake failed";
+use crate::error::{ConfigError, HANDSHAKE_FAILED};
 
 /// TLS settings, including the trusted authorities, for all connections of a client. Two values are
 /// equal if one is a clone of the other.

@@ -37,6 +37,7 @@ use tracing::{debug, warn};
 
 use self::committed::{committed_at, has_committed_copy, senders_properties};
 use crate::core::{Ask, Core, refused};
+use crate::decision::Decision;
 use crate::error::{CallError, ConfigError, SendError};
 use crate::message::{Message, ReceivedMessage};
 use crate::producer::{Producer, ProducerConfig, SendReceipt};
@@ -55,17 +56,6 @@ const REMEMBER_MAX: Duration = Duration::from_secs(30);
 /// Number of times that a transaction's decision is resent after SYSTEM_ERROR. That code can mean
 /// "already decided" or a leader change.
 const ERRORS_MAX: u32 = 2;
-
-/// The decision on a transactional message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Decision {
-    /// Commit the transaction: deliver its message to consumers.
-    Commit,
-    /// Roll the transaction back: discard its message.
-    Rollback,
-    /// The transaction is not decided yet. The broker asks for the decision again later.
-    Open,
-}
 
 type Remembering = Pin<Box<dyn Future<Output = Decision> + Send>>;
 

@@ -19,8 +19,7 @@ use super::prepared::Prepared;
 use super::turn::Line;
 use super::{Inner, SendReceipt, SendStatus};
 use crate::core::{Ask, refused};
-use crate::denial::is_denial;
-use crate::error::{CallError, Cause, RouteProblem, SendError};
+use crate::error::{CallError, Cause, RouteProblem, SendError, is_denial};
 use crate::retry::Attempts;
 use crate::route::TopicRoute;
 
