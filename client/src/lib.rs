@@ -189,6 +189,7 @@
 
 mod admin;
 mod client;
+mod clock;
 mod config;
 mod connection;
 mod connections;

@@ -38,7 +38,6 @@ use crate::message::Message;
 use crate::retry::Attempts;
 
 pub use self::config::ProducerConfig;
-pub(crate) use self::prepared::now_ms;
 
 /// Number of waiting lines in which ordered sends queue up, even before the topic's route is known.
 /// The hash of a send's key selects its line. Keys in one line wait for each other, so there are

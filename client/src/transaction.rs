@@ -36,6 +36,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tracing::{debug, warn};
 
 use self::committed::{committed_at, has_committed_copy, senders_properties};
+use crate::clock::now_ms;
 use crate::core::{Ask, Core, refused};
 use crate::decision::Decision;
 use crate::error::{CallError, ConfigError, SendError};
@@ -178,7 +179,7 @@ impl TransactionProducer {
         // earlier.
         let _working = self.inner.at_work.begin(message.unique_key());
         let half = message.clone().with_property(name::TRAN_MSG, "true").with_property(name::PGROUP, &self.inner.group);
-        let started_ms = crate::producer::now_ms();
+        let started_ms = now_ms();
         let receipt = self.inner.producer.send(&half).await?;
         let _running = self.inner.core.run();
         let decision = work.await;

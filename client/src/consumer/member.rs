@@ -38,10 +38,10 @@ use self::rebalance::Rebalance;
 use super::filter::Filter;
 use super::pull::{PullConsumer, PullConsumerConfig};
 use super::push::config::{self, ConsumeMode, PushConsumerConfig, Subscription};
+use crate::clock::now_ms;
 use crate::core::Core;
 use crate::denial::Denials;
 use crate::error::{CallError, ConfigError};
-use crate::producer::now_ms;
 use crate::retry::WAIT_MAX;
 
 pub use self::delivery::Delivery;

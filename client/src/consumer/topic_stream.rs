@@ -20,9 +20,9 @@ use super::member::Delivery;
 use super::pull::PullConsumer;
 use super::push::StartAt;
 use super::stream::{Pulled, pull};
+use crate::clock::now_ms;
 use crate::error::{CallError, PullError};
 use crate::message::ReceivedMessage;
-use crate::producer::now_ms;
 
 /// Interval at which the cached route is checked for new queues.
 const NEW_QUEUES_INTERVAL: Duration = Duration::from_secs(1);

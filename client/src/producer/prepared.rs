@@ -1,7 +1,6 @@
 //! Prepares a message or batch once for all attempts: validates, encodes and compresses it.
 
 use std::io::Write;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
 use flate2::write::ZlibEncoder;
@@ -13,6 +12,7 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use tracing::{Span, info_span};
 
 use super::sending::Writable;
+use crate::clock::now_ms;
 use crate::error::MessageError;
 use crate::message::{Message, TRACE_PARENT, check_len};
 
@@ -136,8 +136,4 @@ fn zip(body: &[u8]) -> Bytes {
     let mut encoder = ZlibEncoder::new(Vec::new(), flate2::Compression::new(COMPRESSION_LEVEL));
     let packed = encoder.write_all(body).and_then(|()| encoder.finish());
     packed.expect("writing to memory cannot fail").into()
-}
-
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
