@@ -4,6 +4,7 @@
 //! whose caller receives the messages and acknowledges them later.
 
 mod ack;
+mod delivery;
 mod filter;
 mod group;
 mod member;
@@ -13,10 +14,12 @@ mod stream;
 mod topic_stream;
 
 pub use ack::{AckConsumer, Unacked};
+pub use delivery::Delivery;
 pub use filter::Filter;
 pub use group::{GroupConsumer, GroupConsumerConfig};
-pub use member::{Delivery, HandOverHook};
+pub use member::HandOverHook;
+pub use member::config::{ConsumeMode, PushConsumerConfig, StartAt, Subscription};
 pub use pull::{PullConsumer, PullConsumerConfig, PullResult, PullStatus};
-pub use push::{ConsumeMode, PushConsumer, PushConsumerConfig, StartAt, Subscription, Verdict};
+pub use push::{PushConsumer, Verdict};
 pub use stream::MessageStream;
 pub use topic_stream::TopicStream;

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::member::{Delivery, Next};
-use super::push::{PushConsumer, PushConsumerConfig, Verdict};
+use super::delivery::{Delivery, Next};
+use super::member::config::PushConsumerConfig;
+use super::push::{PushConsumer, Verdict};
 use crate::core::Core;
 use crate::error::ConfigError;
 

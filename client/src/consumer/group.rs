@@ -17,7 +17,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::polls::Polls;
-use super::member::{Delivery, Member};
+use super::delivery::Delivery;
+use super::member::Member;
 use crate::core::Core;
 use crate::error::{CallError, ConfigError, NotAssigned};
 use crate::retry::WAIT_MAX;

@@ -12,7 +12,7 @@
 //! The consumer supplies each queue's task, which decides how the messages are processed.
 
 mod allocation;
-mod delivery;
+pub(super) mod config;
 mod feed;
 mod hand_over;
 mod offsets;
@@ -33,19 +33,17 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use self::config::{ConsumeMode, PushConsumerConfig, Subscription};
 use self::offsets::OffsetStore;
 use self::rebalance::Rebalance;
 use super::filter::Filter;
 use super::pull::{PullConsumer, PullConsumerConfig};
-use super::push::config::{self, ConsumeMode, PushConsumerConfig, Subscription};
 use crate::clock::now_ms;
 use crate::core::Core;
 use crate::denial::Denials;
 use crate::error::{CallError, ConfigError};
 use crate::retry::WAIT_MAX;
 
-pub use self::delivery::Delivery;
-pub(super) use self::delivery::Next;
 pub(super) use self::feed::{Armed, Feed, finished};
 pub use self::hand_over::HandOverHook;
 pub(super) use self::process_queue::ProcessQueue;

@@ -5,7 +5,6 @@
 //! dispatch, one task per queue:  feed --> listener -- failed too often --> give_back --> broker, which redelivers it
 //! ```
 
-pub(super) mod config;
 mod dispatch;
 mod give_back;
 mod in_hand;
@@ -22,11 +21,12 @@ use tokio::sync::{Semaphore, watch};
 
 use self::dispatch::Dispatch;
 use self::listener::Listener;
-use super::member::{Delivery, Member};
+use super::delivery::Delivery;
+use super::member::Member;
+use super::member::config::PushConsumerConfig;
 use crate::core::Core;
 use crate::error::{CallError, ConfigError};
 
-pub use self::config::{ConsumeMode, PushConsumerConfig, StartAt, Subscription};
 pub use self::listener::Verdict;
 
 /// A group member that passes messages to a listener. It runs until it is shut down or its last

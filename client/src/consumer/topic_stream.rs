@@ -16,9 +16,9 @@ use ledgermq_protocol::json::object_map::MessageQueue;
 use tokio::task::JoinSet;
 use tracing::debug;
 
-use super::member::Delivery;
+use super::delivery::Delivery;
+use super::member::config::StartAt;
 use super::pull::PullConsumer;
-use super::push::StartAt;
 use super::stream::{Pulled, pull};
 use crate::clock::now_ms;
 use crate::error::{CallError, PullError};

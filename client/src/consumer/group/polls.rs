@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::consumer::member::{Delivery, Feed, ProcessQueue, Shared, Stop, Taken, stopped};
+use crate::consumer::delivery::Delivery;
+use crate::consumer::member::{Feed, ProcessQueue, Shared, Stop, Taken, stopped};
 
 /// The sleep time of a queue's task when it has no timer to wait for.
 const FAR_AWAY: Duration = Duration::from_secs(3600);

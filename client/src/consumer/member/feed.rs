@@ -339,9 +339,9 @@ mod tests {
 
     use super::*;
     use crate::config::ClientConfig;
+    use crate::consumer::member::config::{ConsumeMode, PushConsumerConfig};
     use crate::consumer::member::offsets::OffsetStore;
     use crate::consumer::pull::PullConsumerConfig;
-    use crate::consumer::push::{ConsumeMode, PushConsumerConfig};
     use crate::core::Core;
     use crate::denial::Denials;
 

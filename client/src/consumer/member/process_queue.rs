@@ -12,8 +12,8 @@ use ledgermq_protocol::json::object_map::MessageQueue;
 use ledgermq_protocol::names;
 use tokio::time::Instant;
 
-use super::delivery::{Delivery, Parcel};
-use crate::consumer::push::PushConsumerConfig;
+use crate::consumer::delivery::{Delivery, Parcel};
+use crate::consumer::member::config::PushConsumerConfig;
 use crate::message::ReceivedMessage;
 
 /// Maximum number of doublings of the retry delay. After that many, the delay exceeds every allowed

@@ -26,7 +26,7 @@ use tracing::{debug, error, info, warn};
 
 use super::allocation::share;
 use super::{Consume, Shared, Stop, Taken};
-use crate::consumer::push::ConsumeMode;
+use crate::consumer::member::config::ConsumeMode;
 use crate::core::Ask;
 use crate::denial::DENIED_PAUSE;
 use crate::error::{CallError, RouteProblem};

@@ -15,12 +15,13 @@ use tokio::time::Instant;
 use tracing::{Instrument, debug, info, info_span, warn};
 
 use super::Listening;
-use super::config::ConsumeMode;
 use super::give_back::give_back;
 use super::in_hand::{InProgress, warn_of};
 use super::listener::Verdict;
 use super::lock::{self, Granted, QueueLock};
-use crate::consumer::member::{Armed, Delivery, Feed, Next, Shared, Stop, Taken, finished, stopped};
+use crate::consumer::delivery::{Delivery, Next};
+use crate::consumer::member::config::ConsumeMode;
+use crate::consumer::member::{Armed, Feed, Shared, Stop, Taken, finished, stopped};
 use crate::error::CallError;
 
 /// Maximum wait for the broker to release a queue's lock.

@@ -18,7 +18,8 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use tracing::debug;
 
-use crate::consumer::member::{Delivery, Next, Shared};
+use crate::consumer::delivery::{Delivery, Next};
+use crate::consumer::member::Shared;
 use crate::core::{Ask, refused};
 use crate::error::CallError;
 

@@ -10,7 +10,7 @@ use tokio::task::Id;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::consumer::member::Delivery;
+use crate::consumer::delivery::Delivery;
 use crate::core::Core;
 
 /// Interval between checks of the listeners' running times. Most listeners finish between two

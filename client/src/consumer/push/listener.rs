@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::consumer::member::Delivery;
+use crate::consumer::delivery::Delivery;
 
 /// The future of one listener call.
 type Listening = Pin<Box<dyn Future<Output = Verdict> + Send>>;

@@ -1,4 +1,4 @@
-//! Settings of a push consumer.
+//! Settings of a push consumer. Every other kind of group member also runs on these settings.
 
 use std::time::Duration;
 
@@ -320,18 +320,18 @@ impl PushConsumerConfig {
 
     /// Converts `max_attempts` to the number that the broker counts: redeliveries before a message
     /// becomes a dead letter.
-    pub(super) fn give_backs_max(&self) -> Option<i32> {
+    pub(in crate::consumer) fn give_backs_max(&self) -> Option<i32> {
         let left = self.max_attempts?.saturating_sub(self.local_attempts_max()?);
         Some(i32::try_from(left).unwrap_or(i32::MAX))
     }
 
     /// Returns the maximum number of concurrent listener calls per queue.
-    pub(super) fn listeners_per_queue(&self) -> usize {
+    pub(in crate::consumer) fn listeners_per_queue(&self) -> usize {
         if self.ordered { 1 } else { self.concurrency_per_queue }
     }
 
     /// Whether the consumer locks its queues at the brokers.
-    pub(super) fn locks(&self) -> bool {
+    pub(in crate::consumer) fn locks(&self) -> bool {
         self.ordered && self.mode == ConsumeMode::Clustering
     }
 

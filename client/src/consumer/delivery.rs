@@ -33,7 +33,7 @@ pub(super) struct Parcel {
 
 /// How a message that was not consumed is handled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::consumer) enum Next {
+pub(super) enum Next {
     /// Retry the message in the normal way, as described for [`Verdict::Later`].
     #[default]
     Retry,
@@ -55,7 +55,7 @@ impl Parcel {
 
 impl Delivery {
     /// Creates the delivery for the first attempt at a message.
-    pub(in crate::consumer) fn first(queue: Arc<MessageQueue>, message: ReceivedMessage) -> Self {
+    pub(super) fn first(queue: Arc<MessageQueue>, message: ReceivedMessage) -> Self {
         Self { queue, parcel: Parcel::new(message), attempt: 1 }
     }
 
@@ -103,14 +103,14 @@ impl Delivery {
         self.later(Next::RetryAfter(delay.min(DELAY_MAX)))
     }
 
-    pub(in crate::consumer) fn later(&self, next: Next) -> Verdict {
+    pub(super) fn later(&self, next: Next) -> Verdict {
         *self.parcel.next.lock().unwrap_or_else(PoisonError::into_inner) = next;
         Verdict::Later
     }
 
     /// Returns how the listener asked for the message to be retried, and resets that to the default
     /// for the next attempt.
-    pub(in crate::consumer) fn take_next(&self) -> Next {
+    pub(super) fn take_next(&self) -> Next {
         std::mem::take(&mut *self.parcel.next.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
