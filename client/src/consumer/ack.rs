@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::delivery::{Delivery, Next};
+use super::delivery::{Delivery, Next, Verdict};
 use super::member::config::PushConsumerConfig;
-use super::push::{PushConsumer, Verdict};
+use super::push::PushConsumer;
 use crate::core::Core;
 use crate::error::ConfigError;
 

@@ -1,4 +1,4 @@
-//! A message with the queue that it came from.
+//! A message with the queue that it came from, and a listener's verdict on the message.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ledgermq_protocol::json::object_map::MessageQueue;
 
-use crate::consumer::push::Verdict;
 use crate::message::ReceivedMessage;
 
 /// The longest delay that brokers support for a message that is sent back for retry.
@@ -29,6 +28,32 @@ pub(super) struct Parcel {
     /// [`Verdict`] is released API and cannot get new variants. The mutex is the standard
     /// library's, because that keeps `Delivery` unwind safe.
     next: Mutex<Next>,
+}
+
+/// A listener's result for one message. [`Delivery::reject`] and [`Delivery::retry_after`] provide
+/// two further outcomes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub enum Verdict {
+    /// The message was processed successfully.
+    Consumed,
+    /// The message must be retried later. This member first retries it locally, with a delay that
+    /// doubles from [`retry_delay_min`](crate::PushConsumerConfig::retry_delay_min) to
+    /// [`retry_delay_max`](crate::PushConsumerConfig::retry_delay_max). After
+    /// [`local_attempts`](crate::PushConsumerConfig::local_attempts), it sends the message back to
+    /// the broker. The broker redelivers it to any member of the group, after 10 s, 30 s, 1 min and
+    /// so on up to 2 h. After [`max_attempts`](crate::PushConsumerConfig::max_attempts), the
+    /// message goes to the group's dead-letter queue. If sending it back fails, local retries
+    /// continue until that succeeds.
+    ///
+    /// Other messages of the queue are delivered meanwhile. But while this member keeps the
+    /// message, the committed offset cannot pass it, and prefetching stops
+    /// [`span_max`](crate::PushConsumerConfig::span_max) offsets ahead of it.
+    ///
+    /// [Ordered](crate::PushConsumerConfig::ordered) and broadcasting consumers never send a
+    /// message back: they retry it locally without limit. To give up after a number of
+    /// [`attempts`](Delivery::attempt), their listener returns [`Delivery::reject`].
+    Later,
 }
 
 /// How a message that was not consumed is handled.

@@ -15,6 +15,7 @@ mod allocation;
 pub(super) mod config;
 mod feed;
 mod hand_over;
+mod hook;
 mod offsets;
 mod process_queue;
 mod rebalance;
@@ -45,7 +46,7 @@ use crate::error::{CallError, ConfigError};
 use crate::retry::WAIT_MAX;
 
 pub(super) use self::feed::{Armed, Feed, finished};
-pub use self::hand_over::HandOverHook;
+pub use self::hook::HandOverHook;
 pub(super) use self::process_queue::ProcessQueue;
 
 /// State shared by the tasks of one member of a consumer group.

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::filter::Filter;
-use super::member::config::StartAt;
+use super::start_at::StartAt;
 use super::stream::MessageStream;
 use super::topic_stream::{Source, TopicStream};
 use crate::core::{Ask, Core, refused};

@@ -21,13 +21,11 @@ use tokio::sync::{Semaphore, watch};
 
 use self::dispatch::Dispatch;
 use self::listener::Listener;
-use super::delivery::Delivery;
+use super::delivery::{Delivery, Verdict};
 use super::member::Member;
 use super::member::config::PushConsumerConfig;
 use crate::core::Core;
 use crate::error::{CallError, ConfigError};
-
-pub use self::listener::Verdict;
 
 /// A group member that passes messages to a listener. It runs until it is shut down or its last
 /// clone is dropped.

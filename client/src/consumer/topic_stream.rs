@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 use tracing::debug;
 
 use super::delivery::Delivery;
-use super::member::config::StartAt;
 use super::pull::PullConsumer;
+use super::start_at::StartAt;
 use super::stream::{Pulled, pull};
 use crate::clock::now_ms;
 use crate::error::{CallError, PullError};

@@ -6,7 +6,8 @@ use ledgermq_protocol::json::object_map::MessageQueue;
 
 use crate::consumer::filter::Filter;
 use crate::consumer::member::HandOverHook;
-use crate::consumer::member::config::{PushConsumerConfig, StartAt, Subscription};
+use crate::consumer::member::config::{PushConsumerConfig, Subscription};
+use crate::consumer::start_at::StartAt;
 use crate::error::ConfigError;
 
 /// Upper limit of the `poll_max` setting.

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use ledgermq_protocol::heartbeat::{ConsumeFromWhere, MessageModel};
+use ledgermq_protocol::heartbeat::MessageModel;
 use ledgermq_protocol::json::object_map::MessageQueue;
 use ledgermq_protocol::names;
 
 use crate::config::range;
 use crate::consumer::filter::Filter;
 use crate::consumer::member::HandOverHook;
+use crate::consumer::start_at::StartAt;
 use crate::error::ConfigError;
 
 /// Maximum number of topics per consumer: the brokers' limit minus one, which is reserved for the
@@ -38,20 +39,6 @@ pub enum ConsumeMode {
     /// Each member gets every message. Offsets are kept only in memory, so a restarted consumer
     /// starts where [`StartAt`] says.
     Broadcasting,
-}
-
-/// Where a group starts in a queue for which it has no offset yet.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum StartAt {
-    /// Start at the end of the queue, so that only new messages are consumed. In clustering mode,
-    /// brokers still start a group at the first message of a new queue, so that no message of a new
-    /// topic is missed.
-    #[default]
-    End,
-    /// Start at the queue's first message.
-    Begin,
-    /// Start at the first message stored at or after this time, in ms since 1970.
-    Time(i64),
 }
 
 /// Settings of a push consumer. All members of a group must have the same group, subscriptions and
@@ -378,16 +365,6 @@ impl ConsumeMode {
         match self {
             Self::Clustering => MessageModel::Clustering,
             Self::Broadcasting => MessageModel::Broadcasting,
-        }
-    }
-}
-
-impl StartAt {
-    pub(in crate::consumer) fn on_the_wire(self) -> ConsumeFromWhere {
-        match self {
-            Self::End => ConsumeFromWhere::LastOffset,
-            Self::Begin => ConsumeFromWhere::FirstOffset,
-            Self::Time(_) => ConsumeFromWhere::Timestamp,
         }
     }
 }

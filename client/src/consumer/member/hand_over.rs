@@ -8,11 +8,6 @@
 //! next member:    wait for up to hand_over_wait ................................. start at the committed offset
 //! ```
 
-use std::fmt;
-use std::future::Future;
-use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_protocol::json::object_map::MessageQueue;
@@ -34,46 +29,6 @@ const COMMIT_MARGIN: Duration = Duration::from_millis(500);
 /// consume no more than this many messages twice.
 const REPEATS_MAX: i64 = 32;
 
-type Call = dyn Fn(MessageQueue) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync;
-
-/// A callback that runs before a queue moves to another member. Two hooks are equal if one is a
-/// clone of the other.
-// `AssertUnwindSafe` lets configs that contain a hook stay unwind safe. That is sound, because a
-// panic in the hook ends only the hook's own task.
-pub struct HandOverHook(AssertUnwindSafe<Arc<Call>>);
-
-impl HandOverHook {
-    /// Creates a hook from an async function, which receives the queue being released.
-    pub fn new<F, Fut>(hook: F) -> Self
-    where
-        F: Fn(MessageQueue) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = ()> + Send + 'static,
-    {
-        let call: Arc<Call> = Arc::new(move |queue| Box::pin(hook(queue)));
-        Self(AssertUnwindSafe(call))
-    }
-}
-
-impl Clone for HandOverHook {
-    fn clone(&self) -> Self {
-        Self(AssertUnwindSafe(Arc::clone(&self.0.0)))
-    }
-}
-
-impl PartialEq for HandOverHook {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0.0, &other.0.0)
-    }
-}
-
-impl Eq for HandOverHook {}
-
-impl fmt::Debug for HandOverHook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("HandOverHook")
-    }
-}
-
 impl Shared {
     /// Returns the deadline for messages in progress if their queue starts moving to another member
     /// now. The `before_hand_over` hook, if set, gets the second half of `hand_over_wait`.
@@ -86,7 +41,7 @@ impl Shared {
     pub(in crate::consumer) async fn before_hand_over(&self, queue: &MessageQueue) {
         let Some(hook) = self.config.before_hand_over.clone() else { return };
         let (mut task, given) = (JoinSet::new(), queue.clone());
-        task.spawn(async move { (hook.0.0)(given).await });
+        task.spawn(hook.call(given));
         let problem = match tokio::time::timeout(self.config.hand_over_wait / 2, task.join_next()).await {
             Ok(Some(Err(error))) => error.to_string(),
             Ok(_) => return,

@@ -7,8 +7,9 @@ use ledgermq_protocol::json::object_map::MessageQueue;
 use ledgermq_protocol::names;
 use parking_lot::Mutex;
 
-use crate::consumer::member::config::{ConsumeMode, StartAt};
+use crate::consumer::member::config::ConsumeMode;
 use crate::consumer::pull::PullConsumer;
+use crate::consumer::start_at::StartAt;
 use crate::error::CallError;
 
 /// Where a consumer stores its offsets.
