@@ -7,13 +7,13 @@
 
 mod config;
 mod detours;
+mod lock_map;
 mod new_topics;
 mod prepared;
 mod replies;
 mod sending;
 mod turn;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
@@ -24,11 +24,11 @@ use ledgermq_protocol::remoting::command::{FLAG_ONEWAY, RemotingCommand};
 use ledgermq_protocol::remoting::headers::send::{RecallMessage, RecallMessageResponse};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 use self::detours::Detours;
-use self::new_topics::NewTopics;
+use self::lock_map::LockMap;
+use self::new_topics::Progress;
 use self::prepared::{Prepared, add_order_key};
 use self::sending::by_hash;
 use self::turn::Line;
@@ -43,6 +43,12 @@ pub use self::config::ProducerConfig;
 /// The hash of a send's key selects its line. Keys in one line wait for each other, so there are
 /// far more lines than a topic has queues.
 const KEY_LANES: usize = 1_024;
+
+/// When the producer has this many per-queue locks for ordered sends, it removes the unused ones.
+const ORDER_LOCKS_MAX: usize = 65_536;
+
+/// When the producer knows the creation progress of this many topics, it forgets the unused ones.
+const NEW_TOPICS_MAX: usize = 4_096;
 
 /// How durably an acknowledged message is stored. LedgerMQ always returns `Ok`. The other values
 /// come from Apache RocketMQ, and also mean that the message is stored.
@@ -96,12 +102,13 @@ struct Inner {
     /// Round-robin counter for sends that may go to any queue.
     turn: AtomicUsize,
     detours: Detours,
-    new_topics: NewTopics,
+    /// The creation progress of each topic. A topic's lock is held while it is being created.
+    new_topics: LockMap<String, Mutex<Progress>>,
     /// The waiting lines of ordered sends, selected by the key's hash. They keep sends with the
     /// same key in the order of their calls.
     lanes: Vec<Line>,
     /// A waiting line for each queue, which limits the queue to one unacknowledged ordered send.
-    order: Mutex<HashMap<MessageQueue, Arc<Line>>>,
+    order: LockMap<MessageQueue, Line>,
 }
 
 impl Producer {
@@ -116,9 +123,9 @@ impl Producer {
             in_flight,
             turn: AtomicUsize::new(0),
             detours: Detours::default(),
-            new_topics: NewTopics::default(),
+            new_topics: LockMap::new(NEW_TOPICS_MAX),
             lanes,
-            order: Mutex::default(),
+            order: LockMap::new(ORDER_LOCKS_MAX),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -360,7 +367,7 @@ impl Inner {
         let queue = by_hash(route.write_queues(), key).clone();
         // Lock order, to prevent deadlock: first the key's waiting line, then the queue's waiting
         // line, then the permit for a concurrent send.
-        let line = self.order_lock(&queue);
+        let line = self.order.lock_of(&queue);
         let at_queue = line.turn(&mut attempts).await.inspect_err(|_| self.core.counters.send_failed())?;
         let _permit = self.permit(&attempts).await?;
         let receipt = self.send_pinned(prepared.on(&route), &queue, attempts).await?;

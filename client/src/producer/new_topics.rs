@@ -4,7 +4,6 @@
 //! name at a time, and each growth moves keys to other queues. Sends that map keys to queues
 //! therefore create the topic on all broker names first.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +11,6 @@ use ledgermq_protocol::names::AUTO_CREATE_TOPIC;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{PERM_READ, PERM_WRITE};
 use ledgermq_protocol::topic::TopicConfig;
-use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -29,35 +27,14 @@ const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between checks of a route that is still incomplete.
 const ROUTE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// When the producer's table of topic creations reaches this many topics, its unused entries are
-/// removed.
-const TOPICS_MAX: usize = 4_096;
-
 /// What a producer knows of a topic's creation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Progress {
+pub(super) enum Progress {
     #[default]
     Unknown,
     /// This producer has begun to create the topic. Some broker names may have it.
     Begun,
     Complete,
-}
-
-/// The creation progress of each topic. A topic's lock is held while it is being created.
-#[derive(Debug, Default)]
-pub(super) struct NewTopics(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Progress>>>>);
-
-impl NewTopics {
-    fn progress_of(&self, topic: &str) -> Arc<tokio::sync::Mutex<Progress>> {
-        let mut topics = self.0.lock();
-        if let Some(progress) = topics.get(topic) {
-            return Arc::clone(progress);
-        }
-        if topics.len() >= TOPICS_MAX {
-            topics.retain(|_, progress| Arc::strong_count(progress) > 1);
-        }
-        Arc::clone(topics.entry(topic.to_owned()).or_default())
-    }
 }
 
 impl Inner {
@@ -67,7 +44,7 @@ impl Inner {
         if !self.config.auto_create_topics {
             return self.writable(topic, attempts).await;
         }
-        let progress = self.new_topics.progress_of(topic);
+        let progress = self.new_topics.lock_of(topic);
         let Ok(mut progress) = tokio::time::timeout_at(attempts.deadline(), progress.lock()).await else {
             self.core.counters.send_failed();
             return Err(attempts.give_up(Cause::NoTurn));

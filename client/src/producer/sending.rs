@@ -16,15 +16,11 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::prepared::Prepared;
-use super::turn::Line;
 use super::{Inner, SendReceipt, SendStatus};
 use crate::core::{Ask, refused};
 use crate::error::{CallError, Cause, RouteProblem, SendError, is_denial};
 use crate::retry::Attempts;
 use crate::route::TopicRoute;
-
-/// When the producer has this many per-queue locks for ordered sends, it removes the unused ones.
-const ORDER_LOCKS_MAX: usize = 65_536;
 
 /// A route with at least one queue to send to.
 pub(super) struct Writable {
@@ -105,14 +101,6 @@ impl Inner {
         let others = || (0..queues.len()).map(in_turn).filter(|queue| Some(queue.broker_name.as_str()) != avoid);
         let best = others().find(|queue| !detours.contains(&queue.broker_name));
         best.or_else(|| others().next()).unwrap_or_else(|| in_turn(0))
-    }
-
-    pub(super) fn order_lock(&self, queue: &MessageQueue) -> Arc<Line> {
-        let mut locks = self.order.lock();
-        if locks.len() >= ORDER_LOCKS_MAX {
-            locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        }
-        Arc::clone(locks.entry(queue.clone()).or_default())
     }
 
     pub(super) async fn send_anywhere(
