@@ -19,6 +19,7 @@ mod hook;
 mod offsets;
 mod process_queue;
 mod rebalance;
+pub(super) mod setters;
 
 use std::collections::HashMap;
 use std::future::Future;

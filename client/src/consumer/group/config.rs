@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use ledgermq_protocol::json::object_map::MessageQueue;
-
-use crate::consumer::filter::Filter;
 use crate::consumer::member::HandOverHook;
 use crate::consumer::member::config::{PushConsumerConfig, Subscription};
+use crate::consumer::member::setters::member_setters;
 use crate::consumer::start_at::StartAt;
 use crate::error::ConfigError;
 
@@ -86,22 +84,7 @@ impl GroupConsumerConfig {
         }
     }
 
-    /// Subscribes to a topic. `tags` is `*` for all messages, or tags separated by `||`.
-    pub fn with_subscription(self, topic: impl Into<String>, tags: impl Into<String>) -> Self {
-        self.with_filtered(topic, Filter::Tags(tags.into()))
-    }
-
-    /// Subscribes to the messages of a topic that match `filter`.
-    pub fn with_filtered(mut self, topic: impl Into<String>, filter: Filter) -> Self {
-        self.subscriptions.push(Subscription { topic: topic.into(), filter });
-        self
-    }
-
-    /// Sets [`Self::start_at`].
-    pub fn with_start_at(mut self, start_at: StartAt) -> Self {
-        self.start_at = start_at;
-        self
-    }
+    member_setters!();
 
     /// Sets [`Self::poll_max`].
     pub fn with_poll_max(mut self, messages: usize) -> Self {
@@ -112,70 +95,6 @@ impl GroupConsumerConfig {
     /// Sets [`Self::auto_commit`].
     pub fn with_auto_commit(mut self, auto_commit: bool) -> Self {
         self.auto_commit = auto_commit;
-        self
-    }
-
-    /// Sets [`Self::commit_interval`].
-    pub fn with_commit_interval(mut self, interval: Duration) -> Self {
-        self.commit_interval = interval;
-        self
-    }
-
-    /// Sets [`Self::buffer_messages_max`].
-    pub fn with_buffer_messages_max(mut self, messages: usize) -> Self {
-        self.buffer_messages_max = messages;
-        self
-    }
-
-    /// Sets [`Self::buffer_bytes_max`].
-    pub fn with_buffer_bytes_max(mut self, bytes: usize) -> Self {
-        self.buffer_bytes_max = bytes;
-        self
-    }
-
-    /// Sets [`Self::buffer_bytes_total_max`].
-    pub fn with_buffer_bytes_total_max(mut self, bytes: usize) -> Self {
-        self.buffer_bytes_total_max = bytes;
-        self
-    }
-
-    /// Sets [`Self::pull_batch`].
-    pub fn with_pull_batch(mut self, messages: u32) -> Self {
-        self.pull_batch = messages;
-        self
-    }
-
-    /// Sets [`Self::pull_wait`].
-    pub fn with_pull_wait(mut self, wait: Duration) -> Self {
-        self.pull_wait = wait;
-        self
-    }
-
-    /// Sets [`Self::rebalance_interval`].
-    pub fn with_rebalance_interval(mut self, interval: Duration) -> Self {
-        self.rebalance_interval = interval;
-        self
-    }
-
-    /// Sets [`Self::skip_damaged`].
-    pub fn with_skip_damaged(mut self, skip: bool) -> Self {
-        self.skip_damaged = skip;
-        self
-    }
-
-    /// Sets [`Self::hand_over_wait`].
-    pub fn with_hand_over_wait(mut self, wait: Duration) -> Self {
-        self.hand_over_wait = wait;
-        self
-    }
-
-    /// Sets [`Self::before_hand_over`].
-    pub fn with_before_hand_over<F, Fut>(mut self, hook: F) -> Self
-    where
-        F: Fn(MessageQueue) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = ()> + Send + 'static,
-    {
-        self.before_hand_over = Some(HandOverHook::new(hook));
         self
     }
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use ledgermq_protocol::heartbeat::MessageModel;
-use ledgermq_protocol::json::object_map::MessageQueue;
 use ledgermq_protocol::names;
 
 use crate::config::range;
 use crate::consumer::filter::Filter;
 use crate::consumer::member::HandOverHook;
+use crate::consumer::member::setters::member_setters;
 use crate::consumer::start_at::StartAt;
 use crate::error::ConfigError;
 
@@ -162,26 +162,11 @@ impl PushConsumerConfig {
         }
     }
 
-    /// Subscribes to a topic. `tags` is `*` for all messages, or tags separated by `||`.
-    pub fn with_subscription(self, topic: impl Into<String>, tags: impl Into<String>) -> Self {
-        self.with_filtered(topic, Filter::Tags(tags.into()))
-    }
-
-    /// Subscribes to the messages of a topic that match `filter`.
-    pub fn with_filtered(mut self, topic: impl Into<String>, filter: Filter) -> Self {
-        self.subscriptions.push(Subscription { topic: topic.into(), filter });
-        self
-    }
+    member_setters!();
 
     /// Sets [`Self::mode`].
     pub fn with_mode(mut self, mode: ConsumeMode) -> Self {
         self.mode = mode;
-        self
-    }
-
-    /// Sets [`Self::start_at`].
-    pub fn with_start_at(mut self, start_at: StartAt) -> Self {
-        self.start_at = start_at;
         self
     }
 
@@ -200,12 +185,6 @@ impl PushConsumerConfig {
     /// Sets [`Self::concurrency_per_queue`].
     pub fn with_concurrency_per_queue(mut self, concurrency: usize) -> Self {
         self.concurrency_per_queue = concurrency;
-        self
-    }
-
-    /// Sets [`Self::commit_interval`].
-    pub fn with_commit_interval(mut self, interval: Duration) -> Self {
-        self.commit_interval = interval;
         self
     }
 
@@ -228,73 +207,15 @@ impl PushConsumerConfig {
         self
     }
 
-    /// Sets [`Self::buffer_messages_max`].
-    pub fn with_buffer_messages_max(mut self, messages: usize) -> Self {
-        self.buffer_messages_max = messages;
-        self
-    }
-
-    /// Sets [`Self::buffer_bytes_max`].
-    pub fn with_buffer_bytes_max(mut self, bytes: usize) -> Self {
-        self.buffer_bytes_max = bytes;
-        self
-    }
-
-    /// Sets [`Self::buffer_bytes_total_max`].
-    pub fn with_buffer_bytes_total_max(mut self, bytes: usize) -> Self {
-        self.buffer_bytes_total_max = bytes;
-        self
-    }
-
-    /// Sets [`Self::pull_batch`].
-    pub fn with_pull_batch(mut self, messages: u32) -> Self {
-        self.pull_batch = messages;
-        self
-    }
-
-    /// Sets [`Self::pull_wait`].
-    pub fn with_pull_wait(mut self, wait: Duration) -> Self {
-        self.pull_wait = wait;
-        self
-    }
-
-    /// Sets [`Self::rebalance_interval`].
-    pub fn with_rebalance_interval(mut self, interval: Duration) -> Self {
-        self.rebalance_interval = interval;
-        self
-    }
-
     /// Sets [`Self::span_max`].
     pub fn with_span_max(mut self, offsets: u32) -> Self {
         self.span_max = offsets;
         self
     }
 
-    /// Sets [`Self::skip_damaged`].
-    pub fn with_skip_damaged(mut self, skip: bool) -> Self {
-        self.skip_damaged = skip;
-        self
-    }
-
     /// Sets [`Self::listener_timeout`].
     pub fn with_listener_timeout(mut self, timeout: Duration) -> Self {
         self.listener_timeout = Some(timeout);
-        self
-    }
-
-    /// Sets [`Self::hand_over_wait`].
-    pub fn with_hand_over_wait(mut self, wait: Duration) -> Self {
-        self.hand_over_wait = wait;
-        self
-    }
-
-    /// Sets [`Self::before_hand_over`].
-    pub fn with_before_hand_over<F, Fut>(mut self, hook: F) -> Self
-    where
-        F: Fn(MessageQueue) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = ()> + Send + 'static,
-    {
-        self.before_hand_over = Some(HandOverHook::new(hook));
         self
     }
 
