@@ -22,7 +22,7 @@ pub(crate) use bounded::{Ignored, bounded_map, bounded_vec, lenient};
 
 /// Maximum size of a JSON body, equal to the frame limit. A registration of 50,000 topics takes
 /// about 10 MiB.
-pub const MAX_JSON_LEN: usize = crate::remoting::frame::DEFAULT_MAX_FRAME_LEN;
+pub const MAX_JSON_LEN: usize = 16 * 1024 * 1024;
 
 /// Maximum nesting depth of a JSON body. The deepest known body (ConsumeStatsList) has 7 levels.
 pub const MAX_JSON_DEPTH: usize = 32;

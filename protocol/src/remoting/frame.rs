@@ -16,6 +16,7 @@ use thiserror::Error;
 use super::command::{RemotingCommand, SerializeType};
 use super::ext_fields::ExtLimit;
 use super::{header_binary, header_json};
+use crate::json::MAX_JSON_LEN;
 
 /// Maximum frame size including the length field, the same as for Java peers. It exceeds any
 /// broker's message limit, so an oversized message gets code 13 instead of a closed connection.
@@ -314,6 +315,7 @@ fn write_head(command: &RemotingCommand, body_len: usize, dst: &mut BytesMut, st
 
 const _: () = assert!(DEFAULT_MAX_HEADER_LEN <= MAX_HEADER_LEN, "a header length is 24 bits");
 const _: () = assert!(DEFAULT_MAX_FRAME_LEN <= i32::MAX as usize, "Java reads the length as a signed int");
+const _: () = assert!(DEFAULT_MAX_FRAME_LEN == MAX_JSON_LEN, "a JSON body may fill a frame");
 
 #[cfg(test)]
 mod tests;
