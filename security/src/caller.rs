@@ -12,7 +12,7 @@ use crate::policy::{Access, Entry, SortedPolicy};
 use crate::refusal::Reason;
 use crate::sealing::PasswordKeys;
 use crate::secret::Secret;
-use crate::table::User;
+use crate::user::User;
 use crate::words::{Decision, PolicyType, UserStatus, UserType};
 
 /// The credential of [`Caller::Node`]. A user's credential has a colon, and so cannot be the same.

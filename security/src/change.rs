@@ -17,7 +17,8 @@ use crate::plain_acl::PlainAccount;
 use crate::policy::{Entry, EntryError, Resource};
 use crate::sealing::{PasswordKeys, SealedPassword};
 use crate::secret::Secret;
-use crate::table::{AccessTable, TABLE_BYTES_MAX, User};
+use crate::table::{AccessTable, TABLE_BYTES_MAX};
+use crate::user::User;
 use crate::words::{PolicyType, UserStatus, UserType};
 
 /// Maximum length of a user's name, in bytes.

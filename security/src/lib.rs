@@ -35,6 +35,7 @@ mod table;
 #[cfg(test)]
 mod testing;
 pub mod tls;
+mod user;
 pub mod whole_file;
 mod words;
 

@@ -9,30 +9,12 @@ use ledgermq_protocol::acl::{AclInfo, Mode, PolicyInfo, SUBJECT_PREFIX, TableVer
 
 use crate::caller::Caller;
 use crate::policy::Entry;
-use crate::sealing::{PasswordKeys, SealedPassword};
-use crate::words::{PolicyType, UserStatus, UserType};
+use crate::sealing::PasswordKeys;
+use crate::user::User;
 
 mod format;
 
 pub use format::{TABLE_BYTES_MAX, TableError};
-
-/// A user as the access table stores it, with its encrypted password and its ACL policies.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct User {
-    pub(crate) user_type: UserType,
-    pub(crate) status: UserStatus,
-    pub(crate) password: SealedPassword,
-    pub(crate) certificate_names: Vec<String>,
-    /// The user's ACL entries for each policy type, in the order of their creation. No list is
-    /// empty.
-    pub(crate) policies: BTreeMap<PolicyType, Vec<Entry>>,
-}
-
-impl User {
-    pub(crate) fn is_enabled_super(&self) -> bool {
-        self.user_type == UserType::Super && self.status == UserStatus::Enabled
-    }
-}
 
 /// One immutable version of a cluster's users, their ACL policies and the access control mode.
 #[derive(Debug, Clone, PartialEq, Eq)]

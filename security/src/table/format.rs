@@ -11,9 +11,10 @@ use ledgermq_protocol::acl::{EntryInfo, TableVersion};
 use prost::Message;
 use thiserror::Error;
 
-use super::{AccessTable, User};
+use super::AccessTable;
 use crate::policy::Entry;
 use crate::sealing::SealedPassword;
+use crate::user::User;
 use crate::words::{PolicyType, UserStatus, UserType};
 
 /// Maximum size of an encoded table of users, in bytes. The Raft log command that carries the table
