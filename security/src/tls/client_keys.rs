@@ -11,7 +11,8 @@ use rustls::sign::SingleCertAndKey;
 
 use super::files::{Pem, Reloadable};
 use super::node_keys::NodeConfigs;
-use super::{Authority, ClientCertificates, NodeKeys, TlsConfig, TlsError, TlsMode, certificate, provider};
+use super::provider::provider;
+use super::{Authority, ClientCertificates, NodeKeys, TlsConfig, TlsError, TlsMode, certificate};
 
 /// The name of HTTP/2 in a handshake (ALPN). gRPC clients refuse a server that does not confirm it.
 const HTTP2_PROTOCOL: &[u8] = b"h2";

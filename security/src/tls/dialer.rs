@@ -19,8 +19,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::node_keys::{NODE_PROTOCOL, WELCOME};
+use super::provider::provider;
 use super::verifier::AnyHost;
-use super::{NodeKeys, Origin, Stream, provider};
+use super::{NodeKeys, Origin, Stream};
 
 /// Time within which the other node must finish the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);

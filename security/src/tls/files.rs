@@ -11,7 +11,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use super::{TlsError, provider};
+use super::TlsError;
+use super::provider::provider;
 
 /// Maximum size of a PEM file in bytes: enough for a bundle of several hundred certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -16,8 +16,9 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::files::{Pem, Reloadable};
+use super::provider::provider;
 use super::verifier::AnyHost;
-use super::{Authority, PeerTlsConfig, TlsError, provider};
+use super::{Authority, PeerTlsConfig, TlsError};
 
 /// The application protocol (ALPN) by which a node asks for mutual TLS.
 pub(super) const NODE_PROTOCOL: &[u8] = b"ledgermq-node";

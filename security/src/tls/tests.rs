@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -21,6 +22,7 @@ use tokio_rustls::client::TlsStream;
 mod grpc;
 
 use super::node_keys::NODE_PROTOCOL;
+use super::provider::provider;
 use super::*;
 
 /// Longest time that anything in these tests may take.

@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::provider;
+use super::provider::provider;
 
 /// A verifier of servers' TLS certificates that ignores the host name.
 #[derive(Debug)]
