@@ -7,13 +7,12 @@ use std::sync::atomic::Ordering;
 
 use ledgermq_protocol::extension::{code as private, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::headers::FieldError;
 use ledgermq_protocol::remoting::request_code::RequestCode as Code;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use self::acl::Right;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use self::refusal::Refusal;
+use crate::server::{Peer, Server};
 
 mod acl;
 mod cluster;
@@ -21,51 +20,10 @@ mod config;
 mod kv;
 mod lineage;
 mod permission;
+mod refusal;
 mod register;
 mod route;
 mod watch;
-
-/// A rejected request: the response code and a human-readable remark.
-#[derive(Debug)]
-struct Refusal {
-    code: i32,
-    remark: String,
-}
-
-impl Refusal {
-    fn new(code: i32, remark: impl Into<String>) -> Self {
-        Self { code, remark: remark.into() }
-    }
-
-    fn invalid(remark: impl Into<String>) -> Self {
-        Self::new(ResponseCode::INVALID_PARAMETER, remark)
-    }
-
-    fn not_ready() -> Self {
-        Self::new(ResponseCode::SYSTEM_ERROR, "name server not ready: brokers are still to report, try again")
-    }
-
-    fn answer(self, request: &RemotingCommand) -> RemotingCommand {
-        RemotingCommand::response_to(request, self.code).with_remark(self.remark)
-    }
-}
-
-impl From<FieldError> for Refusal {
-    fn from(error: FieldError) -> Self {
-        Self::invalid(error.to_string())
-    }
-}
-
-impl From<ledgermq_security::Refusal> for Refusal {
-    /// Converts an access control refusal. While the name server has no table of users, it responds
-    /// with RocketMQ's code for "not ready", on which clients keep their routes.
-    fn from(refusal: ledgermq_security::Refusal) -> Self {
-        if refusal.is_not_ready() {
-            return Self::new(ResponseCode::SYSTEM_ERROR, "name server not ready: it has no table of users, try again");
-        }
-        Self::new(refusal.code(), refusal.remark())
-    }
-}
 
 /// The handler for one request code.
 #[derive(Clone, Copy)]

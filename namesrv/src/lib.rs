@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod config;
+mod connection;
 mod handler;
 pub mod kv;
 pub mod leader;
@@ -19,8 +20,10 @@ pub mod liveness;
 mod owners;
 mod readiness;
 pub mod route_table;
+mod running;
 mod server;
 mod succession;
 
 pub use config::{ConfigError, NamesrvAclConfig, NamesrvConfig};
-pub use server::{BrokerName, Figures, Namesrv, Observer, StartError};
+pub use running::{Namesrv, StartError};
+pub use server::{BrokerName, Figures, Observer};

@@ -10,9 +10,8 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::{Action, Caller, Need, SyncError};
 
-use super::Refusal;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use super::refusal::Refusal;
+use crate::server::{Peer, Server};
 
 /// The header fields that identify what an operator's request changes, such as a topic or a broker
 /// name.

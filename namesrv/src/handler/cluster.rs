@@ -8,9 +8,8 @@ use ledgermq_protocol::remoting::headers::topic::DeleteTopicInNamesrv;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::TopicList;
 
-use super::Refusal;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use super::refusal::Refusal;
+use crate::server::{Peer, Server};
 
 pub(super) fn cluster_info(
     server: &Server,

@@ -8,10 +8,9 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::settings_text::{self, Settings};
 
-use super::Refusal;
+use super::refusal::Refusal;
 use crate::config::NamesrvConfig;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use crate::server::{Peer, Server};
 
 /// Prefix of the config keys that exist only in LedgerMQ, as shown by GET_NAMESRV_CONFIG.
 const OWN: &str = "ledgermq";

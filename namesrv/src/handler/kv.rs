@@ -6,9 +6,8 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::route::{KvConfigKey, KvConfigValue, KvNamespace, PutKvConfig};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::Refusal;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use super::refusal::Refusal;
+use crate::server::{Peer, Server};
 
 pub(super) fn put(server: &Server, _: &Peer, request: &RemotingCommand) -> Result<RemotingCommand, Refusal> {
     let PutKvConfig { namespace, key, value } = request.header()?;

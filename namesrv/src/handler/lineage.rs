@@ -7,11 +7,10 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use tracing::warn;
 use uuid::Uuid;
 
-use super::Refusal;
+use super::refusal::Refusal;
 use crate::liveness::MemberKey;
 use crate::route_table::RouteTable;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use crate::server::{Peer, Server};
 use crate::succession::{Outranked, Recovery, Report};
 
 /// Maximum number of earlier group ids in one request.

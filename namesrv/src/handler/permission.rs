@@ -10,9 +10,8 @@ use ledgermq_protocol::remoting::headers::route::{AddedWritePerm, WipedWritePerm
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use tracing::info;
 
-use super::Refusal;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use super::refusal::Refusal;
+use crate::server::{Peer, Server};
 
 pub(super) fn wipe(server: &Server, _: &Peer, request: &RemotingCommand) -> Result<RemotingCommand, Refusal> {
     let topics = set_read_only(server, request, true)?;

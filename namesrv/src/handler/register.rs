@@ -22,14 +22,13 @@ use ledgermq_protocol::topic::{DataVersion, TopicConfig};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::Refusal;
 use super::lineage::{self, Lineage};
+use super::refusal::Refusal;
 use crate::leader::Epoch;
 use crate::liveness::MemberKey;
 use crate::owners::Applicant;
 use crate::route_table::{HeartbeatResult, Queues, Registrant, Registration};
-use crate::server::Server;
-use crate::server::connection::Peer;
+use crate::server::{Peer, Server};
 
 /// Heartbeat timeout of an Apache RocketMQ broker that requests none: RocketMQ's own default. Such
 /// a broker reports every 30 s.

@@ -10,10 +10,9 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::route::RouteInfo;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::Refusal;
+use super::refusal::Refusal;
 use crate::route_table::snapshot::RouteSnapshot;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use crate::server::{Peer, Server};
 
 pub(super) fn route(server: &Server, peer: &Peer, request: &RemotingCommand) -> Result<RemotingCommand, Refusal> {
     let RouteInfo { topic, .. } = request.header()?;

@@ -14,11 +14,10 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use tokio::time::Instant;
 
-use super::Refusal;
+use super::refusal::Refusal;
 use super::route::{no_route, with_extension};
 use crate::route_table::ListenerId;
-use crate::server::Server;
-use crate::server::connection::Peer;
+use crate::server::{Peer, Server};
 
 /// Maximum number of waiting route watches (long polls) per connection. A client needs one per
 /// topic that it uses.

@@ -82,7 +82,7 @@ impl Admission {
 
     /// Admits a new connection. If the spare slots beyond `connections_max` are all taken too,
     /// waits until a connection in one of them is evicted.
-    pub(super) async fn admit(&self) -> Slot {
+    pub(crate) async fn admit(&self) -> Slot {
         if let Some(permit) = try_take(&self.regular) {
             return Slot::new(permit, false);
         }
@@ -108,7 +108,7 @@ impl Admission {
 
     /// Called after each request: moves a guest (a connection beyond `connections_max`) to a
     /// regular or broker slot if one is free.
-    pub(super) fn after_request(&self, slot: &Slot, is_broker: bool) {
+    pub(crate) fn after_request(&self, slot: &Slot, is_broker: bool) {
         if !slot.is_guest() {
             return;
         }
@@ -120,7 +120,7 @@ impl Admission {
 
     /// Waits until the connection is evicted. Only guests (connections beyond `connections_max`)
     /// are evicted, so it never returns for others.
-    pub(super) async fn evicted(&self, slot: &Slot, outbox: &Outbox) {
+    pub(crate) async fn evicted(&self, slot: &Slot, outbox: &Outbox) {
         if slot.is_guest() {
             let answered = async {
                 slot.handled.notified().await;

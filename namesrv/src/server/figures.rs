@@ -40,7 +40,7 @@ pub struct BrokerName {
 
 /// A read-only view of a running name server.
 #[derive(Clone)]
-pub struct Observer(pub(super) Arc<Server>);
+pub struct Observer(pub(crate) Arc<Server>);
 
 impl std::fmt::Debug for Observer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -5,27 +5,26 @@
 //! idle, stalls inside a frame or does not speak Remoting. An unreadable request gets an error
 //! response if its id is readable. Other connections are not affected.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameError, FrameLimits};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_security::tls::{Origin, ReadHalf, Stream};
+use ledgermq_security::tls::{ReadHalf, Stream};
 use tokio::net::TcpStream;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};
 
-use super::Server;
-use super::admission::Slot;
-use super::outbox::{self, Outbox};
 use crate::handler;
 use crate::liveness::ConnectionId;
 use crate::route_table::ListenerId;
+use crate::server::admission::Slot;
+use crate::server::outbox::{self, Outbox};
+use crate::server::{BUDGET_UNIT, Peer, Server};
 
 /// Maximum time from a frame's first byte to its last, including a large frame's wait for the
 /// memory budget.
@@ -42,28 +41,8 @@ const LINGER: Duration = Duration::from_secs(3);
 /// `connections_max` bounds their sum well enough.
 const SMALL_FRAME_LEN: usize = 64 * 1024;
 
-/// Bytes per semaphore permit of the memory budget for large requests.
-pub(super) const BUDGET_UNIT: usize = 1024;
-
-/// Per-connection state that handlers use.
-pub(crate) struct Peer {
-    pub(crate) id: ConnectionId,
-    pub(crate) address: SocketAddr,
-    /// The facts that the connection's handshake has proved about the peer.
-    pub(crate) origin: Origin,
-    /// The listener that accepted the connection. It selects the broker addresses in responses.
-    pub(crate) listener: ListenerId,
-    pub(crate) slot: Slot,
-    pub(crate) outbox: Outbox,
-    /// Whether a broker has used this connection, so that its loss must be reported to the route
-    /// table.
-    pub(crate) is_broker: AtomicBool,
-    /// Number of route watches (long polls) waiting on this connection.
-    pub(crate) watches: AtomicUsize,
-}
-
 /// Serves one accepted socket until either side ends it.
-pub(super) async fn serve(server: Arc<Server>, id: ConnectionId, listener: ListenerId, slot: Slot, socket: TcpStream) {
+pub(crate) async fn serve(server: Arc<Server>, id: ConnectionId, listener: ListenerId, slot: Slot, socket: TcpStream) {
     // Disable Nagle's algorithm, because latency matters more than the number of packets. The
     // socket is still usable if this fails.
     let _ = socket.set_nodelay(true);
@@ -215,6 +194,7 @@ fn next_request(
 #[cfg(test)]
 mod tests {
     use ledgermq_protocol::extension::{code, field};
+    use ledgermq_security::tls::Origin;
 
     use super::*;
     use crate::NamesrvConfig;
