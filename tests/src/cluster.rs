@@ -41,6 +41,10 @@ const SMALL_SEGMENTS: [&str; 2] = ["--segment-mib", "4"];
 /// Options of `ledgermq dev` for one Raft group with the default size of log segments.
 pub const USUAL_SEGMENTS: [&str; 4] = ["--groups", "1", "--segment-mib", "64"];
 
+/// Options for a cluster that accepts 4 MiB messages. A message may fill at most a quarter of a
+/// segment.
+pub const LARGE_MESSAGES: [&str; 2] = ["--segment-mib", "32"];
+
 /// Maximum wait for a cluster to serve, a node to restart, or a cluster to stop.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -365,3 +365,26 @@ pub fn lone_send(connection: &mut Connection, topic: &str, id: &str) -> Result<D
         .success("a lone send")?;
     Ok(begin.elapsed())
 }
+
+/// Creates `topic` in every Raft group.
+///
+/// # Errors
+/// When a leader refuses to create the topic.
+pub fn create_everywhere(cluster: &Cluster, topic: &str) -> Result<()> {
+    let queues = QUEUES.to_string();
+    let fields = [
+        ("topic", topic),
+        ("defaultTopic", "TBW102"),
+        ("readQueueNums", &queues),
+        ("writeQueueNums", &queues),
+        ("perm", "6"),
+        ("topicFilterType", "SINGLE_TAG"),
+        ("order", "false"),
+    ]
+    .map(|(name, value)| (name, value.to_owned()));
+    for broker in cluster.brokers()? {
+        let mut leader = Connection::open(&cluster.await_leading(&broker)?)?;
+        leader.call(code::CREATE_TOPIC, &fields, &[])?.success("creating a topic")?;
+    }
+    Ok(())
+}

@@ -35,10 +35,6 @@ const LONG: &str = "5000";
 /// A body size just below the 4 MiB limit, with room for compression to make the body longer.
 const LARGE: &str = "4100000";
 
-/// Options for a cluster that accepts 4 MiB messages. A message may fill at most a quarter of a
-/// segment.
-pub const LARGE_MESSAGES: [&str; 2] = ["--segment-mib", "32"];
-
 /// Name of the kind of pull consumer that assigns its queues itself; see `Pull.java`.
 const ASSIGN: &str = "assign";
 

@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 
 use crate::checker::{Expect, Report, check};
-use crate::cluster::{Cluster, PATIENCE, POLL};
+use crate::cluster::{Cluster, LARGE_MESSAGES, PATIENCE, POLL};
 use crate::history::{Event, History};
 use crate::load;
 use crate::peer::{Library, Peer};
-use crate::scenario::LARGE_MESSAGES;
 use crate::trimmed;
 use crate::user::User;
-use crate::wire::{Connection, code};
+use crate::wire::Connection;
 
 /// A running cluster, and the official client library for new test clients.
 #[derive(Debug)]
@@ -172,7 +171,7 @@ impl Stage {
     /// # Errors
     /// When a leader refuses to create the topic.
     pub fn create_everywhere(&self, topic: &str) -> Result<()> {
-        create_everywhere(&self.cluster, topic)
+        load::create_everywhere(&self.cluster, topic)
     }
 
     /// Sends `count` messages with tags, keys and properties from one producer, waits until it is
@@ -241,30 +240,6 @@ impl Stage {
     fn path(&self) -> &Path {
         self.dir.path()
     }
-}
-
-/// Creates `topic` in every Raft group, like [`Stage::create_everywhere`], but needs only a
-/// cluster.
-///
-/// # Errors
-/// When a leader refuses to create the topic.
-pub fn create_everywhere(cluster: &Cluster, topic: &str) -> Result<()> {
-    let queues = load::QUEUES.to_string();
-    let fields = [
-        ("topic", topic),
-        ("defaultTopic", "TBW102"),
-        ("readQueueNums", &queues),
-        ("writeQueueNums", &queues),
-        ("perm", "6"),
-        ("topicFilterType", "SINGLE_TAG"),
-        ("order", "false"),
-    ]
-    .map(|(name, value)| (name, value.to_owned()));
-    for broker in cluster.brokers()? {
-        let mut leader = Connection::open(&cluster.await_leading(&broker)?)?;
-        leader.call(code::CREATE_TOPIC, &fields, &[])?.success("creating a topic")?;
-    }
-    Ok(())
 }
 
 /// Like [`Stage::judge_history`], for a topic that retention has not trimmed.

@@ -6,9 +6,8 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::settings_text;
 
 use crate::cluster::{Cluster, PATIENCE, await_that};
-use crate::load::{self, QUEUES};
+use crate::load::{self, QUEUES, create_everywhere};
 use crate::program;
-use crate::stage::create_everywhere;
 use crate::wire::{Connection, code, send_fields};
 
 /// The topic whose messages fill a log segment.

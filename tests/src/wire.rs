@@ -14,6 +14,9 @@ use serde_json::{Map, Value, json};
 
 use crate::user::User;
 
+/// Timeout of a call to a server that must respond, even on a slow machine.
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Request codes used by the tests.
 pub mod code {
     /// RocketMQ's request code SEND_MESSAGE_V2.
@@ -122,7 +125,7 @@ impl Connection {
     /// Connects to `host:port` with long timeouts, for a server that must respond even on a slow
     /// machine.
     pub fn open(address: &str) -> Result<Connection> {
-        Connection::open_with(address, crate::cluster::PATIENCE)
+        Connection::open_with(address, LONG_TIMEOUT)
     }
 
     /// Connects to a server that may hang or be partitioned. Calls time out as quickly as those of

@@ -8,12 +8,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_tests::checker::{BROKEN_PROMISE, Expect, check};
-use ledgermq_tests::cluster::{Cluster, NODES, PATIENCE, POLL, alive, report};
+use ledgermq_tests::cluster::{Cluster, LARGE_MESSAGES, NODES, PATIENCE, POLL, alive, report};
 use ledgermq_tests::history::Event;
 use ledgermq_tests::load::{self, Load, Plan};
 use ledgermq_tests::program;
 use ledgermq_tests::replicas;
-use ledgermq_tests::scenario::LARGE_MESSAGES;
 use ledgermq_tests::together;
 use ledgermq_tests::wire::{Answer, Connection, code, frame, frame_of, send_fields};
 use rand::rngs::StdRng;

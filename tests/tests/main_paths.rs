@@ -4,7 +4,7 @@
 //! The failure tests cover the same client features while leaders and consumers die: see `java`,
 //! `go`, `delays`, `transactions`, `pop` and `resets`.
 
-use ledgermq_tests::cluster::Cluster;
+use ledgermq_tests::cluster::{Cluster, LARGE_MESSAGES};
 use ledgermq_tests::peer::Library;
 use ledgermq_tests::stage::Stage;
 use ledgermq_tests::together::{self, Scenario};
@@ -53,7 +53,7 @@ fn secure_stage(library: Library) -> Stage {
 }
 
 fn stage_with(library: Library, more: &[&str]) -> Stage {
-    let options = [&["--groups", "3"], more, &scenario::LARGE_MESSAGES, &transactions::ASKING_SOON].concat();
+    let options = [&["--groups", "3"], more, &LARGE_MESSAGES, &transactions::ASKING_SOON].concat();
     let mut stage = Stage::over(library, Cluster::start_with(&options).unwrap()).unwrap();
     stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
     stage.create_trimmed(&TRIMMED).unwrap();

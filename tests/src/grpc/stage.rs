@@ -11,11 +11,11 @@ use anyhow::{Context, Result};
 use super::peer::Peer;
 use super::topics::create_topic;
 use super::{Language, Scene};
-use crate::cluster::{Cluster, PATIENCE, await_that, report, tail};
+use crate::cluster::{Cluster, LARGE_MESSAGES, PATIENCE, await_that, report, tail};
+use crate::replicas;
 use crate::together;
 use crate::trimmed::create_trimmed;
 use crate::user::User;
-use crate::{replicas, scenario};
 
 /// A scenario's name and function. The name is also the prefix of the scenario's topics and groups.
 pub type Scenario = (&'static str, fn(&Scene<'_>) -> Result<()>);
@@ -133,7 +133,7 @@ impl Stage {
         // A scenario may leave transaction checks unanswered for minutes, and the broker must not
         // give up on the transaction.
         let patient = ["--set", "transaction_check_max=1000"];
-        let cluster = Cluster::start_with(&[options, &scenario::LARGE_MESSAGES, &checks, &patient].concat())?;
+        let cluster = Cluster::start_with(&[options, &LARGE_MESSAGES, &checks, &patient].concat())?;
         Ok(Stage {
             peer: Peer::start(language, &cluster.dir().join(CLIENT_LOGS), &cluster.authority())?,
             cluster,
