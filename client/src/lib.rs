@@ -184,6 +184,28 @@
 //! }
 //! # }
 //! ```
+//!
+//! # Layers
+//!
+//! This section is for contributors. A module imports only from its own line and the lines below.
+//!
+//! ```text
+//! client                         the handle that creates everything else
+//! transaction, ping              transactional sends; the readiness check
+//! producer                       sends messages, and creates missing topics through `admin`
+//! admin, types                   queries and changes for operators; the protocol types that they
+//!                                use
+//! consumer                       pull consumers, streams, and the members of consumer groups
+//! core                           the shared state, and the attempts of a request to a leader
+//! membership, route_cache        heartbeats to the brokers; routes from the name servers
+//! connections, connection        the pool of connections; one connection with its requests
+//! inbound, leaders, route        requests from brokers; the known leaders; a topic's queues
+//! config, message                the client's settings; messages as sent and as received
+//! tls, signature, retry, denial  encryption; signed requests; retry budgets; denied access
+//! error, decision                the error types; the outcome of a transaction
+//! metrics, unique_key, unpack    counters; message keys; decompression
+//! clock, race                    the wall clock; hedged requests
+//! ```
 
 #![forbid(unsafe_code)]
 

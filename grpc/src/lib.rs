@@ -3,6 +3,17 @@
 //!
 //! The broker implements the server. The `ledgermq` program and the tests use the client. The crate
 //! opens no connection and reads no clock.
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! http2                        the server's side of HTTP/2, without I/O
+//! signature, header            the signature of a call; the other headers of a call
+//! message_group, status, time  the queue of a message group; constructors for common messages
+//! pb, codec                    the generated messages and client; their protobuf codec
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -8,6 +8,21 @@
 //!
 //! A name server with `acl.secured` gets the table of users and their rights from the brokers, and
 //! checks every request against it.
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! running                      the start, the listeners and the sweep for dead brokers
+//! connection                   reads the requests of one connection
+//! handler                      checks rights, and answers each kind of request
+//! server                       the state that connections and handlers share
+//! route_table, kv              the routes; the key-value table of RocketMQ's tools
+//! owners, succession           which cluster and which Raft group may use a name
+//! leader, liveness, readiness  which broker leads, which is alive, and whether all have registered
+//! config                       the config file
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -6,6 +6,22 @@
 //!
 //! Input from peers is untrusted. Each length, count and nesting depth is checked against a named
 //! constant, and a violation gives a typed error, never a panic.
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! stats, replicas, prune, kv_table       bodies for operators' tools
+//! register, pop, lock, consumer_list     bodies for name servers and consumers
+//! heartbeat                              a client's groups and subscriptions
+//! message                                the stored record and its parts
+//! remoting                               frames, commands, codes and typed headers
+//! acl, subscription_group, topic, route  users; the settings of groups and topics; routes
+//! json, settings_text                    the codecs of bodies
+//! extension, names                       LedgerMQ's private codes and fields; the rules for names
+//! base64, utf8                           encodings of text
+//! ```
 
 #![forbid(unsafe_code)]
 

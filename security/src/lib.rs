@@ -16,6 +16,22 @@
 //!
 //! Changes and refusals go to the [`Audit`] trail. [`plain_acl`] converts the accounts of
 //! RocketMQ's older ACL 1.0.
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! guard                         identifies the sender of a request, and checks its rights
+//! audit                         the trail of changes and refusals
+//! change, plain_acl             changes of the table; accounts of RocketMQ's ACL 1.0
+//! table                         all users with their policies
+//! caller                        the identified sender of a request
+//! user, policy, refusal         one stored user; ACL entries; the reasons to refuse
+//! tls, sealing, config          encrypted connections; encrypted passwords; the config tables
+//! need, words                   what a request requires; RocketMQ's words for users and rights
+//! whole_file, secret, encoding  files that appear whole; secrets in configs; UTF-16 files
+//! ```
 
 #![forbid(unsafe_code)]
 
