@@ -7,32 +7,34 @@
 //! config never create a Raft group: they only repeat the ids that were generated when the cluster
 //! was created. An unknown key is an error.
 
-mod delay_levels;
 mod error;
 mod group;
 mod grpc;
 mod limits;
+mod live_keys;
 mod node_identity;
 mod security;
 mod seed_keys;
 mod seeded;
 mod settings;
 mod validate;
+pub mod vip;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS;
 use ledgermq_protocol::message::record::DEFAULT_MAX_BODY_LEN;
 use ledgermq_security::tls::TlsConfig;
 use ledgermq_security::{AclConfig, AuditConfig, Secret};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use self::delay_levels::{DEFAULT_DELAY_LEVELS, DelayLevels, DelayLevelsError};
 pub use self::error::ConfigError;
 pub use self::group::{GROUPS_MAX, GroupConfig, ListenerConfig, MEMBERS_MAX, MemberConfig};
 pub use self::grpc::{GRPC_PORT, GrpcConfig};
-pub use self::limits::Limits;
+pub use self::limits::{Limits, reserve_bytes};
+pub use self::live_keys::{LIVE_KEYS, is_config_key};
 pub use self::node_identity::{GroupIdentity, NodeIdentity, slots_of};
 pub use self::seed_keys::{HostPort, JoinWord, SeedKeys};
 pub use self::seeded::{NAMESRV_PORT, RAFT_PORT, SeededConfig, group_name};
@@ -220,31 +222,6 @@ pub struct BrokerConfig {
     pub groups: Vec<GroupConfig>,
 }
 
-/// The settings that decide when old messages are deleted. They should be the same on all nodes. A
-/// leader deletes only what its own values and those of a majority allow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Retention {
-    /// Age in ms after which messages are deleted; see [`BrokerConfig::retention_ms`].
-    pub ms: u64,
-    /// Size limit of each Raft group's log in bytes; see [`BrokerConfig::retention_bytes`].
-    pub bytes: u64,
-    /// Whether old messages are deleted early when the disk is nearly full; see
-    /// [`BrokerConfig::retention_forced`].
-    pub forced: bool,
-}
-
-impl Retention {
-    /// The settings that delete nothing.
-    pub(crate) const OFF: Retention = Retention { ms: 0, bytes: 0, forced: false };
-
-    /// Returns the settings that delete only what both `self` and `other` allow.
-    pub(crate) fn relaxed_to(self, other: Retention) -> Retention {
-        let limit = |a: u64, b: u64| if a == 0 || b == 0 { 0 } else { a.max(b) };
-        let forced = self.forced && other.forced;
-        Retention { ms: limit(self.ms, other.ms), bytes: limit(self.bytes, other.bytes), forced }
-    }
-}
-
 /// The settings for checking undecided half messages with their producers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionChecks {
@@ -280,11 +257,6 @@ impl BrokerConfig {
             .map_err(|error| ConfigError::Parse { path: path.to_owned(), reason: error::one_line(&error) })?;
         config.validate()?;
         Ok(config)
-    }
-
-    /// Returns the retention settings.
-    pub fn retention(&self) -> Retention {
-        Retention { ms: self.retention_ms, bytes: self.retention_bytes, forced: self.retention_forced }
     }
 
     /// Returns the settings for checks of half messages.

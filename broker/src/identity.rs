@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use ledgermq_dledger::{Membership, RaftId};
 use ledgermq_protocol::extension::{ListenerAddresses, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use parking_lot::RwLock;
+
+use crate::store_host::StoreHost;
 
 /// One replica of one group, as its clients know it.
 #[derive(Debug)]
@@ -33,27 +34,6 @@ pub struct Identity {
     /// Client addresses of all members, including this one. They come from the config until the log
     /// records them.
     pub members: Members,
-}
-
-/// A replica's resolved advertised address. All clones follow when its host name moves.
-#[derive(Debug, Clone)]
-pub struct StoreHost(Arc<RwLock<SocketAddr>>);
-
-impl StoreHost {
-    /// Returns the current address.
-    pub fn get(&self) -> SocketAddr {
-        *self.0.read()
-    }
-
-    pub(crate) fn set(&self, address: SocketAddr) {
-        *self.0.write() = address;
-    }
-}
-
-impl<A: Into<SocketAddr>> From<A> for StoreHost {
-    fn from(address: A) -> Self {
-        Self(Arc::new(RwLock::new(address.into())))
-    }
 }
 
 /// The members' client addresses, by Raft id.

@@ -27,7 +27,7 @@
 //! connection                bytes to requests and answers to bytes, within the byte budgets
 //! apply                     changes the state by each committed entry, on every replica
 //! stamp                     the leader's decisions in log order, before it appends an entry
-//! dedup                     recognises a message that a topic has stored already
+//! dedup, last_use           recognises a stored message; when a consumer group was last used
 //! store, stats, live_config  applied state on disk; rates of messages; the config in force
 //! tables                    applied state in memory
 //! system_topics             the topics that every group has
@@ -35,6 +35,7 @@
 //! birth                     founds a cluster from its seeds, and guards the data folder
 //! config, identity          the config file; the names and addresses of a replica
 //! metrics, traces           the figures of a scrape, and their text; spans for export
+//! store_host                the address in stored records
 //! log_gate, plant           a limit on log lines; planted bugs for the tests
 //! ```
 
@@ -54,6 +55,7 @@ mod grpc;
 pub mod handler;
 pub mod http;
 pub mod identity;
+mod last_use;
 pub mod live_config;
 mod log_gate;
 pub mod members;
@@ -69,6 +71,7 @@ pub mod server;
 pub mod stamp;
 pub mod stats;
 pub mod store;
+pub mod store_host;
 mod system_topics;
 pub mod tables;
 pub mod traces;

@@ -10,24 +10,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ledgermq_protocol::delay_levels::DelayLevels;
 use ledgermq_protocol::names;
 use parking_lot::RwLock;
 
 use crate::command::{FIRST_LEVEL, PutTopic};
-use crate::config::{BrokerConfig, DelayLevels, Retention};
+use crate::config::BrokerConfig;
+use crate::retention::Retention;
 use crate::tables::Tables;
-
-/// The `broker.toml` keys that can be changed at run time.
-pub const LIVE_KEYS: [&str; 8] = [
-    "auto_create_topics",
-    "delay_levels",
-    "delay_max_ms",
-    "message_max_bytes",
-    "one_namespace_per_topic",
-    "retention_bytes",
-    "retention_forced",
-    "retention_ms",
-];
 
 /// Returns the format level from which every member obeys a live change of `key`. An older leader
 /// would ignore the change without a word.
@@ -36,19 +26,6 @@ pub(crate) fn level_of_key(key: &str) -> u32 {
         "delay_levels" | "one_namespace_per_topic" => 3,
         _ => FIRST_LEVEL,
     }
-}
-
-/// Whether `key` names a setting or section of `broker.toml`. `shown` lists the keys that
-/// GET_BROKER_CONFIG reports; that response omits unset keys.
-pub fn is_config_key<'a>(key: &str, shown: impl IntoIterator<Item = &'a str>) -> bool {
-    const MAY_BE_UNSET: [&str; 7] =
-        ["acl", "audit", "cluster_secret", "cluster_secret_file", "groups", "peer_tls", "tls"];
-    const DEFAULT_NOT_SHOWN: [&str; 3] = ["limits.answer_bytes_max", "limits.metric_series_max", "vip_channel"];
-    let lies_in =
-        |key: &str, table: &str| key.strip_prefix(table).is_some_and(|it| it.is_empty() || it.starts_with('.'));
-    DEFAULT_NOT_SHOWN.contains(&key)
-        || MAY_BE_UNSET.iter().any(|table| lies_in(key, table))
-        || shown.into_iter().any(|shown| lies_in(shown, key))
 }
 
 /// Prefix that marks an attribute of the auto-creation template topic as a stored run-time setting.
@@ -83,7 +60,11 @@ impl Rules {
             delay_max_ms,
             message_max_bytes,
             one_namespace_per_topic,
-            retention: config.retention(),
+            retention: Retention {
+                ms: config.retention_ms,
+                bytes: config.retention_bytes,
+                forced: config.retention_forced,
+            },
             paused_until_ms,
         }
     }
@@ -158,7 +139,7 @@ impl LiveConfig {
         now
     }
 
-    /// Builds the command that changes settings named in [`LIVE_KEYS`]. An empty value reverts a
+    /// Builds the command that changes settings named in [`crate::config::LIVE_KEYS`]. An empty value reverts a
     /// setting to the node's config.
     ///
     /// # Errors

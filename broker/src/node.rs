@@ -27,7 +27,7 @@ pub mod salvage;
 mod security;
 mod store_hosts;
 mod timers;
-pub mod vip;
+mod vip;
 
 #[cfg(test)]
 mod tests;
@@ -78,7 +78,7 @@ use crate::delay::bell::TimerBell;
 use crate::delay::moves::WaitingMessages;
 use crate::delay::timer::Timer;
 use crate::handler::woken::run_woken;
-use crate::identity::{Identity, Members, StoreHost};
+use crate::identity::{Identity, Members};
 use crate::live_config::LiveConfig;
 use crate::members::MemberLinks;
 use crate::members::hand_over::hand_over_to_any;
@@ -96,12 +96,11 @@ use crate::server::forward::Forwarder;
 use crate::stamp::BrokerStamper;
 use crate::stats::{Now, Stats};
 use crate::store::RocksBudget;
+use crate::store_host::StoreHost;
 use crate::{http, registration};
 
 pub use self::layer::FILES_PER_GROUP;
 pub use self::lobby::Lobby;
-pub use self::security::check_keys;
-pub use crate::replica::room::reserve_bytes;
 
 /// Name of the lock file that marks a data folder as in use.
 const LOCK_FILE: &str = "LOCK";

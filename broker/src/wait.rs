@@ -1,10 +1,9 @@
 //! What a delayed or half message waits for, and how its record states the due time.
 
+use ledgermq_protocol::delay_levels::DelayLevels;
 use ledgermq_protocol::message::properties::{self, PropertyError, name};
 use ledgermq_protocol::names;
 use thiserror::Error;
-
-use crate::config::DelayLevels;
 
 /// The only queue of the timer topic and of the half topic.
 pub const TIMER_QUEUE: u32 = 0;

@@ -1,14 +1,12 @@
 //! `ledgermq broker -c broker.toml`: runs one node until a signal stops it.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
-use ledgermq_broker::config::{BrokerConfig, NodeSettings};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::config::{CheckArgs, Origin, Sources, node_file};
+use crate::config::{CheckArgs, Origin, node_sources};
 use crate::dev::parent::ParentArgs;
 use crate::open_files::raise_files_max;
 
@@ -34,7 +32,7 @@ pub(crate) struct BrokerArgs {
     grpc_external_listen: Option<SocketAddr>,
     /// Name of a deliberate bug to enable, in order to check that the tests detect it
     #[cfg(feature = "planted-bugs")]
-    #[arg(long, value_name = "BUG", value_parser = parse_bug)]
+    #[arg(long, value_name = "BUG", value_parser = crate::dev::planted::parse_bug)]
     plant: Option<&'static str>,
     #[command(flatten)]
     parent: ParentArgs,
@@ -49,7 +47,7 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
         ledgermq_dledger::plant::choose(bug);
         tracing::warn!(bug, "runs with a planted bug");
     }
-    let mut sources = sources(args.config.as_deref(), args.insecure)?;
+    let mut sources = node_sources(args.config.as_deref(), args.insecure)?;
     if sources.path().is_none() && !sources.has("data_dir") && !sources.has("seeds") {
         // Scripts rely on exit status 2 for a missing option.
         let problem = "no config is given: name a file with --config, or set LEDGERMQ_SEEDS and LEDGERMQ_DATA_DIR\n";
@@ -68,86 +66,4 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
         return sources.check_node(&args.check, &settings);
     }
     crate::node::run(settings, files_max)
-}
-
-/// Reads a node's file and environment. `insecure` is applied before validation, because the config
-/// may be valid only with it.
-fn sources(file: Option<&Path>, insecure: bool) -> Result<Sources> {
-    let mut sources = Sources::broker(node_file(file).as_deref())?;
-    if insecure {
-        sources.set_flag("insecure", true, "--insecure");
-    }
-    Ok(sources)
-}
-
-/// Loads and validates a node's settings. Without `file`, `LEDGERMQ_CONFIG` may name one.
-pub(crate) fn settings(file: Option<&Path>, insecure: bool) -> Result<NodeSettings> {
-    sources(file, insecure)?.node_settings()
-}
-
-/// Loads the complete config of a node that is in a cluster.
-pub(crate) fn load(path: &Path, insecure: bool) -> Result<BrokerConfig> {
-    Ok(settings(Some(path), insecure)?.into_config()?)
-}
-
-/// The kind of shutdown that a signal requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
-    /// SIGTERM: hand over leadership and forward clients' requests for a while before stopping, so
-    /// that clients see no errors.
-    Drain,
-    /// SIGINT: stop without waiting for clients to move to other nodes.
-    Soon,
-}
-
-/// Listeners for SIGINT and SIGTERM.
-pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    /// Installs the handlers. From then on, these signals no longer kill the process.
-    pub(crate) fn watch() -> Result<Signals> {
-        Ok(Signals {
-            interrupt: signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?,
-            terminate: signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?,
-        })
-    }
-
-    /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) -> Ending {
-        let ending = tokio::select! {
-            _ = self.interrupt.recv() => Ending::Soon,
-            _ = self.terminate.recv() => Ending::Drain,
-        };
-        tracing::info!(?ending, "told to stop");
-        ending
-    }
-}
-
-/// Looks up a planted bug by its command-line name. Planted bugs are deliberate defects that can be
-/// enabled to check that the tests detect them.
-#[cfg(feature = "planted-bugs")]
-pub(crate) fn parse_bug(name: &str) -> Result<&'static str, String> {
-    let names = ledgermq_broker::plant::names();
-    let known = names.iter().copied().find(|known| *known == name);
-    known.ok_or_else(|| format!("no such planted bug; there are {}", names.join(", ")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// An error about an invalid config file must not quote a secret from the file, because startup
-    /// errors end up in logs.
-    #[test]
-    fn a_faulty_line_is_named_but_not_quoted() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for line in ["cluster_secret = \"271828", "cluster_secrte = \"271828\"", "cluster_secret = 271828"] {
-            std::fs::write(&file, format!("node_id = 1\n{line}\n")).unwrap();
-            let error = format!("{:?}", load(file.path(), true).unwrap_err());
-            assert!(error.contains("line 2: ") && !error.contains("271828"), "{error}");
-        }
-    }
 }

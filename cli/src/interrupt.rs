@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::sync::watch;
 
-use crate::broker::Signals;
+use crate::signals::Signals;
 use crate::terminal::note;
 
 /// Timeout for printing the final error, because standard error may be a full pipe.

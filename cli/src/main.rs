@@ -22,7 +22,9 @@ mod open_files;
 mod probe;
 mod proc;
 mod produce;
+mod secrets;
 mod sender;
+mod signals;
 mod spelling;
 mod telemetry;
 mod terminal;
@@ -115,7 +117,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Produce(args) => produce::run(args),
         Command::Consume(args) => consume::run(args).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => bench::run(args),
-        Command::Admin(args) => admin::run(args),
+        Command::Admin(args) => admin::run(args, &node::StoredReplicas),
         Command::Inspect(args) => inspect::run(args),
         Command::Completions(args) => {
             completions::print(&args, &mut Cli::command());

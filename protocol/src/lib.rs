@@ -20,6 +20,7 @@
 //! acl, subscription_group, topic, route  users; the settings of groups and topics; routes
 //! json, settings_text                    the codecs of bodies
 //! extension, names                       LedgerMQ's private codes and fields; the rules for names
+//! delay_levels                           the list of delays that a level selects from
 //! base64, utf8                           encodings of text
 //! ```
 
@@ -28,6 +29,7 @@
 pub mod acl;
 pub mod base64;
 pub mod consumer_list;
+pub mod delay_levels;
 pub mod extension;
 pub mod heartbeat;
 pub mod json;

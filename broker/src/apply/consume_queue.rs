@@ -24,6 +24,7 @@ use rustix::io::Errno;
 use thiserror::Error;
 
 use super::open_files::OpenFiles;
+use crate::stamp::{Refusal, unreadable};
 use crate::tables::{Topic, TopicKey};
 
 /// Size of an encoded ConsumeQueue entry in bytes.
@@ -88,6 +89,12 @@ pub struct QueueError {
     action: &'static str,
     path: PathBuf,
     source: io::Error,
+}
+
+impl From<QueueError> for Refusal {
+    fn from(error: QueueError) -> Self {
+        unreadable(&error)
+    }
 }
 
 impl QueueError {

@@ -106,6 +106,23 @@ impl Limits {
     }
 }
 
+/// Disk space kept free in addition to the spare log segments: for RocksDB, ConsumeQueues and files
+/// that are being replaced.
+const STATE_BYTES: u64 = 256 << 20;
+
+/// Number of log segments per Raft group for which disk space is kept free: the next one and a
+/// spare.
+const SEGMENTS: u64 = 2;
+
+/// Returns the free bytes that a node keeps for groups with these segment sizes. `keep_bytes` is
+/// `disk_keep_bytes`; 0 selects the default.
+pub fn reserve_bytes(keep_bytes: u64, segment_sizes: impl Iterator<Item = u64>) -> u64 {
+    match keep_bytes {
+        0 => segment_sizes.map(|size| SEGMENTS * size).sum::<u64>() + STATE_BYTES,
+        own => own,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

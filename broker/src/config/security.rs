@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, absolute};
 
 use ledgermq_security::secret::CLUSTER_SECRET_VARIABLE;
-use ledgermq_security::tls::TlsConfig;
-use ledgermq_security::{Mode, Secret};
+use ledgermq_security::tls::{Acceptor, NodeKeys, TlsConfig};
+use ledgermq_security::{Mode, PasswordKeys, Secret, secret};
 
 use super::group::check_broker_name;
 use super::validate::check;
@@ -23,6 +23,19 @@ impl BrokerConfig {
             *secret = Secret::new(HIDDEN);
         }
         shown
+    }
+
+    /// Reads the secrets and certificates that the config names. Writes nothing.
+    ///
+    /// # Errors
+    /// A file is unusable, or a key is missing.
+    pub fn load_keys(&self) -> Result<(Option<NodeKeys>, PasswordKeys, Acceptor), ConfigError> {
+        let secret = secret::cluster_secret(self.cluster_secret.as_ref(), self.cluster_secret_file.as_deref())?;
+        let node_keys = NodeKeys::new(self.peer_tls.as_ref(), secret.as_ref().map(|it| it.expose().as_bytes()))?;
+        let password_keys = PasswordKeys::load(self.acl.password_key_file.as_deref(), secret.as_ref())?;
+        self.check_keys(node_keys.is_some(), !password_keys.is_empty())?;
+        let acceptor = Acceptor::new(&self.tls.clone().unwrap_or_default(), node_keys.clone())?;
+        Ok((node_keys, password_keys, acceptor))
     }
 
     /// Checks the security settings as far as possible without reading files. The rest is checked
@@ -54,7 +67,7 @@ impl BrokerConfig {
 
     /// Refuses a config that sets up users but lacks the cryptographic keys to share them between
     /// nodes and to encrypt their passwords.
-    pub(crate) fn check_keys(&self, has_node_keys: bool, has_password_keys: bool) -> Result<(), ConfigError> {
+    fn check_keys(&self, has_node_keys: bool, has_password_keys: bool) -> Result<(), ConfigError> {
         self.acl.validate()?;
         let first = if self.acl.initial_mode == Mode::Enforce {
             "acl.initial_mode"

@@ -1,9 +1,10 @@
 //! Validates a config: value ranges and conflicts between keys.
 
+use ledgermq_protocol::delay_levels::DelayLevels;
 use ledgermq_protocol::message::record::MAX_BODY_LEN;
 
 use super::group::{GROUPS_MAX, MEMBERS_MAX};
-use super::{BrokerConfig, ConfigError, DelayLevels};
+use super::{BrokerConfig, ConfigError};
 
 /// Maximum number of name servers: one beside each seed. Each costs one connection and one
 /// heartbeat per second for every group.

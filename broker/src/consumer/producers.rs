@@ -22,8 +22,8 @@ use thiserror::Error;
 
 use super::group::{ClientInfo, MEMBER_EXPIRY};
 use super::joined_groups::JoinedGroups;
-use super::sender::{Likeness, Process, Sender};
 use crate::connection::Connection;
+use crate::transaction::sender::{Likeness, Process, Sender};
 
 /// Maximum number of producer groups with members on one replica.
 pub const PRODUCER_GROUPS_MAX: usize = 100_000;

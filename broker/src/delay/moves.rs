@@ -18,10 +18,10 @@ use ledgermq_protocol::names;
 
 use crate::apply::TimerRows;
 use crate::command::TimerRef;
-use crate::identity::StoreHost;
 use crate::plant::{self, Bug};
 use crate::stamp::{Purpose, TimerItem, TimerMove};
 use crate::store::KvError;
+use crate::store_host::StoreHost;
 use crate::tables::{Tables, TimerPlace};
 use crate::wait::TIMER_QUEUE;
 

@@ -59,7 +59,7 @@ pub(super) fn records(slices: Vec<Bytes>) -> Vec<Bytes> {
 /// # Errors
 /// Fails if the record is damaged.
 pub(super) fn stored(bytes: &Bytes, topic: pb::Resource) -> Result<pb::Message, Failure> {
-    let record = RecordRef::decode(bytes).map_err(|error| Failure::from(crate::reading::unreadable(&error)))?;
+    let record = RecordRef::decode(bytes).map_err(|error| Failure::from(crate::stamp::unreadable(&error)))?;
     let is_compressed = record.sys_flag() & sys_flag::COMPRESSED != 0;
     let mut system = pb::SystemProperties {
         body_encoding: if is_compressed { pb::Encoding::Gzip } else { pb::Encoding::Identity }.into(),

@@ -18,9 +18,9 @@ use ledgermq_protocol::settings_text::{self, Settings};
 
 use super::answer::carry_out;
 use crate::command::{Command, PutTopic};
-use crate::config::{BrokerConfig, FlushMode, GroupConfig};
+use crate::config::{BrokerConfig, FlushMode, GroupConfig, LIVE_KEYS, is_config_key};
 use crate::connection::responder::Responder;
-use crate::live_config::{LIVE_KEYS, is_config_key, level_of_key};
+use crate::live_config::level_of_key;
 use crate::namesrv::topics::data_version;
 use crate::replica::Replica;
 use crate::stamp::{Refusal, check_level};

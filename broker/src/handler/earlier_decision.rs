@@ -20,9 +20,8 @@ use super::query_message::record_at;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
-use crate::reading::unreadable;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
+use crate::stamp::{Refusal, unreadable};
 
 /// Maximum number of records with the message's unique key that one search reads.
 const SEARCHED_MAX: usize = 1_024;

@@ -11,8 +11,8 @@ use ledgermq_protocol::replicas::{Epoch, Epochs};
 use super::answer::answer_from_disk;
 use super::broker_config::broker_id;
 use crate::connection::responder::Responder;
-use crate::reading::unreadable;
 use crate::replica::Replica;
+use crate::stamp::unreadable;
 
 /// Maximum number of terms reported, counting from the newest. Each costs about 30 log lookups.
 const TERMS_MAX: usize = 100;

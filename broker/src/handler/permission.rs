@@ -10,9 +10,8 @@ use ledgermq_protocol::names;
 use ledgermq_security::{Action, Caller, Mode, Need};
 
 use crate::connection::responder::Responder;
-use crate::reading::unreadable;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
+use crate::stamp::{Refusal, unreadable};
 
 /// Checks that the caller of a request has the rights in `need`. A caller without them is refused
 /// only in the access control mode `enforce`.

@@ -42,9 +42,9 @@ use crate::consumer::parked::{ParkedPop, Urgent};
 use crate::consumer::turns::QueueTurn;
 use crate::filter::Filter;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
-use crate::reading::{filter, unreadable};
+use crate::reading::filter;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal};
+use crate::stamp::{Answer, Refusal, unreadable};
 use crate::stats::Batch;
 use crate::tables::{GroupQueue, HandedOutMessage};
 

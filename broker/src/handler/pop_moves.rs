@@ -19,9 +19,8 @@ use super::send_target::Target;
 use crate::command::HandOut;
 use crate::consumer::long_poll::QueueKey;
 use crate::filter::Filter;
-use crate::reading::unreadable;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Item, Refusal};
+use crate::stamp::{Answer, Item, Refusal, unreadable};
 use crate::tables::{GroupQueue, GroupTopic, HandedOutMessage};
 
 /// Maximum number of messages that are moved from one queue to the retry or dead-letter topic at a

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use ledgermq_dledger::Outcome;
+use ledgermq_protocol::delay_levels::DelayLevels;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
@@ -20,7 +21,6 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use super::answer::{answer_from_disk, no_barrier};
 use super::parse::body;
 use crate::command::{Command, GROUP_USE_LEVEL, PruneGroups, TimerRef};
-use crate::config::DelayLevels;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::delay::moves::WaitingMessages;

@@ -25,9 +25,9 @@ use super::answer::refused;
 use super::parse::header;
 use super::shown_host::{shown_host, with_host};
 use crate::connection::responder::Responder;
-use crate::reading::{from_disk, unreadable};
+use crate::reading::from_disk;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
+use crate::stamp::{Refusal, unreadable};
 
 /// Maximum number of messages in one query response; the same as in RocketMQ.
 pub const MESSAGES_MAX: usize = 64;

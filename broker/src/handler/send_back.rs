@@ -31,10 +31,9 @@ use super::view_message;
 use crate::command::GroupSettings;
 use crate::connection::responder::{Responder, misreads_refusals};
 use crate::connection::ticket::failed;
-use crate::reading::unreadable;
 use crate::replica::Replica;
 use crate::replica::surprises::Surprise;
-use crate::stamp::{Answer, AutoCreate, Item, Refusal, SendItem};
+use crate::stamp::{Answer, AutoCreate, Item, Refusal, SendItem, unreadable};
 use crate::tables::Topic;
 use crate::wait::{Delay, Wait};
 

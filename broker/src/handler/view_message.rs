@@ -20,9 +20,8 @@ use super::permission::require_for_message;
 use super::shown_host::{shown_host, with_host};
 use crate::connection::responder::Responder;
 use crate::reading::lane::Lane;
-use crate::reading::unreadable;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
+use crate::stamp::{Refusal, unreadable};
 
 /// Responds with the record at the requested physical offset.
 pub async fn view_message(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -32,11 +32,11 @@ use ledgermq_security::{Action, Caller, Mode, Need};
 use crate::command::{CheckHalves, Command, HalfCheck};
 use crate::config::TransactionChecks;
 use crate::connection::{Connection, Outgoing};
-use crate::consumer::sender::Sender;
 use crate::replica::Replica;
 use crate::stamp::Answer;
 use crate::store::KvError;
 use crate::transaction::FoundHalf;
+use crate::transaction::sender::Sender;
 
 /// Interval at which a leader polls for due transaction checks. Each poll handles one limited batch
 /// of messages, so a returning producer gets its backlog in portions.

@@ -10,7 +10,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::port::Port;
-use super::security::load_keys;
 use super::{StartError, lock_data_dir};
 use crate::config::BrokerConfig;
 use crate::http;
@@ -29,7 +28,7 @@ impl Lobby {
     /// [`StartError`] if the folder is in use, a key file is unusable, or the port is taken.
     pub fn open(config: &BrokerConfig, sentence: watch::Receiver<String>) -> Result<Self, StartError> {
         let lock = lock_data_dir(&config.data_dir)?;
-        let (node_keys, _, acceptor) = load_keys(config)?;
+        let (node_keys, _, acceptor) = config.load_keys()?;
         let dialer = Dialer::new(node_keys, Arc::new((config.acl.initial_mode == Mode::Enforce).into()));
         let listener = Port::take("http_listen", config.http_listen)?.open()?;
         let mut tasks = JoinSet::new();

@@ -11,9 +11,8 @@ use ledgermq_dledger::Outcome;
 use parking_lot::Mutex;
 
 use super::restored::Restored;
-use crate::config::Retention;
 use crate::replica::Replica;
-use crate::retention::{Backlog, Conditions, LOOK_INTERVAL, Planner, Step};
+use crate::retention::{Backlog, Conditions, LOOK_INTERVAL, Planner, Retention, Step};
 use crate::stamp::Answer;
 use crate::store::KvError;
 

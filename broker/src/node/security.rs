@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ledgermq_dledger::{ClusterKeys, PeerTlsFiles, SideProtocol};
 use ledgermq_security::tls::{Acceptor, Dialer, NodeKeys, PeerTlsConfig};
-use ledgermq_security::{Audit, Guard, Mode, PasswordKeys, secret};
+use ledgermq_security::{Audit, Guard, Mode, secret};
 
 use super::StartError;
 use crate::access::InForce;
@@ -35,7 +35,7 @@ impl Security {
     /// A file is unusable, a key is missing, or the node would accept unauthenticated clients on an
     /// address that other machines can reach.
     pub(super) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
-        let (node_keys, password_keys, acceptor) = load_keys(config)?;
+        let (node_keys, password_keys, acceptor) = config.load_keys()?;
         let audit = Audit::start(&config.audit, Some(&config.data_dir.join(AUDIT_DIR))).map_err(StartError::Audit)?;
         let guard = Arc::new(Guard::new(config.acl.initial_mode, password_keys, audit));
         let in_force = InForce::open(Arc::clone(&guard), &config.data_dir, config.cluster_id, node_keys.is_some());
@@ -64,23 +64,6 @@ impl Security {
         let dialer = Dialer::new(node_keys, guard.enforce_flag());
         Ok(Self { in_force, acceptor, dialer, cluster_keys, peer_tls, birth_answers })
     }
-}
-
-/// Reads the secrets and certificates of a config, as a starting node does. Writes nothing.
-///
-/// # Errors
-/// A file is unusable, or a key is missing.
-pub fn check_keys(config: &BrokerConfig) -> Result<(), ConfigError> {
-    load_keys(config).map(drop)
-}
-
-pub(super) fn load_keys(config: &BrokerConfig) -> Result<(Option<NodeKeys>, PasswordKeys, Acceptor), ConfigError> {
-    let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
-    let node_keys = NodeKeys::new(config.peer_tls.as_ref(), secret.as_ref().map(|it| it.expose().as_bytes()))?;
-    let password_keys = PasswordKeys::load(config.acl.password_key_file.as_deref(), secret.as_ref())?;
-    config.check_keys(node_keys.is_some(), !password_keys.is_empty())?;
-    let acceptor = Acceptor::new(&config.tls.clone().unwrap_or_default(), node_keys.clone())?;
-    Ok((node_keys, password_keys, acceptor))
 }
 
 /// Logs warnings if the node listens on an address that other machines can reach, and does not

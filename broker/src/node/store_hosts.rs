@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::net::lookup_host;
 
 use crate::config::{BrokerConfig, GroupConfig};
-use crate::identity::{StoreHost, resolve};
+use crate::identity::resolve;
+use crate::store_host::StoreHost;
 
 /// Pause between two lookups of a name that does not resolve yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

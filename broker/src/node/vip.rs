@@ -1,5 +1,4 @@
-//! A node's VIP ports. Some clients connect to the advertised port minus 2, which RocketMQ calls
-//! the VIP channel.
+//! Serves a node's [VIP ports](crate::config::vip).
 //!
 //! No config lists the VIP ports, so another process may need one. A node therefore binds them
 //! last, and skips any that is in use.
@@ -10,7 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,17 +19,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::port::{BACKLOG, bind};
-use crate::config::{BrokerConfig, GroupConfig};
+use crate::config::BrokerConfig;
+use crate::config::vip::{ADVICE, FILE_NAME, address_of, read_reserved, write_reserved};
 use crate::connection::accept::{ServerSettings, serve};
 use crate::identity::Identity;
 use crate::server::dispatch::Dispatch;
-
-/// Advice for the operator when a VIP port is not served.
-pub const ADVICE: &str = "Start Java clients up to 4.5.0 with -Dcom.rocketmq.sendMessageWithVIPChannel=false, and the \
-                          dashboard with rocketmq.config.isVIPChannel=false";
-
-/// The file in the data folder that lists the node's VIP addresses, one per line.
-const FILE_NAME: &str = "VIP_PORTS";
 
 /// Interval at which the other members on this host are probed, to decide whether this node may
 /// bind a VIP port.
@@ -38,48 +31,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Timeout for resolving a name or connecting to a member on this host.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Returns the VIP port for a client port. Ports below 3 have none.
-pub fn port_of(client_port: u16) -> Option<u16> {
-    client_port.checked_sub(2).filter(|port| *port != 0)
-}
-
-/// Returns the VIP address for a client address.
-pub fn address_of(listen: SocketAddr) -> Option<SocketAddr> {
-    let mut address = listen;
-    address.set_port(port_of(listen.port())?);
-    Some(address)
-}
-
-/// Records the node's VIP ports, so that it binds them without waiting for other members. Use it
-/// only if no other member's ports can collide with them.
-///
-/// # Errors
-/// When the data folder cannot be written.
-pub fn reserve(config: &BrokerConfig) -> std::io::Result<()> {
-    let binds = config.groups.iter().flat_map(GroupConfig::binds);
-    reserve_for(&config.data_dir, binds.map(|(_, listen)| listen))
-}
-
-/// Like [`reserve`], for a node that will listen on the addresses `clients` and has no groups yet.
-///
-/// # Errors
-/// When the data folder cannot be written.
-pub fn reserve_for(data_dir: &Path, clients: impl IntoIterator<Item = SocketAddr>) -> std::io::Result<()> {
-    write_reserved(data_dir, &clients.into_iter().filter_map(address_of).collect())
-}
-
-/// Reads the recorded VIP addresses. A lost or damaged file only makes the node wait for the other
-/// members again.
-fn read_reserved(data_dir: &Path) -> BTreeSet<SocketAddr> {
-    let text = std::fs::read_to_string(data_dir.join(FILE_NAME)).unwrap_or_default();
-    text.lines().filter_map(|line| line.parse().ok()).collect()
-}
-
-fn write_reserved(data_dir: &Path, addresses: &BTreeSet<SocketAddr>) -> std::io::Result<()> {
-    let lines: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
-    std::fs::write(data_dir.join(FILE_NAME), lines.join("\n"))
-}
 
 /// The VIP port of one client listener, which shares that listener's handlers and limits.
 struct VipPort {

@@ -9,7 +9,6 @@ mod repair;
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use crate::apply::QueueError;
 use crate::stamp::Refusal;
 
 /// Runs `read` on a blocking thread and returns its result. `what` names the operation in the log
@@ -22,15 +21,4 @@ pub(crate) async fn from_disk<T: Send + 'static>(
         tracing::error!(%error, "{what} panicked");
         Refusal::new(ResponseCode::SYSTEM_ERROR, "internal error")
     })
-}
-
-pub(crate) fn unreadable(error: &dyn std::fmt::Display) -> Refusal {
-    tracing::error!(%error, "stored messages cannot be read");
-    Refusal::new(ResponseCode::SYSTEM_ERROR, format!("stored messages cannot be read: {error}"))
-}
-
-impl From<QueueError> for Refusal {
-    fn from(error: QueueError) -> Self {
-        unreadable(&error)
-    }
 }

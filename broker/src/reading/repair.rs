@@ -16,10 +16,9 @@ use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::message::tags::tags_code;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::unreadable;
 use crate::apply::Unit;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
+use crate::stamp::{Refusal, unreadable};
 use crate::tables::Topic;
 
 /// When the log is searched for the message of a damaged ConsumeQueue entry, at most this many

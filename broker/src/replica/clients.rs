@@ -13,7 +13,6 @@ use crate::connection::Connection;
 use crate::consumer::filter_uses::FilterUses;
 use crate::consumer::group::ConsumerGroups;
 use crate::consumer::grpc_clients::GrpcClients;
-use crate::consumer::last_use::LastUses;
 use crate::consumer::long_poll::ParkedRequests;
 use crate::consumer::parked::{ParkedPop, ParkedPull};
 use crate::consumer::producers::ProducerGroups;
@@ -24,6 +23,7 @@ use crate::consumer::stuck_messages::StuckMessages;
 use crate::consumer::turns::QueueTurns;
 use crate::consumer::unfinished_recalls::UnfinishedRecalls;
 use crate::consumer::unordered::UnorderedGroups;
+use crate::last_use::LastUses;
 
 /// The consumers, producers and parked requests of one replica.
 pub struct Clients {

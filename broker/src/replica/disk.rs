@@ -9,9 +9,8 @@ use parking_lot::Mutex;
 use super::early_deletions::EarlyDeletions;
 use super::majority_room::MajorityRoom;
 use super::room::Room;
-use crate::config::Retention;
 use crate::identity::Identity;
-use crate::retention::{DiskWish, RoomReport};
+use crate::retention::{DiskWish, Retention, RoomReport};
 
 /// The free space on the members' disks, as one replica knows it.
 pub struct Disk {

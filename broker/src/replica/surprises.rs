@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ledgermq_protocol::delay_levels::DelayLevels;
 use parking_lot::Mutex;
 
 use super::Replica;
-use crate::config::DelayLevels;
 use crate::log_gate::LogGate;
 
 /// Time for which `health` reports a surprise after its last send.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ledgermq_dledger::RaftId;
 
 use super::disk::MEASUREMENT_LAG;
-use crate::config::Retention;
+use super::settings::Retention;
 use crate::plant::{self, Bug};
 
 /// Time for which a silent voter counts as having room, so that a restart deletes nothing.

@@ -22,6 +22,7 @@ mod disk;
 mod goal;
 mod majority;
 mod order;
+mod settings;
 mod stock;
 
 use std::ops::Range;
@@ -36,9 +37,9 @@ pub use self::goal::DeletionReason;
 use self::goal::{Goal, Look};
 pub use self::majority::{DiskWish, Majority, RoomReport, Verdict, Voter};
 pub use self::order::{Candidate, Offer, choose_starts};
+pub use self::settings::Retention;
 pub use self::stock::Stock;
 use crate::command::{Command, TruncatePrefix};
-use crate::config::Retention;
 use crate::delay::moves::{EarlierMessages, WaitingMessages};
 use crate::plant::{self, Bug};
 use crate::stamp::{Item, TimerItem};

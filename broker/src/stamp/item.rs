@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use ledgermq_protocol::message::record::{PHYSICAL_OFFSET_AT, QUEUE_ID_AT, TOTAL_SIZE_AT};
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::timers::TimerItem;
 use crate::command::Command;
@@ -228,6 +229,12 @@ impl Refusal {
     pub fn new(code: i32, remark: impl Into<String>) -> Self {
         Refusal { code, remark: remark.into() }
     }
+}
+
+/// Logs why stored messages cannot be read, and returns the refusal for the client.
+pub fn unreadable(error: &dyn fmt::Display) -> Refusal {
+    tracing::error!(%error, "stored messages cannot be read");
+    Refusal::new(ResponseCode::SYSTEM_ERROR, format!("stored messages cannot be read: {error}"))
 }
 
 impl fmt::Display for Refusal {

@@ -22,7 +22,7 @@ mod timers;
 mod tests;
 
 pub use budget::{GROUP_TOPICS_MAX, QUEUES_MAX, SUBSCRIPTION_GROUPS_MAX, TOPICS_MAX};
-pub use item::{Answer, AutoCreate, Item, Refusal, SendItem, SendReceipt};
+pub use item::{Answer, AutoCreate, Item, Refusal, SendItem, SendReceipt, unreadable};
 pub use offset_buffer::{BUFFERED_OFFSETS_MAX, COMMIT_INTERVAL_MS, OffsetBuffer};
 pub use pop::{HANDED_OUT_MAX, MODES_MAX};
 pub use stamper::{BrokerStamper, LOCKS_MAX, OFFSETS_MAX, RECORDS_PER_ITEM_MAX};

@@ -17,8 +17,8 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::transaction::CheckTransactionState;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 
+use super::sender::Sender;
 use crate::command::TimerRef;
-use crate::consumer::sender::Sender;
 use crate::delay::moves::WaitingMessages;
 use crate::stamp::{Purpose, TimerItem, TimerMove};
 use crate::store::KvError;

@@ -17,6 +17,7 @@
 //! stays valid when retention copies the message to the log's end.
 
 mod halves;
+pub mod sender;
 
 use ledgermq_protocol::message::properties::{self, PropertyError, name};
 

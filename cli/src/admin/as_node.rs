@@ -49,7 +49,7 @@ impl AsNode {
     /// Connects to the running node that has this config file, with that node's own keys.
     pub(super) async fn connect(path: &Path) -> Result<AsNode> {
         // This command opens no ports, so it accepts a config that needs `broker --insecure`.
-        let config = crate::broker::load(path, true)?;
+        let config = crate::config::load(path, true)?;
         let group = config.groups.first().with_context(|| format!("{} has no group", path.display()))?;
         let address = reachable(group.listen).to_string();
         let stream = dialer(&config)?.connect(&address, Fallback::Never, CONNECT_TIMEOUT).await;

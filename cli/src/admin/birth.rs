@@ -21,8 +21,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use ledgermq_broker::config::{BrokerConfig, GROUPS_MAX, GroupConfig, ListenerConfig, MEMBERS_MAX, MemberConfig};
-use ledgermq_broker::node::vip;
+use ledgermq_broker::config::{BrokerConfig, GROUPS_MAX, GroupConfig, ListenerConfig, MEMBERS_MAX, MemberConfig, vip};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::GroupFormat;
 use ledgermq_dledger::log::meta::{LEVEL, MetaFile};
@@ -33,7 +32,7 @@ use super::create::create_replica;
 use super::join::write_config;
 use super::vip_clashes::Listeners;
 use crate::config;
-use crate::dev::secrets::{FIRST_USER, Secrets};
+use crate::secrets::{FIRST_USER, Secrets};
 use crate::terminal::{note, say};
 
 /// Port for Raft traffic. It is the same on every node, because each node has its own host.

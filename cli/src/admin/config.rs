@@ -3,7 +3,7 @@
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
-use ledgermq_broker::live_config::{LIVE_KEYS, is_config_key};
+use ledgermq_broker::config::{LIVE_KEYS, is_config_key};
 use ledgermq_protocol::settings_text::Settings;
 use serde_json::json;
 

@@ -13,9 +13,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use ledgermq_broker::config::{
-    BrokerConfig, ConfigError, GroupConfig, MemberConfig, NodeIdentity, NodeSettings, SeededConfig,
+    BrokerConfig, ConfigError, GroupConfig, LIVE_KEYS, MemberConfig, NodeIdentity, NodeSettings, SeededConfig,
 };
-use ledgermq_broker::live_config::LIVE_KEYS;
 use ledgermq_client::{Admin, CallError};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::{GroupFormat, Identity, Member};
@@ -227,7 +226,7 @@ pub(super) fn validate_with_new_group(config: &BrokerConfig) -> Result<()> {
 /// a seeded node, or else in the config file.
 pub(super) fn save_groups(path: &Path, config: &BrokerConfig) -> Result<()> {
     let is_there = path.try_exists().context("cannot check whether the config file exists")?;
-    match is_there.then(|| crate::broker::settings(Some(path), true)).transpose()? {
+    match is_there.then(|| crate::config::load_settings(Some(path), true)).transpose()? {
         Some(NodeSettings::Seeded(seeded)) => save_identity(&seeded, config),
         _ => write_config(path, config),
     }
@@ -324,8 +323,8 @@ pub(super) fn load_or_make(
     inherited: &Inherited,
 ) -> Result<BrokerConfig> {
     if path.try_exists().context("cannot check whether the config file exists")? {
-        if let NodeSettings::Seeded(_) = crate::broker::settings(Some(path), true)? {
-            return crate::broker::load(path, args.insecure);
+        if let NodeSettings::Seeded(_) = crate::config::load_settings(Some(path), true)? {
+            return crate::config::load(path, args.insecure);
         }
         // A listed config is written back, so values from the environment must stay out of it.
         let mut config: BrokerConfig = crate::config::read(path)?;

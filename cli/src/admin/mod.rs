@@ -19,12 +19,14 @@ mod existence;
 mod health;
 mod history;
 pub(crate) mod join;
+pub(crate) mod joining;
 mod member_name;
 pub(crate) mod members;
 mod message;
 pub(crate) mod moment;
 mod namesrv;
 mod offset;
+pub(crate) mod order;
 mod own_member;
 mod progress;
 mod prune;
@@ -36,6 +38,7 @@ mod secrets;
 mod shown;
 mod stats;
 mod subscription;
+pub(crate) mod survey;
 mod topic;
 mod trace;
 mod transaction;
@@ -55,8 +58,8 @@ use ledgermq_protocol::route::BrokerData;
 
 use self::checkup::Checkup;
 use self::health::HealthArgs;
+pub(crate) use self::recover::Salvage;
 use crate::identity::{IdentityArgs, client_config};
-use crate::node::order;
 use crate::terminal::{note, widen_tables};
 
 /// Exit status when it is unknown whether a change or a send took effect.
@@ -298,9 +301,9 @@ impl Session {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: AdminArgs) -> Result<ExitCode> {
+pub(crate) fn run(args: AdminArgs, salvage: &dyn Salvage) -> Result<ExitCode> {
     let (is_read_only, namesrv) = (args.command.is_read_only(), args.namesrv.clone());
-    match carry_out(args) {
+    match carry_out(args, salvage) {
         Err(error) if !is_read_only && is_in_doubt(&error) => {
             note(format_args!("error: {error:#}"));
             Ok(ExitCode::from(IN_DOUBT))
@@ -318,7 +321,7 @@ fn is_in_doubt(error: &anyhow::Error) -> bool {
     })
 }
 
-fn carry_out(args: AdminArgs) -> Result<()> {
+fn carry_out(args: AdminArgs, salvage: &dyn Salvage) -> Result<()> {
     let AdminArgs { namesrv, json, wide, yes, watch, identity, command } = args;
     if wide {
         widen_tables();
@@ -326,7 +329,9 @@ fn carry_out(args: AdminArgs) -> Result<()> {
     let every = watch::interval(watch, &command)?;
     match &command {
         // These commands work on local folders and need no running cluster.
-        AdminCommand::Raft { command: RaftCommand::UnsafeRecover(recover) } => return recover::run(recover, yes),
+        AdminCommand::Raft { command: RaftCommand::UnsafeRecover(recover) } => {
+            return recover::run(recover, yes, salvage);
+        }
         AdminCommand::Birth(birth) => return birth::run(birth),
         AdminCommand::Secrets(secrets) => return secrets::run(secrets),
         AdminCommand::Join(join) => return order::run(join, json),

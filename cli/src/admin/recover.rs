@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_broker::config::{BrokerConfig, GroupConfig, NodeIdentity, NodeSettings};
-use ledgermq_broker::node::salvage;
+use ledgermq_dledger::salvage::{Recovered, Survivor};
 use ledgermq_security::tls::Dialer;
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -34,12 +34,22 @@ pub(crate) struct RecoverArgs {
     copy: bool,
 }
 
+/// Opens the replicas of a stopped node. The program passes this in, because opening a replica
+/// needs the broker's state machine and RocksDB.
+pub(crate) trait Salvage {
+    /// Reports what the node's replica of `group` holds, without changing anything.
+    fn survivor(&self, config: &BrokerConfig, group: &GroupConfig) -> Result<Survivor>;
+
+    /// Makes the node's replica the only member of `group`, and gives the group the id `new_id`.
+    fn recover(&self, config: &BrokerConfig, group: &GroupConfig, new_id: Uuid, is_copy: bool) -> Result<Recovered>;
+}
+
 /// Shows the state of the surviving replica, asks for confirmation unless `yes` is set, and makes
 /// the replica the group's only member.
-pub(crate) fn run(args: &RecoverArgs, yes: bool) -> Result<()> {
+pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Result<()> {
     // Load the config as if `--insecure` were given. This command opens no ports, so unprotected
     // addresses in the config do no harm.
-    let settings = crate::broker::settings(Some(&args.config), true)?;
+    let settings = crate::config::load_settings(Some(&args.config), true)?;
     let file_with_ids = match &settings {
         NodeSettings::Listed(_) => args.config.clone(),
         NodeSettings::Seeded(seeded) => seeded.shared.data_dir.join(NodeIdentity::FILE),
@@ -56,7 +66,7 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool) -> Result<()> {
         file_with_ids.display()
     );
 
-    let found = salvage::survivor(&config, group)?;
+    let found = salvage.survivor(&config, group)?;
     let original = if args.copy { None } else { running_leader(&config, group)? };
     let is_copy = args.copy || original.is_some();
     let fate = match &original {
@@ -97,7 +107,7 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool) -> Result<()> {
         }
     }
     let new_id = Uuid::new_v4();
-    let done = salvage::unsafe_recover(&config, group, new_id, is_copy)?;
+    let done = salvage.recover(&config, group, new_id, is_copy)?;
     let mut kept = file_with_ids.clone().into_os_string();
     kept.push(format!(".before-{new_id}"));
     std::fs::copy(&file_with_ids, &kept).context("cannot back up the config")?;
@@ -154,6 +164,18 @@ fn running_leader(config: &BrokerConfig, group: &GroupConfig) -> Result<Option<S
 mod tests {
     use super::*;
 
+    struct NoReplicas;
+
+    impl Salvage for NoReplicas {
+        fn survivor(&self, _: &BrokerConfig, _: &GroupConfig) -> Result<Survivor> {
+            bail!("no replica")
+        }
+
+        fn recover(&self, _: &BrokerConfig, _: &GroupConfig, _: Uuid, _: bool) -> Result<Recovered> {
+            bail!("no replica")
+        }
+    }
+
     /// `unsafe-recover` must work for a container cluster, whose brokers get `--insecure` on the
     /// command line instead of in the config.
     #[test]
@@ -178,7 +200,8 @@ mod tests {
             dir.path().display()
         );
         std::fs::write(&path, text).unwrap();
-        let error = run(&RecoverArgs { config: path, group: "broker-b".to_owned(), copy: false }, true).unwrap_err();
+        let error = run(&RecoverArgs { config: path, group: "broker-b".to_owned(), copy: false }, true, &NoReplicas)
+            .unwrap_err();
         assert!(error.to_string().contains("has no group broker-b"), "{error:#}");
     }
 }

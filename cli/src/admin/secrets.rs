@@ -1,5 +1,5 @@
 //! `ledgermq admin secrets`: fills a folder with the secrets of a cluster whose servers can all
-//! read that folder, such as containers on one host. [`crate::dev::secrets`] lists the files.
+//! read that folder, such as containers on one host. [`crate::secrets`] lists the files.
 //!
 //! The command may run before every start of the servers. It draws the secrets only once, because
 //! the users' passwords are encrypted with the cluster secret.
@@ -12,7 +12,7 @@ use ledgermq_security::whole_file::{self, Readers};
 
 use super::birth::check_may_get_secrets;
 use crate::config;
-use crate::dev::secrets::{FIRST_USER, Secrets};
+use crate::secrets::{FIRST_USER, Secrets};
 use crate::terminal::say;
 
 /// Arguments of `admin secrets`.

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ledgermq_broker::config::{BrokerConfig, MemberConfig};
-use ledgermq_broker::node::vip;
+use ledgermq_broker::config::{BrokerConfig, MemberConfig, vip};
 
 use crate::terminal::note;
 

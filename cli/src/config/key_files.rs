@@ -10,7 +10,7 @@ use ledgermq_security::{PasswordKeys, secret};
 
 /// Fails if a node could not use the files that its config names.
 pub(super) fn check_files(config: &BrokerConfig) -> Result<()> {
-    ledgermq_broker::node::check_keys(config)?;
+    config.load_keys()?;
     // A node creates a missing password file, and a check must not.
     if config.acl.first_password_file.as_deref().is_some_and(|path| matches!(path.try_exists(), Ok(true))) {
         config.acl.load_first_user()?;

@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use self::file::read_text;
 pub(crate) use self::key_files::check_namesrv_files;
-pub(crate) use self::node::node_file;
+pub(crate) use self::node::{load, load_settings, node_sources};
 pub(crate) use self::origin::Origin;
 use self::reader::Reader;
 pub(crate) use self::shape::Shape;

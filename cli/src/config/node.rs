@@ -16,9 +16,29 @@ use super::variables::{CONFIG_VARIABLE, Server};
 const BORN_GROUP_KEYS: [&str; 5] = ["name", "id", "raft_id", "preferred_leader", "members"];
 
 /// Returns the node's config file: the one that an option names, or else `LEDGERMQ_CONFIG`.
-pub(crate) fn node_file(named: Option<&Path>) -> Option<PathBuf> {
+fn node_file(named: Option<&Path>) -> Option<PathBuf> {
     let of_variable = || std::env::var_os(CONFIG_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
     named.map(Path::to_owned).or_else(of_variable)
+}
+
+/// Reads a node's file and environment. `insecure` is applied before validation, because the config
+/// may be valid only with it.
+pub(crate) fn node_sources(file: Option<&Path>, insecure: bool) -> Result<Sources> {
+    let mut sources = Sources::broker(node_file(file).as_deref())?;
+    if insecure {
+        sources.set_flag("insecure", true, "--insecure");
+    }
+    Ok(sources)
+}
+
+/// Loads and validates a node's settings. Without `file`, `LEDGERMQ_CONFIG` may name one.
+pub(crate) fn load_settings(file: Option<&Path>, insecure: bool) -> Result<NodeSettings> {
+    node_sources(file, insecure)?.node_settings()
+}
+
+/// Loads the complete config of a node that is in a cluster.
+pub(crate) fn load(path: &Path, insecure: bool) -> Result<BrokerConfig> {
+    Ok(load_settings(Some(path), insecure)?.into_config()?)
 }
 
 impl Sources {
@@ -75,4 +95,21 @@ fn add_derived_defaults(config: &BrokerConfig, effective: &mut Value) -> Result<
         *place(effective, "tls.client_certificates") = Value::try_from(tls.client_certificates())?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An error about an invalid config file must not quote a secret from the file, because startup
+    /// errors end up in logs.
+    #[test]
+    fn a_faulty_line_is_named_but_not_quoted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for line in ["cluster_secret = \"271828", "cluster_secrte = \"271828\"", "cluster_secret = 271828"] {
+            std::fs::write(&file, format!("node_id = 1\n{line}\n")).unwrap();
+            let error = format!("{:?}", load(file.path(), true).unwrap_err());
+            assert!(error.contains("line 2: ") && !error.contains("271828"), "{error}");
+        }
+    }
 }

@@ -19,9 +19,9 @@ use serde_json::json;
 
 use super::certificates;
 use super::plan::{Plan, config_path, data_dir};
-use super::secrets::Secrets;
 use crate::admin::join::write_config;
 use crate::config::{Sources, broker_shape};
+use crate::secrets::{Secrets, authority};
 
 /// Maximum segment size in MiB, which is the production default. A local cluster defaults to less,
 /// because its nodes share a disk.
@@ -63,7 +63,7 @@ pub(crate) fn write_seeded(dir: &Path, plan: &Plan, options: &CreateOptions) -> 
         _ if secrets.exist() => {
             bail!("{} holds the secrets of another cluster: choose another folder with --dir", dir.display())
         }
-        Protection::PeerTls => certificates::create_authority(dir)?,
+        Protection::PeerTls => authority::create_authority(dir)?,
         Protection::None => {}
     }
     for node in plan.node_ids() {
@@ -71,7 +71,7 @@ pub(crate) fn write_seeded(dir: &Path, plan: &Plan, options: &CreateOptions) -> 
         std::fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
         let text = toml::to_string(&seeded_keys(dir, plan, node, options)?).context("cannot encode the config")?;
         // Only the owner may read the file, because `--set` can put a secret into it.
-        certificates::write_private(&path, &text)?;
+        authority::write_private(&path, &text)?;
         let blame = if options.settings.is_empty() {
             "the generated config is not valid"
         } else {

@@ -19,8 +19,9 @@ pub(crate) mod control;
 mod layout;
 pub(crate) mod parent;
 mod plan;
+#[cfg(feature = "planted-bugs")]
+pub(crate) mod planted;
 pub(crate) mod remove_node;
-pub(crate) mod secrets;
 mod supervisor;
 pub(crate) mod watched;
 
@@ -31,14 +32,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use ledgermq_broker::node::vip;
+use configs::{CreateOptions, Protection};
+use ledgermq_broker::config::vip;
 use ledgermq_security::tls::TlsMode;
+use plan::{Hosts, Plan};
 
 use crate::identity;
+use crate::secrets::Secrets;
 use crate::terminal::say;
-use configs::{CreateOptions, Protection};
-use plan::{Hosts, Plan};
-use secrets::Secrets;
 
 /// Default folder of a local cluster.
 pub(crate) const DEFAULT_DIR: &str = "ledgermq-dev";
@@ -102,7 +103,7 @@ pub(crate) struct DevArgs {
     /// Name of a deliberate bug to enable in every broker, in order to check that the tests detect
     /// it
     #[cfg(feature = "planted-bugs")]
-    #[arg(long, value_name = "BUG", value_parser = crate::broker::parse_bug)]
+    #[arg(long, value_name = "BUG", value_parser = planted::parse_bug)]
     plant: Option<&'static str>,
 }
 

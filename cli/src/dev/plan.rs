@@ -14,15 +14,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_broker::config::group_name;
-use ledgermq_broker::node::vip;
+use ledgermq_broker::config::{group_name, vip};
 use ledgermq_security::whole_file::{self, Readers};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::layout::{HTTP_SLOT, Layout};
-use super::secrets::Secrets;
 use crate::admin::join::write_config;
+use crate::secrets::Secrets;
 
 /// Name of the file that holds a local cluster's definition.
 const FILE_NAME: &str = "dev.json";

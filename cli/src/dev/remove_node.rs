@@ -11,9 +11,9 @@ use serde_json::Value;
 use super::cluster_file::ClusterFile;
 use super::control::{self, Reply, Request};
 use super::plan::Plan;
-use super::secrets::Secrets;
 use crate::admin::members::leader;
 use crate::identity;
+use crate::secrets::Secrets;
 
 /// A replica that keeps its node from being removed, because it is still a member of its Raft
 /// group.

@@ -20,8 +20,8 @@ use super::cluster_file::{ClusterFile, NodeEntry};
 use super::configs;
 use super::control::{ControlServer, PendingRequest, Reply, Request};
 use super::plan::{NODES_MAX, Plan, config_path, data_dir, node_dir};
-use super::secrets::{FIRST_USER, Secrets};
 use crate::probe::{self, LeaderProbe};
+use crate::secrets::{FIRST_USER, Secrets};
 use crate::terminal::say;
 
 /// Interval at which the supervisor polls the cluster.

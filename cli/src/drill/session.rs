@@ -33,11 +33,11 @@ use super::readers::Readers;
 use super::report::Report;
 use super::verifier::verify;
 use super::workload::Workload;
-use crate::broker::{Ending, Signals};
 use crate::dev::control;
 use crate::grpc::{AccessPoints, GrpcClient, new_topic};
 use crate::identity::client_config;
 use crate::sender::Sender;
+use crate::signals::{Ending, Signals};
 
 /// Largest body that a broker accepts.
 const SIZE_MAX: usize = 4 << 20;

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use ledgermq_broker::config::BrokerConfig;
-use ledgermq_broker::node::reserve_bytes;
+use ledgermq_broker::config::{BrokerConfig, reserve_bytes};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::MetaFile;
 

@@ -19,11 +19,11 @@ use ledgermq_security::{Mode, secret};
 use tokio::sync::watch;
 
 use super::adoption::{check_successor, refuse_twin};
-use super::joining::{Joining, Plan};
 use super::mounts::go_missing_together;
-use super::order::{self, Order};
-use super::survey::{Survey, canonical, fingerprint};
 use crate::admin::as_node::NodeClient;
+use crate::admin::joining::{Joining, Plan};
+use crate::admin::order::{self, Order};
+use crate::admin::survey::{Survey, canonical, fingerprint};
 
 /// Pause between two attempts of a node that cannot enter yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,11 +7,9 @@
 
 mod adoption;
 mod entry;
-mod joining;
 mod mounts;
 mod namesrv;
-pub(crate) mod order;
-mod survey;
+mod salvage;
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,8 +22,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(crate) use self::namesrv::namesrv_keys;
-use crate::broker::{Ending, Signals};
+pub(crate) use self::salvage::StoredReplicas;
 use crate::open_files::fit_connections;
+use crate::signals::{Ending, Signals};
 
 /// Runs a node until a signal stops it. The process may open `files_max` files.
 pub(crate) fn run(settings: NodeSettings, files_max: u64) -> Result<()> {

@@ -11,9 +11,8 @@ mod plan;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use ledgermq_broker::config::Retention;
 use ledgermq_broker::retention::{
-    Candidate, DiskPlanner, DiskWish, LogOnDisk, Majority, Offer, RoomReport, Verdict, Voter, missing_bytes,
+    Candidate, DiskPlanner, DiskWish, LogOnDisk, Majority, Offer, Retention, RoomReport, Verdict, Voter, missing_bytes,
 };
 use ledgermq_dledger::sim::{Failure, Stats, Violation};
 use rand::rngs::SmallRng;

@@ -9,7 +9,7 @@ use crate::command::{
     Command, CommitOffsets, GroupSettings, MarkGroups, OffsetCommit, PopMessages, PoppedQueue, PruneGroups,
     PutSubscriptionGroup, SetRequestMode,
 };
-use crate::consumer::last_use::LastUses;
+use crate::last_use::LastUses;
 use crate::stamp::{Answer, AutoCreate, Item};
 use crate::tables::Tables;
 

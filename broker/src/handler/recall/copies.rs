@@ -25,9 +25,8 @@ use crate::connection::ticket::failed;
 use crate::handler::answer::{no_barrier, refused};
 use crate::handler::view_message;
 use crate::reading::lane::Lane;
-use crate::reading::unreadable;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Item, Purpose, Refusal, TimerItem, TimerMove};
+use crate::stamp::{Answer, Item, Purpose, Refusal, TimerItem, TimerMove, unreadable};
 
 /// Maximum time in ms by which a copy is due before the recalled message. Deduplication expects
 /// repeats for as long by default.

@@ -114,7 +114,7 @@ pub(super) fn born_group(dir: &Path, cluster_id: Uuid, name: &str, members: usiz
         retention_bytes: 0,
         retention_forced: false,
         delay_max_ms: 3_600_000,
-        delay_levels: crate::config::DEFAULT_DELAY_LEVELS.to_owned(),
+        delay_levels: ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS.to_owned(),
         one_namespace_per_topic: false,
         message_max_bytes: 4 << 20,
         transaction_timeout_ms: 6_000,

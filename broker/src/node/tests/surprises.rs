@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use ledgermq_dledger::log::meta::LEVEL;
+use ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS;
 use ledgermq_protocol::extension::field::RETRY_AFTER_MS;
 use ledgermq_protocol::remoting::headers::pull::FLAG_SUBSCRIPTION;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -12,7 +13,6 @@ use super::delays::back_request;
 use super::fixture::*;
 use super::tools::{problems, setting, settings_change};
 use crate::command::TimerRef;
-use crate::config::DEFAULT_DELAY_LEVELS;
 use crate::node::BrokerNode;
 use crate::replica::wall_clock_ms;
 use crate::tables::TimerPlace;

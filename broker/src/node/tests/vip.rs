@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::super::*;
 use super::fixture::*;
-use crate::config::ListenerConfig;
+use crate::config::{ListenerConfig, vip};
 
 /// Time to wait for a listener that must not appear.
 const QUIET: Duration = Duration::from_millis(300);

@@ -2,8 +2,7 @@
 
 use std::time::Instant;
 
-use ledgermq_broker::config::Retention;
-use ledgermq_broker::retention::{DiskPlanner, DiskWish};
+use ledgermq_broker::retention::{DiskPlanner, DiskWish, Retention};
 use ledgermq_dledger::sim::Stats;
 use rand::Rng;
 use rand::rngs::SmallRng;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use ledgermq_broker::config::Retention;
-use ledgermq_broker::retention::{Conditions, Offer, choose_starts};
+use ledgermq_broker::retention::{Conditions, Offer, Retention, choose_starts};
 use ledgermq_broker::stamp::{BrokerStamper, Item};
 use ledgermq_dledger::sim::Operation;
 use ledgermq_dledger::{Proposal, RaftId};

@@ -10,6 +10,8 @@
 //! The folder with the secrets lies outside the nodes' data folders, so that a copy of a node's
 //! data reveals no password.
 
+pub(crate) mod authority;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -18,7 +20,6 @@ use ledgermq_security::tls::{TlsConfig, TlsMode};
 use ledgermq_security::{Mode, secret};
 use uuid::Uuid;
 
-use super::certificates;
 use crate::identity::{self, CredentialsFile};
 
 /// Name of the first user, who is a Super user.
@@ -38,12 +39,12 @@ impl Secrets<'_> {
     /// Generates the CA, the first user's password and the cluster secret. The cluster secret is
     /// written last, because its file marks the secrets as complete.
     pub(crate) fn draw(self) -> Result<()> {
-        certificates::create_authority(self.0)?;
+        authority::create_authority(self.0)?;
         let user = CredentialsFile::new(FIRST_USER, secret::draw());
-        let credentials = CredentialsFile { tls_ca: Some(certificates::AUTHORITY.into()), ..user };
+        let credentials = CredentialsFile { tls_ca: Some(authority::AUTHORITY.into()), ..user };
         let text = toml::to_string(&credentials).context("cannot encode the credentials")?;
-        certificates::write_private(&self.credentials(), &text)?;
-        certificates::write_private(&self.cluster_secret(), secret::draw().expose())
+        authority::write_private(&self.credentials(), &text)?;
+        authority::write_private(&self.cluster_secret(), secret::draw().expose())
     }
 
     /// Writes a new TLS server certificate that is valid for `hosts` and for loopback.
@@ -52,7 +53,7 @@ impl Secrets<'_> {
         hosts.sort_unstable();
         hosts.dedup();
         let (cert, key) = self.server_files();
-        certificates::sign(self.0, &hosts, &cert, &key)
+        authority::sign(self.0, &hosts, &cert, &key)
     }
 
     /// Changes a node's `config` so that it uses the secrets in this folder and enforces rights
@@ -71,7 +72,7 @@ impl Secrets<'_> {
 
     /// Returns the keys of a seeded config that make a node use the secrets in this folder, and
     /// enforce rights from its first start. `mode` is the TLS mode for clients.
-    pub(super) fn node_keys(self, mode: TlsMode) -> serde_json::Value {
+    pub(crate) fn node_keys(self, mode: TlsMode) -> serde_json::Value {
         let (cert, key) = self.server_files();
         serde_json::json!({
             "insecure": false,
@@ -92,7 +93,7 @@ impl Secrets<'_> {
     }
 
     /// Writes the name servers' config. A cluster has no id until its nodes have founded it.
-    pub(super) fn write_namesrv_config(self, cluster_id: Option<Uuid>, tls: Option<&TlsConfig>) -> Result<()> {
+    pub(crate) fn write_namesrv_config(self, cluster_id: Option<Uuid>, tls: Option<&TlsConfig>) -> Result<()> {
         // Write only the keys that secure the name servers. All other keys then follow the defaults
         // of whichever release reads the file.
         let mut keys = serde_json::json!({ "cluster_secret_file": self.cluster_secret(), "acl": { "secured": true } });
@@ -103,7 +104,7 @@ impl Secrets<'_> {
             keys["tls"] = serde_json::json!(tls);
         }
         let text = toml::to_string(&keys).context("cannot encode the config of the name servers")?;
-        certificates::write_private(&self.namesrv_config(), &text)
+        authority::write_private(&self.namesrv_config(), &text)
     }
 
     /// Path of the name servers' config.

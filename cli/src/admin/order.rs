@@ -49,7 +49,7 @@ pub(crate) struct OrderArgs {
 
 /// An operator's permission to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Order {
+pub(crate) enum Order {
     /// A word that the config key `join` may hold too.
     Word(JoinWord),
     /// Replace the member at the node's own Raft address.
@@ -78,7 +78,7 @@ fn parse_order(text: &str) -> Result<String, &'static str> {
 /// Runs the subcommand.
 pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
     // This command opens no ports, so it accepts a config that needs `broker --insecure`.
-    let NodeSettings::Seeded(seeded) = crate::broker::settings(args.config.as_deref(), true)? else {
+    let NodeSettings::Seeded(seeded) = crate::config::load_settings(args.config.as_deref(), true)? else {
         bail!("this config lists its groups, and has no seeds: use `ledgermq admin group join`");
     };
     let (dir, began, timeout) = (&seeded.shared.data_dir, Instant::now(), Duration::from_secs(args.timeout));
@@ -140,12 +140,12 @@ fn holds_within(timeout: Duration, condition: impl Fn() -> Result<bool>) -> Resu
 }
 
 /// Returns the order that waits in the data folder.
-pub(super) fn peek(data_dir: &Path) -> Result<Option<Order>> {
+pub(crate) fn peek(data_dir: &Path) -> Result<Option<Order>> {
     Ok(read_if_there(&data_dir.join(ORDER_FILE))?.and_then(|text| text.trim().parse().ok()))
 }
 
 /// Tells the waiting command that its order is accepted, or why it is refused.
-pub(super) fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result<()> {
+pub(crate) fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result<()> {
     if let Some(refusal) = refusal {
         let path = data_dir.join(REFUSAL_FILE);
         whole_file::replace(&path, format!("{refusal:#}"), Readers::Anybody)
@@ -155,21 +155,21 @@ pub(super) fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result
 }
 
 /// Refuses an order from before the node's start. Its reason may be long gone.
-pub(super) fn discard(data_dir: &Path) -> Result<()> {
+pub(crate) fn discard(data_dir: &Path) -> Result<()> {
     match read_if_there(&data_dir.join(ORDER_FILE))? {
         Some(_) => answer(data_dir, Some(&anyhow::anyhow!("it has only just started: repeat the command"))),
         None => Ok(()),
     }
 }
 
-pub(super) fn read_if_there(path: &Path) -> Result<Option<String>> {
+pub(crate) fn read_if_there(path: &Path) -> Result<Option<String>> {
     match std::fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
     }
 }
 
-pub(super) fn remove_if_there(path: &Path) -> Result<()> {
+pub(crate) fn remove_if_there(path: &Path) -> Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("cannot delete {}", path.display())),

@@ -73,7 +73,7 @@ impl DelayLevels {
 
     /// Checks that no level exceeds `max_ms`. The default list is exempt, because a config of an
     /// earlier release may have a lower `delay_max_ms`.
-    pub(super) fn check_limit(&self, max_ms: u64) -> Result<(), DelayLevelsError> {
+    pub fn check_limit(&self, max_ms: u64) -> Result<(), DelayLevelsError> {
         match self.0.iter().zip(1..).find(|(ms, _)| **ms > max_ms) {
             Some((&ms, position)) if *self != Self::default() => {
                 Err(DelayLevelsError::TooLong { position, ms, max_ms })

@@ -25,14 +25,14 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
+use super::as_node::NodeClient;
+use super::join::Invitation;
+use super::members;
 use super::order::{read_if_there, remove_if_there};
 use super::survey::canonical;
-use crate::admin::as_node::NodeClient;
-use crate::admin::join::Invitation;
-use crate::admin::members;
 
 /// Name of the plan's file in the data folder.
-pub(super) const FILE: &str = "joining.toml";
+pub(crate) const FILE: &str = "joining.toml";
 
 /// Time after which the node logs why a learner has not caught up, and goes on waiting.
 const CATCH_UP_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,27 +42,27 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A join that the operator has permitted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Plan {
-    pub(super) cluster_id: Uuid,
+pub(crate) struct Plan {
+    pub(crate) cluster_id: Uuid,
     #[serde(default)]
-    pub(super) founded_by_seeds: bool,
+    pub(crate) founded_by_seeds: bool,
     /// The Raft address of this node.
-    pub(super) raft: String,
+    pub(crate) raft: String,
     /// The Raft address of the node that leaves.
-    pub(super) replaces: Option<String>,
-    pub(super) replicas: Vec<PlannedReplica>,
+    pub(crate) replaces: Option<String>,
+    pub(crate) replicas: Vec<PlannedReplica>,
 }
 
 /// One new replica of a joining node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct PlannedReplica {
-    pub(super) group: String,
-    pub(super) slot: usize,
-    pub(super) replica: Uuid,
+pub(crate) struct PlannedReplica {
+    pub(crate) group: String,
+    pub(crate) slot: usize,
+    pub(crate) replica: Uuid,
     /// The Raft ids of the members that leave.
-    pub(super) replaces: Vec<u64>,
+    pub(crate) replaces: Vec<u64>,
     /// The client addresses of the group's members.
-    pub(super) contacts: Vec<String>,
+    pub(crate) contacts: Vec<String>,
 }
 
 impl fmt::Display for Plan {
@@ -76,19 +76,19 @@ impl fmt::Display for Plan {
 }
 
 impl Plan {
-    pub(super) fn read(data_dir: &Path) -> Result<Option<Plan>> {
+    pub(crate) fn read(data_dir: &Path) -> Result<Option<Plan>> {
         let path = data_dir.join(FILE);
         let plan = read_if_there(&path)?.map(|text| toml::from_str(&text)).transpose();
         plan.with_context(|| format!("{} is damaged: empty the data folder, and join again", path.display()))
     }
 
-    pub(super) fn write(&self, data_dir: &Path) -> Result<()> {
+    pub(crate) fn write(&self, data_dir: &Path) -> Result<()> {
         let (path, text) = (data_dir.join(FILE), toml::to_string(self).context("cannot encode the plan to join")?);
         whole_file::replace(&path, text, Readers::Anybody).with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Makes each planned replica a learner, and creates its folder. May be repeated.
-    pub(super) async fn create_replicas(&self, seeded: &SeededConfig, dialer: &Dialer) -> Result<NodeIdentity> {
+    pub(crate) async fn create_replicas(&self, seeded: &SeededConfig, dialer: &Dialer) -> Result<NodeIdentity> {
         let mut groups = Vec::new();
         for planned in &self.replicas {
             let created = self.create_replica(planned, seeded, dialer).await;
@@ -144,7 +144,7 @@ impl Plan {
 }
 
 /// The part of a join that needs the running node.
-pub(super) struct Joining {
+pub(crate) struct Joining {
     data_dir: PathBuf,
     /// The node's name server, if it has only one.
     only_namesrv: Option<String>,
@@ -153,7 +153,7 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    pub(super) fn new(plan: Plan, dialer: &Dialer, config: &BrokerConfig) -> Joining {
+    pub(crate) fn new(plan: Plan, dialer: &Dialer, config: &BrokerConfig) -> Joining {
         let learners = plan.replicas.into_iter().filter_map(|planned| {
             let group = config.groups.iter().find(|group| group.name == planned.group)?;
             let client =
@@ -165,7 +165,7 @@ impl Joining {
     }
 
     /// Makes each learner a voter, however long that takes. Then deletes the plan.
-    pub(super) async fn finish(self) {
+    pub(crate) async fn finish(self) {
         let seats = self.learners.into_iter().map(|(planned, raft_id, client)| seat(planned, raft_id, client));
         JoinSet::from_iter(seats).join_all().await;
         if let Some(namesrv) = self.only_namesrv {
