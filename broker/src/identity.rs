@@ -106,7 +106,7 @@ impl Identity {
 ///
 /// # Errors
 /// The resolver's error text, if the address cannot be resolved.
-pub(crate) async fn resolve(address: &str) -> Result<SocketAddr, String> {
+pub async fn resolve(address: &str) -> Result<SocketAddr, String> {
     let found: Vec<SocketAddr> = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?.collect();
     let v4 = found.iter().find(|address| address.is_ipv4());
     v4.or(found.first()).copied().ok_or_else(|| "no address".to_owned())

@@ -22,10 +22,10 @@ const QUIET_MS: u64 = 1_500;
 /// Time of each existing consumer group's last use, in ms since 1970. An entry is dropped once the
 /// log marks the group as unused at a later time.
 #[derive(Debug, Default)]
-pub(crate) struct LastUses(Mutex<HashMap<Arc<str>, u64>>);
+pub struct LastUses(Mutex<HashMap<Arc<str>, u64>>);
 
 impl LastUses {
-    pub(crate) fn note(&self, tables: &Tables, group: &str, now_ms: u64) {
+    pub fn note(&self, tables: &Tables, group: &str, now_ms: u64) {
         let mut uses = self.0.lock();
         if let Some(used_ms) = uses.get_mut(group) {
             *used_ms = now_ms;
@@ -35,18 +35,18 @@ impl LastUses {
     }
 
     /// Returns the number of consumer groups whose last use is recorded here.
-    pub(crate) fn group_count(&self) -> usize {
+    pub fn group_count(&self) -> usize {
         self.0.lock().len()
     }
 
     /// Whether a group was used at `since_ms` or later.
-    pub(crate) fn is_used_since(&self, group: &str, since_ms: u64) -> bool {
+    pub fn is_used_since(&self, group: &str, since_ms: u64) -> bool {
         self.0.lock().get(group).is_some_and(|used_ms| *used_ms >= since_ms)
     }
 
     /// Returns the consumer groups that were used after being marked as unused. Forgets the
     /// last-use time of a group that was deleted, or was last used before it was marked.
-    pub(crate) fn returned(&self, tables: &Tables) -> Vec<String> {
+    pub fn returned(&self, tables: &Tables) -> Vec<String> {
         // Do the lookups on a copy of the last-use times, so that pulls do not wait for their lock.
         let uses = self.0.lock().clone();
         let mut returned = Vec::new();
@@ -67,7 +67,7 @@ impl LastUses {
 
     /// Returns the consumer groups that have been unused for [`QUIET_MS`] and are not yet marked as
     /// unused. For a group with no recorded use, that period starts now.
-    pub(crate) fn quiet(&self, tables: &Tables, now_ms: u64) -> Vec<String> {
+    pub fn quiet(&self, tables: &Tables, now_ms: u64) -> Vec<String> {
         // Compare the times with `abs_diff`, because the clock may have been set back since the
         // group's last use.
         let is_quiet =

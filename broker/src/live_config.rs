@@ -168,7 +168,7 @@ impl LiveConfig {
     }
 
     /// Builds the command that pauses deletion by age; `None` before the group is initialized.
-    pub(crate) fn pause_retention(&self, until_ms: u64) -> Option<PutTopic> {
+    pub fn pause_retention(&self, until_ms: u64) -> Option<PutTopic> {
         // The stored settings may not fit this node's config. That must not keep the pause out of
         // the log, because deletion by age waits for it.
         let mut settings = self.tables.topic(names::AUTO_CREATE_TOPIC)?.settings().clone();

@@ -10,7 +10,7 @@ const LINES_PER_SECOND: u32 = 10;
 
 /// The rate limiter for one kind of log line.
 #[derive(Debug)]
-pub(crate) struct LogGate {
+pub struct LogGate {
     state: Mutex<State>,
 }
 
@@ -29,13 +29,13 @@ impl Default for LogGate {
 
 impl LogGate {
     /// Creates a rate limiter that has passed no log lines yet.
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self { state: Mutex::new(State { second: None, lines: 0, dropped: 0 }) }
     }
 
     /// Returns `None` if the line must be suppressed. Otherwise returns the number of lines
     /// suppressed since the last one.
-    pub(crate) fn pass(&self) -> Option<u64> {
+    pub fn pass(&self) -> Option<u64> {
         self.pass_at(Instant::now())
     }
 

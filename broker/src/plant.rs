@@ -4,7 +4,7 @@
 
 use ledgermq_dledger::plant::Bug as LogBug;
 #[cfg(not(test))]
-pub(crate) use ledgermq_dledger::plant::on;
+pub use ledgermq_dledger::plant::on;
 
 ledgermq_dledger::planted_bugs! {
     /// Planted bug: offsets are served without asking a quorum whether this node still leads. The

@@ -58,7 +58,7 @@ struct NameServerView {
 
 /// Keeps one replica registered with one name server until `stop` becomes true, and then
 /// unregisters it.
-pub(crate) async fn report(
+pub async fn report(
     replica: Arc<Replica>,
     exchange: Arc<Exchange>,
     namesrv: String,

@@ -14,15 +14,15 @@ mod early_deletions;
 pub(crate) mod gate;
 mod group_creation;
 mod group_use;
-pub(crate) mod handles;
+pub mod handles;
 pub mod log;
 pub(crate) mod majority_room;
 mod member_filters;
-pub(crate) mod namespaces;
-pub(crate) mod room;
+pub mod namespaces;
+pub mod room;
 mod send_hints;
 pub(crate) mod surprises;
-pub(crate) mod topic_locks;
+pub mod topic_locks;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -66,9 +66,9 @@ pub struct Replica {
     /// The node's access control, which identifies callers and checks their rights.
     pub guard: Arc<Guard>,
     /// Opens the node's connections to other nodes and to name servers.
-    pub(crate) dialer: Dialer,
+    pub dialer: Dialer,
     /// This replica's names and addresses.
-    pub(crate) identity: Arc<Identity>,
+    pub identity: Arc<Identity>,
     /// Runtime settings: automatic topic creation, maximum message size and maximum delay.
     pub config: LiveConfig,
     /// Time in ms after which the producer of an undecided half message gets its first transaction
@@ -79,24 +79,24 @@ pub struct Replica {
     /// Statistics on stored and delivered messages.
     pub stats: Stats,
     /// Locks that serialise changes to a topic's settings.
-    pub(crate) topic_locks: TopicLocks,
+    pub topic_locks: TopicLocks,
     /// Client for querying the name servers for topic routes.
-    pub(crate) routes: Routes,
+    pub routes: Routes,
     /// The version of this group's topics that each name server has.
-    pub(crate) listings: Listings,
+    pub listings: Listings,
     /// Number of transaction checks that this replica has sent to producers as leader.
-    pub(crate) transaction_checks: AtomicU64,
+    pub transaction_checks: AtomicU64,
     /// Counters and wake-up signal of the timer that delivers delayed messages.
-    pub(crate) timer: Timer,
+    pub timer: Timer,
     /// Whether the node is shutting down. It then accepts no leadership.
-    pub(crate) draining: AtomicBool,
+    pub draining: AtomicBool,
     /// Whether operator-only requests are served. True only on a loopback address or with
     /// `insecure`.
     pub private_requests: bool,
     /// Whether `ledgermq drill` may inject faults into this node.
-    pub(crate) drills: bool,
+    pub drills: bool,
     /// The currently injected faults.
-    pub(crate) faults: Arc<Faults>,
+    pub faults: Arc<Faults>,
     /// UUID of the cluster.
     pub cluster_id: uuid::Uuid,
     /// Start time of the replica, and the origin of `now_ms`.
@@ -138,7 +138,7 @@ impl Replica {
     /// Aborts the process if `error` means that the key-value store is damaged and the next start
     /// can rebuild it from the log or another member. Otherwise returns, and the caller continues
     /// without the unreadable data.
-    pub(crate) fn end_if_damaged(&self, error: &KvError) {
+    pub fn end_if_damaged(&self, error: &KvError) {
         if !error.is_damage() {
             return;
         }
@@ -153,7 +153,7 @@ impl Replica {
 
     /// Whether a fault injected by `ledgermq drill` has cut this node off from its peers. Forwarded
     /// requests must then fail too.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub fn is_cut_off(&self) -> bool {
         self.faults.is_mute() || self.faults.is_deaf()
     }
 
@@ -190,12 +190,12 @@ impl Replica {
     }
 
     /// Returns the monotonic time and the wall-clock time, for statistics.
-    pub(crate) fn now(&self) -> Now {
+    pub fn now(&self) -> Now {
         Now { monotone_ms: self.now_ms(), wall_ms: wall_clock_ms() }
     }
 
     /// Samples the message statistics on a blocking thread.
-    pub(crate) fn sample_stats(self: &Arc<Self>) {
+    pub fn sample_stats(self: &Arc<Self>) {
         let replica = Arc::clone(self);
         drop(tokio::task::spawn_blocking(move || replica.stats.sample(replica.tables(), replica.now())));
     }
@@ -207,18 +207,18 @@ impl Replica {
 
     /// Whether this replica is a follower whose disk hangs. It receives no new entries, so only the
     /// leader has the latest messages.
-    pub(crate) fn is_blocked_follower(&self) -> bool {
+    pub fn is_blocked_follower(&self) -> bool {
         !self.serves() && self.log.handle.unfit() == Some(Unfit::DiskHangs)
     }
 
     /// Waits briefly until all currently committed entries are applied. A client may already have
     /// the response to a send that this replica has not applied yet.
-    pub(crate) async fn catch_up(&self) {
+    pub async fn catch_up(&self) {
         self.applied.wait_applied(self.log.handle.commit_index(), CATCH_UP_TIMEOUT).await;
     }
 }
 
 /// Returns the wall-clock time in ms since 1970, or 0 if the clock is set earlier.
-pub(crate) fn wall_clock_ms() -> i64 {
+pub fn wall_clock_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }

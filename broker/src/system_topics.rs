@@ -17,12 +17,12 @@ const CLOUD_TRACE_PREFIX: &str = "rmq_sys_TRACE_DATA_";
 const BENCHMARK_TOPIC: &str = "BenchmarkTest";
 
 /// Whether a topic has a reserved name, but is created, used and deleted like any other topic.
-pub(crate) fn is_open(topic: &str) -> bool {
+pub fn is_open(topic: &str) -> bool {
     topic.starts_with(CLOUD_TRACE_PREFIX) || topic == BENCHMARK_TOPIC
 }
 
 /// Returns the topics that a new Raft group is created with.
-pub(crate) fn initial_topics(cluster: &str, broker_name: &str) -> Vec<PutTopic> {
+pub fn initial_topics(cluster: &str, broker_name: &str) -> Vec<PutTopic> {
     let (plain, template) = (perm::READ | perm::WRITE, perm::READ | perm::WRITE | perm::INHERIT);
     let reply_topic = names::reply_topic(cluster);
     let mut topics: Vec<PutTopic> = Vec::new();

@@ -23,11 +23,11 @@ pub fn sample_requests(share: f64) {
 
 /// The span of a request, from its arrival to its response. Most requests have none.
 #[derive(Debug)]
-pub(crate) struct RequestSpan(Option<Box<Span>>);
+pub struct RequestSpan(Option<Box<Span>>);
 
 impl RequestSpan {
     /// Starts a span if the request is drawn for the sample.
-    pub(crate) fn draw(request: &RemotingCommand, client: std::net::SocketAddr) -> Self {
+    pub fn draw(request: &RemotingCommand, client: std::net::SocketAddr) -> Self {
         let below = SAMPLED_BELOW.load(Ordering::Relaxed);
         if below == 0 || u64::from(rand::random::<u32>()) >= below {
             return Self(None);
@@ -47,7 +47,7 @@ impl RequestSpan {
     }
 
     /// Records the code of the response.
-    pub(crate) fn answered(&self, code: i32) {
+    pub fn answered(&self, code: i32) {
         if let Some(span) = &self.0 {
             span.record("response.code", code);
         }

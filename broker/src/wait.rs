@@ -102,7 +102,7 @@ impl Delay {
     }
 
     /// Returns the due time of a message stored at `store_ms`.
-    pub(crate) fn due_ms(self, store_ms: u64) -> u64 {
+    pub fn due_ms(self, store_ms: u64) -> u64 {
         let due_ms = match self {
             Delay::After(ms) => store_ms.saturating_add(ms),
             Delay::At(ms) => ms,
@@ -115,7 +115,7 @@ impl Delay {
 ///
 /// # Errors
 /// [`DelayError`] if the level is not a number.
-pub(crate) fn level_asked(given: &str) -> Result<Option<i64>, DelayError> {
+pub fn level_asked(given: &str) -> Result<Option<i64>, DelayError> {
     Ok(number(given, name::DELAY)?.filter(|level| *level > 0))
 }
 

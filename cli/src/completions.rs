@@ -13,13 +13,13 @@ use crate::terminal::say;
 
 /// Arguments of `ledgermq completions`.
 #[derive(Debug, Args)]
-pub(crate) struct CompletionsArgs {
+pub struct CompletionsArgs {
     /// Shell to generate the completion script for
     shell: Shell,
 }
 
 /// Prints the shell completion script for the command given as `of`.
-pub(crate) fn print(args: &CompletionsArgs, of: &mut clap::Command) {
+pub fn print(args: &CompletionsArgs, of: &mut clap::Command) {
     let mut text = Vec::new();
     clap_complete::generate(args.shell, of, "ledgermq", &mut text);
     say(String::from_utf8_lossy(&text).trim_end());

@@ -53,7 +53,7 @@ group is TOOLS_CONSUMER.";
 /// Arguments of `ledgermq consume`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(crate) struct ConsumeArgs {
+pub struct ConsumeArgs {
     /// Addresses (host:port) of the name servers
     #[arg(short = 'n', long, env = "NAMESRV_ADDR", value_delimiter = ',', default_value = "127.0.0.1:9876")]
     namesrv: Vec<String>,
@@ -144,7 +144,7 @@ impl ConsumeArgs {
 type Uncommitted = BTreeMap<MessageQueue, i64>;
 
 /// Runs the subcommand.
-pub(crate) fn run(args: ConsumeArgs) -> Result<()> {
+pub fn run(args: ConsumeArgs) -> Result<()> {
     args.identity.adopt(None)?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;

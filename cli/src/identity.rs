@@ -27,7 +27,7 @@ use ledgermq_protocol::acl::Password;
 use ledgermq_protocol::remoting::signature::SigningKey;
 use ledgermq_security::secret;
 
-pub(crate) use self::advice::{advice, is_denied, with_advice};
+pub use self::advice::{advice, is_denied, with_advice};
 pub(crate) use self::file::{CredentialsFile, FILE_NAME};
 use crate::terminal::note;
 
@@ -51,7 +51,7 @@ static IDENTITY: OnceLock<Identity> = OnceLock::new();
 // `--credentials` must override them, and clap's `--help` would print their values. No option takes
 // a password directly, because every user of a machine can see command lines.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct IdentityArgs {
+pub struct IdentityArgs {
     /// Sign requests as this user [env: LEDGERMQ_USER]
     #[arg(long, global = true, value_name = "NAME", help_heading = HEADING)]
     user: Option<String>,
@@ -90,7 +90,7 @@ pub(crate) struct IdentityArgs {
 impl IdentityArgs {
     /// Sets the user and the TLS settings with which this process connects. If the cluster is
     /// local, `dir` is its folder, which may hold a credentials file.
-    pub(crate) fn adopt(&self, dir: Option<&Path>) -> Result<()> {
+    pub fn adopt(&self, dir: Option<&Path>) -> Result<()> {
         adopt(self.sources(dir, |name| std::env::var_os(name))?)
     }
 
@@ -159,7 +159,7 @@ fn settings_of_environment(variable: impl Fn(&str) -> Option<OsString>) -> Resul
 /// Sets this process's user and TLS settings from the credentials file of the local cluster in
 /// `dir`, if it has one. Environment variables are ignored, because they may be meant for another
 /// cluster.
-pub(crate) fn adopt_local(dir: &Path) -> Result<()> {
+pub fn adopt_local(dir: &Path) -> Result<()> {
     adopt(Vec::from_iter(CredentialsFile::of_cluster(dir)?))
 }
 
@@ -173,7 +173,7 @@ fn adopt(sources: Vec<CredentialsFile>) -> Result<()> {
 
 /// Returns a client config with this process's user and TLS settings. Each item of `namesrvs` may
 /// be a list joined by `;`.
-pub(crate) fn client_config<A: Into<String>>(namesrvs: impl IntoIterator<Item = A>) -> ClientConfig {
+pub fn client_config<A: Into<String>>(namesrvs: impl IntoIterator<Item = A>) -> ClientConfig {
     let mut config = ClientConfig::new(namesrvs);
     config.signer = IDENTITY.get().and_then(|identity| identity.signer.clone());
     config.tls = tls().cloned();
@@ -186,12 +186,12 @@ fn user() -> Option<&'static str> {
 }
 
 /// Returns the name and the key of the user that signs this process's gRPC calls.
-pub(crate) fn signing_key() -> Option<(&'static str, SigningKey)> {
+pub fn signing_key() -> Option<(&'static str, SigningKey)> {
     Some((user()?, SigningKey::new(IDENTITY.get()?.settings.password.as_ref()?.expose())))
 }
 
 /// Returns the TLS settings for this process's connections, or `None` if they are unencrypted.
-pub(crate) fn tls() -> Option<&'static Tls> {
+pub fn tls() -> Option<&'static Tls> {
     IDENTITY.get()?.tls.as_ref()
 }
 

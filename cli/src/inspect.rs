@@ -24,7 +24,7 @@ const PREVIEW_BYTES: usize = 24;
 
 /// Arguments of `ledgermq inspect`.
 #[derive(Debug, Args)]
-pub(crate) struct InspectArgs {
+pub struct InspectArgs {
     #[command(subcommand)]
     command: InspectCommand,
 }
@@ -68,7 +68,7 @@ enum InspectCommand {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: InspectArgs) -> Result<ExitCode> {
+pub fn run(args: InspectArgs) -> Result<ExitCode> {
     let fs: Arc<dyn Fs> = Arc::new(OsFs);
     match &args.command {
         InspectCommand::Verify { dirs, .. } | InspectCommand::Compare { dirs, .. } => {

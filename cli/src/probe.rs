@@ -28,18 +28,18 @@ const UPGRADE_REQUIRED: u16 = 426;
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether `GET path` is answered with 200.
-pub(crate) async fn http_ok(address: SocketAddr, path: &str) -> bool {
+pub async fn http_ok(address: SocketAddr, path: &str) -> bool {
     http_text(address, path).await.is_some()
 }
 
 /// Whether a node has opened its logs and ports. It checks the body, because `/healthz` also
 /// returns 200 during the start.
-pub(crate) async fn has_started(address: SocketAddr) -> bool {
+pub async fn has_started(address: SocketAddr) -> bool {
     http_text(address, "/healthz").await.is_some_and(|text| text == ledgermq_broker::http::STARTED)
 }
 
 /// Returns the body of `GET path` if the status is 200. `address` may contain a host name.
-pub(crate) async fn http_text(address: impl ToSocketAddrs + Display, path: &str) -> Option<String> {
+pub async fn http_text(address: impl ToSocketAddrs + Display, path: &str) -> Option<String> {
     http_get(address, path).await.ok().and_then(|(status, body)| (status == 200).then_some(body))
 }
 
@@ -80,13 +80,13 @@ async fn exchange(mut socket: impl AsyncRead + AsyncWrite + Unpin, request: &str
 }
 
 /// Queries the current leaders from a name server, reusing one connection.
-pub(crate) struct LeaderProbe {
+pub struct LeaderProbe {
     client: Client,
 }
 
 impl LeaderProbe {
     /// Creates a probe for the name servers in `namesrv`, joined by `;`. It connects on first use.
-    pub(crate) fn new(namesrv: &str) -> Result<LeaderProbe> {
+    pub fn new(namesrv: &str) -> Result<LeaderProbe> {
         let config = identity::client_config([namesrv])
             .with_deadline(LEADERS_TIMEOUT)
             .with_attempt_timeout(LEADERS_TIMEOUT)
@@ -96,7 +96,7 @@ impl LeaderProbe {
     }
 
     /// Returns the leader's address for each broker name that has a leader.
-    pub(crate) async fn leaders(&self) -> Result<BTreeMap<String, String>> {
+    pub async fn leaders(&self) -> Result<BTreeMap<String, String>> {
         let cluster = self.client.admin().cluster().await.context("cannot get the leaders from the name server")?;
         let leader = |addresses: &BTreeMap<i64, String>| addresses.get(&LEADER_ID).cloned();
         Ok(cluster

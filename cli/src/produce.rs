@@ -45,7 +45,7 @@ Exit status:
 /// Arguments of `ledgermq produce`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = AFTER_HELP)]
-pub(crate) struct ProduceArgs {
+pub struct ProduceArgs {
     /// Addresses (host:port) of the name servers
     #[arg(short = 'n', long, env = "NAMESRV_ADDR", value_delimiter = ',', default_value = "127.0.0.1:9876")]
     namesrv: Vec<String>,
@@ -111,7 +111,7 @@ fn delay(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: ProduceArgs) -> Result<ExitCode> {
+pub fn run(args: ProduceArgs) -> Result<ExitCode> {
     args.identity.adopt(None)?;
     // Use a single-threaded runtime, so that the sends start in input order. Messages without an
     // ordering key then also mostly reach their queue in that order.

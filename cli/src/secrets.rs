@@ -10,7 +10,7 @@
 //! The folder with the secrets lies outside the nodes' data folders, so that a copy of a node's
 //! data reveals no password.
 
-pub(crate) mod authority;
+pub mod authority;
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ use uuid::Uuid;
 use crate::identity::{self, CredentialsFile};
 
 /// Name of the first user, who is a Super user.
-pub(crate) const FIRST_USER: &str = "admin";
+pub const FIRST_USER: &str = "admin";
 
 /// The folder with a cluster's secrets.
 #[derive(Debug, Clone, Copy)]
@@ -32,13 +32,13 @@ pub(crate) struct Secrets<'a>(pub(crate) &'a Path);
 impl Secrets<'_> {
     /// Whether the cluster's secrets have been generated. Also true if the folder is unreadable, so
     /// that a secret in use is never overwritten.
-    pub(crate) fn exist(self) -> bool {
+    pub fn exist(self) -> bool {
         self.cluster_secret().try_exists().unwrap_or(true)
     }
 
     /// Generates the CA, the first user's password and the cluster secret. The cluster secret is
     /// written last, because its file marks the secrets as complete.
-    pub(crate) fn draw(self) -> Result<()> {
+    pub fn draw(self) -> Result<()> {
         authority::create_authority(self.0)?;
         let user = CredentialsFile::new(FIRST_USER, secret::draw());
         let credentials = CredentialsFile { tls_ca: Some(authority::AUTHORITY.into()), ..user };
@@ -48,7 +48,7 @@ impl Secrets<'_> {
     }
 
     /// Writes a new TLS server certificate that is valid for `hosts` and for loopback.
-    pub(crate) fn certify(self, hosts: impl IntoIterator<Item = String>) -> Result<()> {
+    pub fn certify(self, hosts: impl IntoIterator<Item = String>) -> Result<()> {
         let mut hosts = Vec::from_iter(["127.0.0.1", "localhost"].map(str::to_owned).into_iter().chain(hosts));
         hosts.sort_unstable();
         hosts.dedup();
@@ -72,7 +72,7 @@ impl Secrets<'_> {
 
     /// Returns the keys of a seeded config that make a node use the secrets in this folder, and
     /// enforce rights from its first start. `mode` is the TLS mode for clients.
-    pub(crate) fn node_keys(self, mode: TlsMode) -> serde_json::Value {
+    pub fn node_keys(self, mode: TlsMode) -> serde_json::Value {
         let (cert, key) = self.server_files();
         serde_json::json!({
             "insecure": false,
@@ -88,12 +88,12 @@ impl Secrets<'_> {
 
     /// Writes the name servers' config for a secure cluster. The TLS settings are copied from the
     /// node config `like`.
-    pub(crate) fn configure_namesrvs(self, like: &BrokerConfig) -> Result<()> {
+    pub fn configure_namesrvs(self, like: &BrokerConfig) -> Result<()> {
         self.write_namesrv_config(Some(like.cluster_id), like.tls.as_ref())
     }
 
     /// Writes the name servers' config. A cluster has no id until its nodes have founded it.
-    pub(crate) fn write_namesrv_config(self, cluster_id: Option<Uuid>, tls: Option<&TlsConfig>) -> Result<()> {
+    pub fn write_namesrv_config(self, cluster_id: Option<Uuid>, tls: Option<&TlsConfig>) -> Result<()> {
         // Write only the keys that secure the name servers. All other keys then follow the defaults
         // of whichever release reads the file.
         let mut keys = serde_json::json!({ "cluster_secret_file": self.cluster_secret(), "acl": { "secured": true } });
@@ -108,12 +108,12 @@ impl Secrets<'_> {
     }
 
     /// Path of the name servers' config.
-    pub(crate) fn namesrv_config(self) -> PathBuf {
+    pub fn namesrv_config(self) -> PathBuf {
         self.0.join("namesrv.toml")
     }
 
     /// Path of the first user's credentials file.
-    pub(crate) fn credentials(self) -> PathBuf {
+    pub fn credentials(self) -> PathBuf {
         self.0.join(identity::FILE_NAME)
     }
 

@@ -5,7 +5,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The kind of shutdown that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub enum Ending {
     /// SIGTERM: hand over leadership and forward clients' requests for a while before stopping, so
     /// that clients see no errors.
     Drain,
@@ -14,14 +14,14 @@ pub(crate) enum Ending {
 }
 
 /// Listeners for SIGINT and SIGTERM.
-pub(crate) struct Signals {
+pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
     /// Installs the handlers. From then on, these signals no longer kill the process.
-    pub(crate) fn watch() -> Result<Signals> {
+    pub fn watch() -> Result<Signals> {
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?,
             terminate: signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?,
@@ -29,7 +29,7 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) -> Ending {
+    pub async fn next(&mut self) -> Ending {
         let ending = tokio::select! {
             _ = self.interrupt.recv() => Ending::Soon,
             _ = self.terminate.recv() => Ending::Drain,

@@ -12,7 +12,7 @@ pub(crate) fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>)
 }
 
 /// Appends a suggestion to an error text if it is about an unknown key or value in a file.
-pub(crate) fn with_suggestion(error: String) -> String {
+pub fn with_suggestion(error: String) -> String {
     match suggestion(&error) {
         Some(name) => format!("{}\ndid you mean `{name}`?", error.trim_end()),
         None => error,

@@ -11,7 +11,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use anyhow::{Context, Result, bail, ensure};
 
-pub(crate) use self::narrow::{Spare, show_narrow, stacked_tables, widen_tables};
+pub use self::narrow::{Spare, show_narrow, stacked_tables, widen_tables};
 
 /// Buffer for the output while a [`Page`] is being built.
 static PAGE: Mutex<Option<String>> = Mutex::new(None);
@@ -23,7 +23,7 @@ static OUTPUT_ERROR: OnceLock<std::io::Error> = OnceLock::new();
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
 /// Prints a line to standard output.
-pub(crate) fn say(line: impl Display) {
+pub fn say(line: impl Display) {
     match &mut *PAGE.lock().unwrap_or_else(PoisonError::into_inner) {
         Some(page) => writeln!(page, "{line}").expect("writing to a string cannot fail"),
         None => remember_output(writeln!(std::io::stdout().lock(), "{line}")),
@@ -32,7 +32,7 @@ pub(crate) fn say(line: impl Display) {
 
 /// Records a failed write to standard output. The command continues, so that a change does not stop
 /// halfway because its output failed.
-pub(crate) fn remember_output(written: std::io::Result<()>) {
+pub fn remember_output(written: std::io::Result<()>) {
     if let Err(error) = written {
         OUTPUT_ERROR.get_or_init(|| error);
     }
@@ -44,7 +44,7 @@ pub(crate) fn is_output_lost() -> bool {
 }
 
 /// Fails if output was lost for any reason other than a closed pipe.
-pub(crate) fn check_output() -> Result<()> {
+pub fn check_output() -> Result<()> {
     remember_output(std::io::stdout().flush());
     match OUTPUT_ERROR.get() {
         Some(error) if error.kind() != ErrorKind::BrokenPipe => {
@@ -90,13 +90,13 @@ pub(crate) fn confirm(what: impl Display, yes: bool) -> Result<()> {
 }
 
 /// Prints a line to standard error, for warnings and progress.
-pub(crate) fn note(line: impl Display) {
+pub fn note(line: impl Display) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
 /// Formats a table with a heading. Each column is as wide as its widest cell, and numbers are
 /// right-aligned.
-pub(crate) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
+pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
     render_table(heading, rows, false)
 }
 
@@ -169,7 +169,7 @@ fn line<'a>(
 }
 
 /// Formats a count with thousands separators, such as 200,000.
-pub(crate) fn grouped(count: u64) -> String {
+pub fn grouped(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (at, digit) in digits.chars().enumerate() {

@@ -52,7 +52,7 @@ pub enum ReplayError {
 
 /// Which thread flushes the state machine to disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FlushBy {
+pub enum FlushBy {
     /// The apply thread flushes the state machine itself. Required if the log is flushed
     /// asynchronously: entries applied during a background flush could become durable in the state
     /// before they are in the log.
@@ -94,7 +94,7 @@ impl<M: StateMachine> Applier<M> {
 
     /// Sets which thread flushes the state machine. If the log is flushed asynchronously, `by` is
     /// ignored and the apply thread does it.
-    pub(crate) fn flush_by(&mut self, by: FlushBy, flush: Flush) {
+    pub fn flush_by(&mut self, by: FlushBy, flush: Flush) {
         self.flush_by = if flush == Flush::Sync { by } else { FlushBy::Apply };
     }
 
@@ -171,7 +171,7 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Begins a flush if one is due, and returns whether it did.
-    pub(crate) fn begin_due_flush(&mut self) -> Result<bool, ApplyError> {
+    pub fn begin_due_flush(&mut self) -> Result<bool, ApplyError> {
         if !self.machine.flush_due() {
             return Ok(false);
         }
@@ -207,7 +207,7 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Whether a flush has started and its result has not been collected yet.
-    pub(crate) fn is_flushing(&self) -> bool {
+    pub fn is_flushing(&self) -> bool {
         self.flushing.is_some()
     }
 
@@ -217,7 +217,7 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Waits for the running flush, if there is one.
-    pub(crate) fn end_flush(&mut self) -> Result<(), ApplyError> {
+    pub fn end_flush(&mut self) -> Result<(), ApplyError> {
         match self.flushing.take() {
             None => return Ok(()),
             Some(RunningFlush::Thread(ended)) => ended.recv().expect("the flush thread sends its result")?,

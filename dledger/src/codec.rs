@@ -42,11 +42,11 @@ const CONTEXT_MAX: usize = 256;
 
 /// The raft-rs message type that is reused for requests to repair log damage, and for their
 /// responses. raft-rs never sends it.
-pub(crate) const FETCH_CARRIER: MessageType = MessageType::MsgUnreachable;
+pub const FETCH_CARRIER: MessageType = MessageType::MsgUnreachable;
 
 /// The raft-rs message type that is reused for reports, in which replicas exchange their log ends
 /// and commit indexes.
-pub(crate) const REPORT_CARRIER: MessageType = MessageType::MsgCheckQuorum;
+pub const REPORT_CARRIER: MessageType = MessageType::MsgCheckQuorum;
 
 /// One raft-rs message and the raw frames of its entries.
 #[derive(Debug, Clone, PartialEq)]

@@ -44,7 +44,7 @@ pub mod inspect;
 pub mod log;
 pub mod log_io;
 mod node;
-mod peer;
+pub mod peer;
 pub mod plain;
 pub mod plant;
 mod program;

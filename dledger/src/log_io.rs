@@ -53,7 +53,7 @@ pub fn carry_out(writer: &mut LogWriter, tasks: &[WriteTask]) -> io::Result<Opti
 /// # Errors
 /// Fails if the disk fails. Nothing may be retried then, and this replica must send no further
 /// message.
-pub(crate) fn write(writer: &mut LogWriter, tasks: &[WriteTask]) -> io::Result<()> {
+pub fn write(writer: &mut LogWriter, tasks: &[WriteTask]) -> io::Result<()> {
     let mut unsynced = 0;
     for task in tasks {
         let bytes: u64 = task.job.frames.iter().map(|frame| u64::from(frame.at.len)).sum();
@@ -73,7 +73,7 @@ pub(crate) fn write(writer: &mut LogWriter, tasks: &[WriteTask]) -> io::Result<(
 /// # Errors
 /// Fails if the disk fails. Nothing may be retried then, and this replica must send no further
 /// message.
-pub(crate) fn sync(writer: &mut LogWriter, tasks: &[WriteTask]) -> io::Result<Option<(u64, FramePos)>> {
+pub fn sync(writer: &mut LogWriter, tasks: &[WriteTask]) -> io::Result<Option<(u64, FramePos)>> {
     let Some(last) = tasks.last() else {
         return Ok(None);
     };

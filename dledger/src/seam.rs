@@ -205,7 +205,7 @@ impl Membership {
 
     /// Whether the replica `own` must ignore the replica `id` as removed. A membership that is
     /// older than `own` proves no removal, because a forced recovery can add its survivor again.
-    pub(crate) fn is_removed_for(&self, id: RaftId, own: RaftId) -> bool {
+    pub fn is_removed_for(&self, id: RaftId, own: RaftId) -> bool {
         own <= self.highest && self.has_removed(id)
     }
 

@@ -36,7 +36,7 @@ static REFUSED: LogGate = LogGate::new();
 
 /// Exchanges the access table with other nodes, and with name servers that check access rights. It
 /// needs no replica, so it works while the node is still recovering its logs.
-pub(crate) struct Exchange {
+pub struct Exchange {
     pub(super) in_force: InForce,
     pub(super) peers: Peers,
     /// Addresses of the name servers that check access rights, and so need the access table.
@@ -63,7 +63,7 @@ impl Round {
 }
 
 impl Exchange {
-    pub(crate) fn new(in_force: InForce, peers: Peers, faults: Arc<Faults>) -> Arc<Self> {
+    pub fn new(in_force: InForce, peers: Peers, faults: Arc<Faults>) -> Arc<Self> {
         Arc::new(Self { in_force, peers, secured_namesrvs: Mutex::default(), faults })
     }
 
@@ -73,7 +73,7 @@ impl Exchange {
     }
 
     /// Fetches the changes to the access table that this node missed while it was down.
-    pub(crate) async fn catch_up(self: &Arc<Self>) {
+    pub async fn catch_up(self: &Arc<Self>) {
         if self.peers.has_keys() {
             self.with_all(self.peers.look_up().await).await;
         }
@@ -124,7 +124,7 @@ impl Exchange {
     /// Exchanges the access table with one server, and returns its address if it was reached. A
     /// node that is itself waiting for a table counts as not reached. Otherwise two new nodes would
     /// convince each other that the cluster has no users.
-    pub(crate) async fn with_one(self: Arc<Self>, address: String) -> Option<String> {
+    pub async fn with_one(self: Arc<Self>, address: String) -> Option<String> {
         let exchanged = async {
             match self.ask(&address, false).await {
                 Ok((theirs, _)) if theirs < self.in_force.guard().version() => self.ask(&address, true).await.is_ok(),

@@ -31,7 +31,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(30);
 impl Keeper {
     /// Adopts the newest access table in the replicas' applied states. The node calls this once,
     /// before it serves its first client.
-    pub(crate) async fn begin(&self) {
+    pub async fn begin(&self) {
         if self.is_before_access_level() && self.config.initial_mode == Mode::Enforce && !self.guard().is_ready() {
             tracing::error!(
                 "acl.initial_mode is \"enforce\", but the cluster cannot store users before `ledgermq admin \
@@ -53,7 +53,7 @@ impl Keeper {
     }
 
     /// Polls the other nodes for a newer access table until the task is aborted.
-    pub(crate) async fn follow_nodes(self: Arc<Self>) {
+    pub async fn follow_nodes(self: Arc<Self>) {
         let (mut warned, mut told) = (Instant::now(), String::new());
         let mut candidate = None;
         loop {
@@ -142,7 +142,7 @@ impl Keeper {
     /// Keeps the node's access table and one replica's log in sync until the task is aborted. A
     /// newer table in the log comes into force on the node. If the node's table is newer and the
     /// replica leads, it commits that table to its log.
-    pub(crate) async fn follow_log(self: Arc<Self>, replica: Arc<Replica>) {
+    pub async fn follow_log(self: Arc<Self>, replica: Arc<Replica>) {
         let (mut applied, mut in_force) = (replica.tables().watch_access(), self.guard().watch());
         let mut role = replica.log.handle.watch_role();
         loop {

@@ -19,7 +19,7 @@ const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The access table in force on a node: the `Guard` that checks requests against it, and the file
 /// that restores it after a restart.
-pub(crate) struct InForce {
+pub struct InForce {
     guard: Arc<Guard>,
     /// The id of the cluster that the access table belongs to.
     pub(super) cluster_id: String,
@@ -42,7 +42,7 @@ impl InForce {
     /// If there is no usable file, the cluster may have a table that this node has never seen. So a
     /// node that has both mutual TLS keys and password encryption keys refuses clients until it
     /// finds out. TLS keys alone (`peer_tls`) do not suggest that the cluster has users.
-    pub(crate) fn open(guard: Arc<Guard>, data_dir: &Path, cluster_id: Uuid, has_node_keys: bool) -> Self {
+    pub fn open(guard: Arc<Guard>, data_dir: &Path, cluster_id: Uuid, has_node_keys: bool) -> Self {
         let file = TableFile::new(data_dir, cluster_id);
         let version = restore(&file, &guard).unwrap_or_else(|error| {
             let path = file.path();
@@ -56,12 +56,12 @@ impl InForce {
         Self { guard, cluster_id: cluster_id.to_string(), saved }
     }
 
-    pub(crate) fn guard(&self) -> &Arc<Guard> {
+    pub fn guard(&self) -> &Arc<Guard> {
         &self.guard
     }
 
     /// Puts a committed access table into force, if it is newer than the current one.
-    pub(crate) async fn adopt(&self, table: Arc<AccessTable>) {
+    pub async fn adopt(&self, table: Arc<AccessTable>) {
         if *table.version() <= self.guard.version() {
             return;
         }

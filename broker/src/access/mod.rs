@@ -22,10 +22,10 @@ use std::sync::Arc;
 
 use ledgermq_security::{AclConfig, Guard, Mode};
 
-pub(crate) use self::exchange::Exchange;
-pub(crate) use self::in_force::InForce;
+pub use self::exchange::Exchange;
+pub use self::in_force::InForce;
 pub(crate) use self::order::{Author, Ordered};
-pub(crate) use self::peers::Peers;
+pub use self::peers::Peers;
 use crate::replica::Replica;
 
 /// Keeps a node's access table current, and makes changes to it if the node leads the Raft group
@@ -41,7 +41,7 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    pub(crate) fn new(exchange: Arc<Exchange>, replicas: Vec<Arc<Replica>>, config: AclConfig) -> Arc<Self> {
+    pub fn new(exchange: Arc<Exchange>, replicas: Vec<Arc<Replica>>, config: AclConfig) -> Arc<Self> {
         Arc::new(Self { exchange, replicas, config, turn: tokio::sync::Mutex::default() })
     }
 
@@ -79,7 +79,7 @@ impl Keeper {
 
 /// Returns the reason why this node's access control refuses every user, or `None` if it does not.
 /// Such a node is not ready, and should not lead.
-pub(crate) fn lockout(guard: &Guard) -> Option<&'static str> {
+pub fn lockout(guard: &Guard) -> Option<&'static str> {
     if !guard.is_ready() {
         return Some("this node waits for the table of users");
     }

@@ -17,7 +17,7 @@ use crate::members::link::Link;
 use crate::namesrv::routes::NameServer;
 
 /// Finds the other nodes, and keeps one link to each address.
-pub(crate) struct Peers {
+pub struct Peers {
     dialer: Dialer,
     /// The replicas of this node.
     own: Vec<Arc<Identity>>,
@@ -48,7 +48,7 @@ pub(crate) struct Group {
 }
 
 impl Peers {
-    pub(crate) fn new(own: Vec<Arc<Identity>>, namesrvs: &[String], dialer: Dialer) -> Self {
+    pub fn new(own: Vec<Arc<Identity>>, namesrvs: &[String], dialer: Dialer) -> Self {
         let namesrv = |address: &String| Arc::new(NameServer::new(address.clone(), dialer.clone()));
         let namesrvs: Vec<_> = namesrvs.iter().map(namesrv).collect();
         let listings = Mutex::new(namesrvs.is_empty().then(Vec::new));

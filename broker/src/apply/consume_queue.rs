@@ -72,7 +72,7 @@ impl Unit {
 
     /// Whether `record`, read from where this ConsumeQueue entry points, is the message at `offset`
     /// of `queue`. Only the record's fixed fields up to the physical offset are needed.
-    pub(crate) fn leads_to(&self, record: &[u8], queue: u32, offset: u64) -> bool {
+    pub fn leads_to(&self, record: &[u8], queue: u32, offset: u64) -> bool {
         let number = |at: usize| record.get(at..).and_then(|rest| rest.first_chunk()).copied().map(u32::from_be_bytes);
         let long = |at: usize| record.get(at..).and_then(|rest| rest.first_chunk()).copied().map(u64::from_be_bytes);
         number(TOTAL_SIZE_AT) == Some(self.size)

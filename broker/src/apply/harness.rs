@@ -27,9 +27,9 @@ use crate::transaction;
 use crate::wait::{self, Delay, Wait};
 
 /// Largest payload of a frame in tests.
-pub(crate) const PAYLOAD_MAX: usize = 1 << 20;
+pub const PAYLOAD_MAX: usize = 1 << 20;
 
-pub(crate) fn genesis() -> Genesis {
+pub fn genesis() -> Genesis {
     let template = TopicSettings { perm: perm::ALL & !perm::PRIORITY, ..TopicSettings::plain(8) };
     Genesis {
         group_id: Bytes::from_static(&[1; 16]),
@@ -53,12 +53,12 @@ pub(crate) fn genesis() -> Genesis {
 }
 
 /// Returns the auto-create setting of a client that creates topics from the default template.
-pub(crate) fn from_template(queues: u32) -> AutoCreate {
+pub fn from_template(queues: u32) -> AutoCreate {
     AutoCreate::From { template: "TBW102".into(), queues }
 }
 
 /// Builds a message with arbitrary client and broker addresses.
-pub(crate) fn message<'a>(topic: &'a str, queue_id: i32, body: &'a [u8], properties: &'a str) -> Message<'a> {
+pub fn message<'a>(topic: &'a str, queue_id: i32, body: &'a [u8], properties: &'a str) -> Message<'a> {
     Message {
         topic,
         queue_id,
@@ -75,7 +75,7 @@ pub(crate) fn message<'a>(topic: &'a str, queue_id: i32, body: &'a [u8], propert
 }
 
 /// Builds a send with one message per body, all with these properties.
-pub(crate) fn send(topic: &str, queue_id: i32, bodies: &[&str], properties: &str, auto_create: AutoCreate) -> Item {
+pub fn send(topic: &str, queue_id: i32, bodies: &[&str], properties: &str, auto_create: AutoCreate) -> Item {
     let mut records = BytesMut::new();
     for body in bodies {
         let message = message(topic, queue_id.max(0), body.as_bytes(), properties);
@@ -85,7 +85,7 @@ pub(crate) fn send(topic: &str, queue_id: i32, bodies: &[&str], properties: &str
 }
 
 /// Builds a send of one delayed message.
-pub(crate) fn delayed(topic: &str, queue: u32, body: &str, auto_create: AutoCreate, delay: Delay) -> Item {
+pub fn delayed(topic: &str, queue: u32, body: &str, auto_create: AutoCreate, delay: Delay) -> Item {
     let mut properties = format!("UNIQ_KEY\u{1}u-{body}\u{2}TAGS\u{1}t\u{2}");
     wait::make_wait(&mut properties, topic, queue).unwrap();
     let mut record = BytesMut::new();
@@ -95,7 +95,7 @@ pub(crate) fn delayed(topic: &str, queue: u32, body: &str, auto_create: AutoCrea
 }
 
 /// Builds a send of a half message whose first check is due after `check_after_ms`.
-pub(crate) fn half(topic: &str, queue: u32, body: &str, auto_create: AutoCreate, check_after_ms: u64) -> Item {
+pub fn half(topic: &str, queue: u32, body: &str, auto_create: AutoCreate, check_after_ms: u64) -> Item {
     let mut properties = format!("UNIQ_KEY\u{1}u-{body}\u{2}TAGS\u{1}t\u{2}");
     transaction::name_decider(&mut properties, "payers").unwrap();
     wait::make_wait(&mut properties, topic, queue).unwrap();
@@ -107,7 +107,7 @@ pub(crate) fn half(topic: &str, queue: u32, body: &str, auto_create: AutoCreate,
 }
 
 /// Returns all half messages, ordered by their first log position.
-pub(crate) fn halves(machine: &BrokerMachine) -> Vec<(TimerRef, TimerPlace, Half)> {
+pub fn halves(machine: &BrokerMachine) -> Vec<(TimerRef, TimerPlace, Half)> {
     let mut all = Vec::new();
     let visit = &mut |first_pos, place, half| {
         all.push((TimerRef::half(first_pos), place, half));
@@ -118,7 +118,7 @@ pub(crate) fn halves(machine: &BrokerMachine) -> Vec<(TimerRef, TimerPlace, Half
 }
 
 /// Returns all pending delayed messages, ordered by due time.
-pub(crate) fn waiting(machine: &BrokerMachine) -> Vec<(TimerRef, TimerPlace)> {
+pub fn waiting(machine: &BrokerMachine) -> Vec<(TimerRef, TimerPlace)> {
     let mut all = Vec::new();
     let visit = &mut |timer: TimerRef, place: TimerPlace| {
         all.push((timer, place));
@@ -129,21 +129,21 @@ pub(crate) fn waiting(machine: &BrokerMachine) -> Vec<(TimerRef, TimerPlace)> {
 }
 
 /// A Raft leader's log for tests, kept in memory.
-pub(crate) struct Log {
-    pub(crate) frames: Vec<Frame>,
-    pub(crate) stamper: BrokerStamper<()>,
-    pub(crate) now_ms: u64,
+pub struct Log {
+    pub frames: Vec<Frame>,
+    pub stamper: BrokerStamper<()>,
+    pub now_ms: u64,
     term: u64,
 }
 
 impl Log {
-    pub(crate) fn new(tables: Arc<Tables>) -> Self {
+    pub fn new(tables: Arc<Tables>) -> Self {
         Log { frames: Vec::new(), stamper: BrokerStamper::new(tables, genesis(), PAYLOAD_MAX), now_ms: 1000, term: 0 }
     }
 
     /// Creates the log of a new Raft group, and applies the group's initializing command to the
     /// state machine `leader`.
-    pub(crate) fn born(leader: &mut BrokerMachine) -> Self {
+    pub fn born(leader: &mut BrokerMachine) -> Self {
         let mut log = Log::new(leader.tables());
         log.lead(leader);
         log.apply_all(leader);
@@ -152,7 +152,7 @@ impl Log {
 
     /// Starts a new term: the state machine `leader` applies the whole log, including the term's
     /// no-op. Later proposals get their queue offsets and store times from that state.
-    pub(crate) fn lead(&mut self, leader: &mut BrokerMachine) {
+    pub fn lead(&mut self, leader: &mut BrokerMachine) {
         self.stamper.end();
         self.term += 1;
         self.append(FrameKind::Noop, 0, Bytes::new());
@@ -162,7 +162,7 @@ impl Log {
         }
     }
 
-    pub(crate) fn last_index(&self) -> u64 {
+    pub fn last_index(&self) -> u64 {
         self.frames.last().map_or(0, |frame| frame.at.index)
     }
 
@@ -170,7 +170,7 @@ impl Log {
         self.frames.last().map_or(LogPos(0), |frame| frame.at.end())
     }
 
-    pub(crate) fn append(&mut self, kind: FrameKind, records: u16, payload: Bytes) {
+    pub fn append(&mut self, kind: FrameKind, records: u16, payload: Bytes) {
         let len = (FRAME_HEADER_LEN + payload.len()).next_multiple_of(8) as u32;
         let index = self.last_index() + 1;
         let at = FramePos { index, term: self.term, pos: self.end(), len, chain: index as u32 };
@@ -180,7 +180,7 @@ impl Log {
     /// Assigns queue offsets and store times to the proposals `items` and appends them to the log,
     /// sharing a frame where possible. Returns the responses in order. A proposal that an earlier
     /// entry already covers is answered as if that entry were committed.
-    pub(crate) fn propose(&mut self, items: Vec<Item>) -> Vec<Answer> {
+    pub fn propose(&mut self, items: Vec<Item>) -> Vec<Answer> {
         let mut answers: Vec<Option<Answer>> = (0..items.len()).map(|_| None).collect();
         let mut open: Vec<(usize, Item, usize, u16)> = Vec::new();
         for (n, mut item) in items.into_iter().enumerate() {
@@ -245,7 +245,7 @@ impl Log {
 
     /// Applies the frames that `machine` has not yet seen, up to index `to`, in batches of at most
     /// `round` frames.
-    pub(crate) fn apply(&self, machine: &mut BrokerMachine, to: u64, round: usize) {
+    pub fn apply(&self, machine: &mut BrokerMachine, to: u64, round: usize) {
         let from = machine.position;
         let frames: Vec<&Frame> = self.frames.iter().filter(|f| f.at.index > from && f.at.index <= to).collect();
         for frames in frames.chunks(round) {
@@ -258,12 +258,12 @@ impl Log {
         }
     }
 
-    pub(crate) fn apply_all(&self, machine: &mut BrokerMachine) {
+    pub fn apply_all(&self, machine: &mut BrokerMachine) {
         self.apply(machine, self.last_index(), usize::MAX);
     }
 
     /// Writes the current log to a new simulated disk and returns a view of it.
-    pub(crate) fn view(&self) -> LogView {
+    pub fn view(&self) -> LogView {
         let (fs, dir) = (Arc::new(SimFs::new()) as Arc<dyn Fs>, Path::new("/data/group"));
         let identity = Identity {
             cluster_id: Uuid::from_u128(1),
@@ -292,14 +292,14 @@ impl Log {
     }
 
     /// Returns the record at log position `pos`.
-    pub(crate) fn record_at(&self, pos: u64) -> RecordRef<'_> {
+    pub fn record_at(&self, pos: u64) -> RecordRef<'_> {
         let frame = self.frames.iter().rfind(|frame| frame.payload_pos().0 <= pos).unwrap();
         RecordRef::decode(&frame.payload[(pos - frame.payload_pos().0) as usize..]).unwrap()
     }
 
     /// Builds the proposal that delivers, drops or copies these delayed or half messages, as
     /// `purpose` says. It is based on the applied state of `machine`.
-    pub(crate) fn moving(&self, machine: &BrokerMachine, purpose: Purpose, timers: &[(TimerRef, TimerPlace)]) -> Item {
+    pub fn moving(&self, machine: &BrokerMachine, purpose: Purpose, timers: &[(TimerRef, TimerPlace)]) -> Item {
         let of = |(timer, place): &(TimerRef, TimerPlace)| {
             let record = self.record_at(place.pos);
             let property = |name| properties::get(record.properties(), name).unwrap();
@@ -320,14 +320,14 @@ impl Log {
     }
 
     /// Returns the decoded records of all message frames.
-    pub(crate) fn records(&self) -> impl Iterator<Item = RecordRef<'_>> {
+    pub fn records(&self) -> impl Iterator<Item = RecordRef<'_>> {
         let messages = self.frames.iter().filter(|frame| frame.kind == FrameKind::Messages);
         messages.flat_map(|frame| Records::new(&frame.payload).map(Result::unwrap))
     }
 }
 
 /// Builds the payload of a [`FrameKind::Transition`] frame: a command followed by message records.
-pub(crate) fn transition(command: &[u8], records: &[u8]) -> Bytes {
+pub fn transition(command: &[u8], records: &[u8]) -> Bytes {
     let mut payload = BytesMut::new();
     payload.put_u32_le(command.len() as u32);
     payload.extend_from_slice(command);
@@ -338,7 +338,7 @@ pub(crate) fn transition(command: &[u8], records: &[u8]) -> Bytes {
 
 /// Returns a config with small limits, so that writes of the key index, flushes and file evictions
 /// happen often.
-pub(crate) fn config() -> MachineConfig {
+pub fn config() -> MachineConfig {
     MachineConfig {
         open_files_max: 3,
         index_run_bytes: 3000,
@@ -349,17 +349,17 @@ pub(crate) fn config() -> MachineConfig {
     }
 }
 
-pub(crate) fn open(fs: &SimFs, kv: &Arc<dyn Kv>) -> BrokerMachine {
+pub fn open(fs: &SimFs, kv: &Arc<dyn Kv>) -> BrokerMachine {
     open_with(fs, kv, &config())
 }
 
-pub(crate) fn open_with(fs: &SimFs, kv: &Arc<dyn Kv>, config: &MachineConfig) -> BrokerMachine {
+pub fn open_with(fs: &SimFs, kv: &Arc<dyn Kv>, config: &MachineConfig) -> BrokerMachine {
     let fs: Arc<dyn Fs> = Arc::new(fs.clone());
     BrokerMachine::open(fs, kv.clone(), config).unwrap()
 }
 
 /// Returns the first `max` positions that the key index has for a key, newest first.
-pub(crate) fn find(
+pub fn find(
     machine: &BrokerMachine,
     topic: &TopicKey,
     key: &str,
@@ -376,12 +376,12 @@ pub(crate) fn find(
 }
 
 /// Returns all positions that the key index has for a key, newest first.
-pub(crate) fn find_all(machine: &BrokerMachine, topic: &TopicKey, key: &str) -> Vec<u64> {
+pub fn find_all(machine: &BrokerMachine, topic: &TopicKey, key: &str) -> Vec<u64> {
     find(machine, topic, key, 0..=u64::MAX, usize::MAX)
 }
 
 /// Opens a state machine on a new simulated disk.
-pub(crate) fn new_machine() -> BrokerMachine {
+pub fn new_machine() -> BrokerMachine {
     let kv: Arc<dyn Kv> = Arc::new(SimKv::new(0));
     open(&SimFs::new(), &kv)
 }
@@ -391,7 +391,7 @@ fn config_in(generation: &Path) -> MachineConfig {
 }
 
 /// Opens a state machine on the real disk that can install snapshots.
-pub(crate) fn open_in(generation: &Path) -> BrokerMachine {
+pub fn open_in(generation: &Path) -> BrokerMachine {
     let fs: Arc<dyn Fs> = Arc::new(OsFs);
     std::fs::create_dir_all(generation).unwrap();
     let kv: Arc<dyn Kv> = Arc::new(RocksKv::open(&generation.join("kv"), &RocksBudget::default()).unwrap());
@@ -405,7 +405,7 @@ pub(crate) fn open_in(generation: &Path) -> BrokerMachine {
 
 /// Copies a checkpoint to `to` as a snapshot receiver would: each listed file, up to its listed
 /// size.
-pub(crate) fn copy(machine: &mut BrokerMachine, to: &Path) {
+pub fn copy(machine: &mut BrokerMachine, to: &Path) {
     let folder = tempfile::tempdir().unwrap();
     let files = machine.checkpoint(folder.path()).unwrap().unwrap();
     for file in files {

@@ -28,7 +28,7 @@ mod snapshot;
 mod timers;
 
 #[cfg(test)]
-pub(crate) mod harness;
+pub mod harness;
 #[cfg(test)]
 mod tests;
 

@@ -296,7 +296,7 @@ impl TimerRows {
     }
 
     /// Marks the key-value store as damaged for the next start; see [`Kv::mark_damaged`].
-    pub(crate) fn mark_damaged(&self, error: &KvError) {
+    pub fn mark_damaged(&self, error: &KvError) {
         self.kv().mark_damaged(error);
     }
 

@@ -37,7 +37,7 @@ fn answer_of(config: &BrokerConfig) -> Answer {
 }
 
 /// Returns the service with which a running node tells the seeds that its cluster lives.
-pub(crate) fn answers_of_running_node(config: &BrokerConfig, secret: Option<&Secret>) -> SideProtocol {
+pub fn answers_of_running_node(config: &BrokerConfig, secret: Option<&Secret>) -> SideProtocol {
     let (answer, key) = (Arc::new(answer_of(config)), Key::new(secret));
     SideProtocol::new(QUESTION_MAGIC[0], move |stream| {
         let (answer, key) = (Arc::clone(&answer), key.clone());

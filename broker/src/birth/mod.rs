@@ -37,9 +37,9 @@ mod view;
 mod wait;
 
 pub use error::BirthError;
-pub(crate) use member::answers_of_running_node;
+pub use member::answers_of_running_node;
 pub use member::{call_seeds, find_own_address};
 pub use record::{ClientAddress, FoundedGroup, Record, Terms};
-pub(crate) use run::is_founded_by_seeds;
+pub use run::is_founded_by_seeds;
 pub use run::{enrol, found, marked_cluster, peek};
 pub use settings::{Home, Outcome, Outsider, Settings};

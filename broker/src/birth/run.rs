@@ -76,7 +76,7 @@ pub fn enrol(home: &Home, cluster: &str, cluster_id: Uuid, founded_by_seeds: boo
 }
 
 /// Whether the data folder is a member of a cluster that seeds have founded.
-pub(crate) fn is_founded_by_seeds(data_dir: &Path) -> bool {
+pub fn is_founded_by_seeds(data_dir: &Path) -> bool {
     StateFile::birth(data_dir).read(&OsFs).ok().flatten().is_some_and(|state| state.stage.is_founded_by_seeds())
 }
 

@@ -540,7 +540,7 @@ impl PutSubscriptionGroup {
 }
 
 impl SetMemberFilters {
-    pub(crate) fn check(&self) -> Result<(), CommandError> {
+    pub fn check(&self) -> Result<(), CommandError> {
         names::check_group(&self.group)?;
         names::check_topic(&self.topic)?;
         at_most("bytes of filters", self.encoded_len(), member_filters::BYTES_MAX)

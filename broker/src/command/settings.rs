@@ -165,12 +165,12 @@ impl TopicSettings {
     }
 
     /// Whether the topic has the type FIFO.
-    pub(crate) fn is_fifo(&self) -> bool {
+    pub fn is_fifo(&self) -> bool {
         self.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "FIFO")
     }
 
     /// Whether each queue of the topic stands for one priority.
-    pub(crate) fn has_priorities(&self) -> bool {
+    pub fn has_priorities(&self) -> bool {
         self.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "PRIORITY")
     }
 

@@ -88,7 +88,7 @@ impl BrokerConfig {
 
     /// Refuses to listen on an address that other machines can reach, unless the node authenticates
     /// its callers or the config sets `insecure`.
-    pub(crate) fn check_exposure(&self, checks_callers: bool) -> Result<(), ConfigError> {
+    pub fn check_exposure(&self, checks_callers: bool) -> Result<(), ConfigError> {
         let Some((key, address)) = self.reachable_address().filter(|_| !checks_callers && !self.insecure) else {
             return Ok(());
         };
@@ -102,7 +102,7 @@ impl BrokerConfig {
     }
 
     /// Returns the first listen address that other machines can reach, with its config key.
-    pub(crate) fn reachable_address(&self) -> Option<(String, SocketAddr)> {
+    pub fn reachable_address(&self) -> Option<(String, SocketAddr)> {
         let groups =
             self.groups.iter().enumerate().flat_map(|(n, group)| {
                 group.binds().map(move |(key, address)| (format!("groups[{n}].{key}"), address))

@@ -46,7 +46,7 @@ pub async fn serve<S: Service>(
 
 /// Like [`serve`], for any protocol. `run` returns the task of a connection, which must end soon
 /// after the connection is closed.
-pub(crate) async fn accept<Task: Future<Output = ()> + Send + 'static>(
+pub async fn accept<Task: Future<Output = ()> + Send + 'static>(
     listener: TcpListener,
     settings: &ServerSettings,
     mut stop: watch::Receiver<bool>,

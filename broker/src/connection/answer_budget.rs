@@ -159,7 +159,7 @@ impl AnswerAccount {
 
     /// Counts bytes that were read for the client, but are not yet queued for sending, against the
     /// memory budget for responses.
-    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         self.add(bytes);
         Charge { account: Arc::clone(self), bytes }
     }
@@ -177,7 +177,7 @@ impl AnswerAccount {
     }
 
     /// Whether the memory budget allows queueing a response whose body uses `body_bytes` of memory.
-    pub(crate) fn admits(&self, body_bytes: usize) -> bool {
+    pub fn admits(&self, body_bytes: usize) -> bool {
         body_bytes == 0 || !self.node.is_spent() || self.held_bytes.load(SeqCst) + body_bytes <= ALLOWANCE_BYTES
     }
 
@@ -239,14 +239,14 @@ pub(crate) fn copied_bytes(record: &Bytes) -> usize {
 
 /// Guard that keeps bytes charged to the response budget until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub struct Charge {
     account: Arc<AnswerAccount>,
     bytes: usize,
 }
 
 impl Charge {
     /// Wraps `bytes`, so that this charge lasts until their last reference is dropped.
-    pub(crate) fn attach(self, bytes: Bytes) -> Bytes {
+    pub fn attach(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(ChargedRecord { record: bytes, _charge: self })
     }
 }

@@ -15,12 +15,12 @@ use super::{Connection, Outgoing, next_id};
 
 /// A command that a handler has sent: a response, or a request to the client.
 #[derive(Debug)]
-pub(crate) struct Sent {
+pub struct Sent {
     /// The Remoting command without its body, which is in `slices`.
-    pub(crate) command: RemotingCommand,
+    pub command: RemotingCommand,
     /// The command's body, in pieces. A stored record may span several slices, and a slice may hold
     /// several records.
-    pub(crate) slices: Vec<Bytes>,
+    pub slices: Vec<Bytes>,
 }
 
 impl Sent {
@@ -37,7 +37,7 @@ impl Sent {
     }
 
     /// Returns the body in one piece. Only a body of several slices is copied.
-    pub(crate) fn body(&self) -> Bytes {
+    pub fn body(&self) -> Bytes {
         match &self.slices[..] {
             [only] => only.clone(),
             slices => slices.concat().into(),
@@ -48,18 +48,18 @@ impl Sent {
 impl Connection {
     /// Creates a connection without a socket for the client at `peer`. The new connection can be
     /// closed separately, but uses this connection's share of the response budget.
-    pub(crate) fn in_process(&self, peer: SocketAddr) -> Arc<Self> {
+    pub fn in_process(&self, peer: SocketAddr) -> Arc<Self> {
         Self::with_account((next_id(), self.socket_id), peer, self.unread_bytes_max, Arc::clone(&self.answers))
     }
 
     /// Creates a connection without a socket that has a share of the response budget of its own.
-    pub(crate) fn apart(&self) -> Arc<Self> {
+    pub fn apart(&self) -> Arc<Self> {
         Self::of_node(next_id(), self.peer, self.unread_bytes_max, Arc::clone(&self.answers.node))
     }
 
     /// Waits until handlers have sent commands on a connection without a socket, and takes them.
     /// Returns `None` once the connection has closed. A cancelled wait loses nothing.
-    pub(crate) async fn receive(&self) -> Option<impl Iterator<Item = Sent> + use<>> {
+    pub async fn receive(&self) -> Option<impl Iterator<Item = Sent> + use<>> {
         let items = self.take(Vec::new()).await?;
         self.written(0);
         let account = Arc::clone(&self.answers);
@@ -71,7 +71,7 @@ impl Responder {
     /// Creates the responder for a request on a connection without a socket. If `claim` reserves no
     /// bytes, the size of the request's header is used, so that a parked long poll still counts
     /// towards the memory limit.
-    pub(crate) fn in_process(connection: Arc<Connection>, request: &RemotingCommand, claim: Claim) -> Self {
+    pub fn in_process(connection: Arc<Connection>, request: &RemotingCommand, claim: Claim) -> Self {
         let header_bytes = || request.ext.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
         let claim = if claim.bytes() == 0 { Claim::of_allowance(OVERHEAD_BYTES + header_bytes()) } else { claim };
         Self::new(connection, request, claim)

@@ -11,7 +11,7 @@
 //! client is not reading its responses. Bytes that are not a valid frame close this connection
 //! only. A frame with a bad header gets an error response.
 
-pub(crate) mod writer;
+pub mod writer;
 
 use std::io;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// Interval over which the arrival rate of an incomplete frame is measured
 /// ([`RequestBudget::evicts`]).
-pub(crate) const PACE_TIME: Duration = Duration::from_secs(1);
+pub const PACE_TIME: Duration = Duration::from_secs(1);
 
 /// The first bytes of a TLS handshake. They reach the frame decoder only on a node that has no TLS
 /// keys.
@@ -61,7 +61,7 @@ const READS_PER_TURN: u32 = 16;
 
 /// Timeout for receiving the rest of a frame after its first byte. A 4 MiB frame therefore needs 70
 /// KiB/s.
-pub(crate) const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+pub const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of consecutive requests after which `Service::taken_in` is called even if more have
 /// arrived. That call starts the requests' deferred work, so the first request does not wait for
@@ -206,7 +206,7 @@ async fn handshake(
 }
 
 /// Returns the reason why a connection has closed, and logs an unusual one.
-pub(crate) fn logged_reason(connection: &Connection) -> CloseReason {
+pub fn logged_reason(connection: &Connection) -> CloseReason {
     let reason = connection.close_reason().unwrap_or(CloseReason::Peer);
     let usual = [CloseReason::EndOfStream, CloseReason::Peer, CloseReason::Stopping, CloseReason::Idle];
     if !usual.contains(&reason)

@@ -6,7 +6,7 @@ use super::accept::ServerSettings;
 use crate::metrics::Metrics;
 
 /// Adds the metrics of the node's request, response and connection limits, and of its TLS.
-pub(crate) fn add(server: &ServerSettings, metrics: &mut Metrics) {
+pub fn add(server: &ServerSettings, metrics: &mut Metrics) {
     let (requests, answers, places) = (&server.connection.requests, &server.connection.answers, &server.places);
     let handshakes = server.connection.tls.handshakes();
     let figures = [

@@ -10,10 +10,10 @@ pub mod accept;
 pub mod answer_budget;
 pub mod budget;
 pub mod call;
-pub(crate) mod in_process;
+pub mod in_process;
 pub mod io;
-pub(crate) mod metrics;
-pub(crate) mod multiplexed;
+pub mod metrics;
+pub mod multiplexed;
 pub mod places;
 pub mod request_budget;
 pub mod responder;
@@ -132,7 +132,7 @@ pub struct Connection {
     origin: OnceLock<Origin>,
     unread_bytes_max: usize,
     /// This connection's share of the node's memory budget for unread responses.
-    pub(crate) answers: Arc<AnswerAccount>,
+    pub answers: Arc<AnswerAccount>,
     /// This connection's share of the node's memory budget for unanswered requests.
     requests: RequestAccount,
     queue: Mutex<Queue>,
@@ -156,7 +156,7 @@ pub struct Connection {
     pub(crate) running: AtomicUsize,
     /// Whether a pull or pop of this connection has ever waited in long polling. If so, closing the
     /// connection must clean up the tables of waiting requests.
-    pub(crate) has_parked: AtomicBool,
+    pub has_parked: AtomicBool,
     /// Time of the last write to the connection's socket, in ms since the server started.
     pub(crate) written_at_ms: AtomicU64,
 }
@@ -242,7 +242,7 @@ impl Connection {
     }
 
     /// Records what the handshake has proved about the peer. Called once per connection.
-    pub(crate) fn set_origin(&self, origin: Origin) {
+    pub fn set_origin(&self, origin: Origin) {
         self.origin.set(origin).expect("a connection has one handshake");
     }
 

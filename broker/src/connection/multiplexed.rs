@@ -21,30 +21,30 @@ use super::request_budget::{self, Arrival, Intake, Pool, RequestBudget};
 const CHUNK_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// Interval at which [`StallWatch::has_stalled`] must be called while responses are unread.
-pub(crate) const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reserves memory from the node's request budget for the incoming messages of one gRPC call, one
 /// message at a time.
-pub(crate) struct CallIntake {
+pub struct CallIntake {
     connection: Arc<Connection>,
     node: Arc<RequestBudget>,
     intake: Intake,
 }
 
 impl CallIntake {
-    pub(crate) fn new(connection: Arc<Connection>, node: &Arc<RequestBudget>) -> Self {
+    pub fn new(connection: Arc<Connection>, node: &Arc<RequestBudget>) -> Self {
         Self { connection, node: Arc::clone(node), intake: Intake::new(Arc::clone(node)) }
     }
 
     /// Reserves request memory for the part of a message that has arrived, if that is possible
     /// without waiting.
-    pub(crate) fn try_admit(&mut self, arrived_bytes: usize, message_bytes: usize) -> bool {
+    pub fn try_admit(&mut self, arrived_bytes: usize, message_bytes: usize) -> bool {
         self.intake.try_admit(&self.connection.requests, arrival(arrived_bytes, message_bytes))
     }
 
     /// Like [`Self::try_admit`], but waits briefly for space in the memory budget for requests.
     /// Returns false if the call must be refused.
-    pub(crate) async fn admit(&mut self, arrived_bytes: usize, message_bytes: usize) -> bool {
+    pub async fn admit(&mut self, arrived_bytes: usize, message_bytes: usize) -> bool {
         let is_admitted = self.try_admit(arrived_bytes, message_bytes)
             || self.intake.admit(&self.connection.requests, arrival(arrived_bytes, message_bytes)).await;
         if !is_admitted {
@@ -55,7 +55,7 @@ impl CallIntake {
 
     /// Whether an incomplete message is refused as too slow, given that it grew from `before_bytes`
     /// to `now_bytes` in one second.
-    pub(crate) fn evicts(&self, before_bytes: usize, now_bytes: usize) -> bool {
+    pub fn evicts(&self, before_bytes: usize, now_bytes: usize) -> bool {
         let is_evicted = self.node.evicts(charged_bytes(before_bytes), charged_bytes(now_bytes));
         if is_evicted {
             self.node.refused.fetch_add(1, Relaxed);
@@ -66,7 +66,7 @@ impl CallIntake {
 
     /// Ends the reading of a complete message. Returns the message's memory reservation, and a
     /// guard that counts it towards the connection's share of the request budget.
-    pub(crate) fn finish(&mut self) -> (Claim, Share) {
+    pub fn finish(&mut self) -> (Claim, Share) {
         let claim = self.intake.finish();
         let (pool, bytes) = (if claim.has_budget() { Pool::Node } else { Pool::Allowance }, claim.bytes());
         self.connection.requests.add(pool, bytes);
@@ -87,7 +87,7 @@ fn charged_bytes(arrived_bytes: usize) -> usize {
 }
 
 /// Guard that counts a request towards its connection's share of the request budget.
-pub(crate) struct Share {
+pub struct Share {
     connection: Arc<Connection>,
     pool: Pool,
     bytes: usize,
@@ -100,24 +100,24 @@ impl Drop for Share {
 }
 
 /// The responses of one connection that are encoded and not yet written to the socket.
-pub(crate) struct Outbox {
-    pub(crate) connection: Arc<Connection>,
+pub struct Outbox {
+    pub connection: Arc<Connection>,
     chunks: AtomicUsize,
     /// Total bytes of responses that were written. The count wraps around.
     written_bytes: AtomicUsize,
 }
 
 impl Outbox {
-    pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
+    pub fn new(connection: Arc<Connection>) -> Arc<Self> {
         Arc::new(Self { connection, chunks: AtomicUsize::new(0), written_bytes: AtomicUsize::new(0) })
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.chunks.load(Relaxed) == 0
     }
 
     /// Waits until the client has read enough of its responses to be given more messages.
-    pub(crate) async fn room(&self) {
+    pub async fn room(&self) {
         // Stop waiting once the outbox is empty. A response's records count towards the
         // connection's share of the memory budget before they are encoded, so a large response
         // would otherwise wait for itself.
@@ -125,7 +125,7 @@ impl Outbox {
     }
 
     /// Charges a chunk of a response to the response budget. Returns `None` if it does not fit.
-    pub(crate) fn charge(self: &Arc<Self>, bytes: Bytes) -> Option<Chunk> {
+    pub fn charge(self: &Arc<Self>, bytes: Bytes) -> Option<Chunk> {
         let account = &self.connection.answers;
         if !account.admits(bytes.len()) {
             account.node.refused.fetch_add(1, Relaxed);
@@ -135,7 +135,7 @@ impl Outbox {
     }
 
     /// Charges bytes to the response budget even if it is spent, because they are already framed.
-    pub(crate) fn hold(self: &Arc<Self>, bytes: Bytes) -> Chunk {
+    pub fn hold(self: &Arc<Self>, bytes: Bytes) -> Chunk {
         self.chunks.fetch_add(1, Relaxed);
         let large = (bytes.len() > answer_budget::ALLOWANCE_BYTES).then(|| (Instant::now(), bytes.len()));
         let _charge = self.connection.answers.charge(bytes.len() + CHUNK_OVERHEAD_BYTES);
@@ -144,7 +144,7 @@ impl Outbox {
 }
 
 /// A part of a response. It stays charged to the response budget until it is dropped.
-pub(crate) struct Chunk {
+pub struct Chunk {
     bytes: Bytes,
     /// For a large chunk, the time at which it was queued and its length. Only large chunks are
     /// used to measure how fast a client reads.
@@ -181,7 +181,7 @@ impl Drop for Chunk {
 }
 
 /// Measures for how long a client has left its responses unread.
-pub(crate) struct StallWatch {
+pub struct StallWatch {
     /// The outbox's count of written bytes when the client last made progress.
     written_bytes: usize,
     /// Time since the client last made progress in reading, as the sum of the check intervals.
@@ -190,12 +190,12 @@ pub(crate) struct StallWatch {
 }
 
 impl StallWatch {
-    pub(crate) fn new(outbox: &Outbox) -> Self {
+    pub fn new(outbox: &Outbox) -> Self {
         Self { written_bytes: outbox.written_bytes.load(Relaxed), stalled: Duration::ZERO }
     }
 
     /// Whether the connection must be closed because its client has stopped reading.
-    pub(crate) fn has_stalled(&mut self, outbox: &Outbox) -> bool {
+    pub fn has_stalled(&mut self, outbox: &Outbox) -> bool {
         let account = &outbox.connection.answers;
         let is_scarce = account.holds_scarce_room();
         // While response memory is scarce, a few written bytes do not count as progress. Heartbeat

@@ -124,7 +124,7 @@ impl Places {
 
 /// One connection's share of the node's connection limit. Dropping it frees that slot.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub struct Place {
     places: Arc<Places>,
     _permit: OwnedSemaphorePermit,
     guest_id: Option<u64>,
@@ -136,7 +136,7 @@ impl Place {
     ///
     /// # Errors
     /// Returns the remark for the client if the node is still at its connection limit.
-    pub(crate) fn admit(&mut self, rank: impl FnOnce() -> Rank) -> Result<(), String> {
+    pub fn admit(&mut self, rank: impl FnOnce() -> Rank) -> Result<(), String> {
         let Some(id) = self.guest_id else { return Ok(()) };
         let rank = rank();
         self.places.guests.lock().get_mut(&id).expect("a guest is listed while it holds its slot").rank = rank;

@@ -18,7 +18,7 @@ use super::{Connection, Outgoing};
 use crate::traces::RequestSpan;
 
 /// The remark for a request whose response does not fit into the node's response budget.
-pub(crate) const NO_ROOM_FOR_ANSWER: &str = "[TIMEOUT_CLEAN_QUEUE] too many unread responses are queued on this \
+pub const NO_ROOM_FOR_ANSWER: &str = "[TIMEOUT_CLEAN_QUEUE] too many unread responses are queued on this \
     node (limits.answer_bytes_max), try again later";
 
 /// The handle through which one request is answered. It sends nothing for a one-way request.
@@ -80,7 +80,7 @@ impl Responder {
     }
 
     /// Records the identity of the client that sent the request.
-    pub(crate) fn set_caller(&mut self, caller: Caller) {
+    pub fn set_caller(&mut self, caller: Caller) {
         self.caller = caller;
     }
 

@@ -41,7 +41,7 @@ const ANSWER_BYTES: usize = 1 << 20;
 
 /// The gRPC clients that one replica knows while it leads.
 #[derive(Debug)]
-pub(crate) struct GrpcClients {
+pub struct GrpcClients {
     /// The nodes that report their gRPC clients to this leader, by the random id that each node
     /// sends.
     reporters: Mutex<HashMap<u64, Reporter>>,
@@ -165,7 +165,7 @@ impl GrpcClients {
     }
 
     /// Returns the ids of all gRPC clients that nodes have reported to this leader.
-    pub(crate) fn client_ids(&self) -> BTreeSet<String> {
+    pub fn client_ids(&self) -> BTreeSet<String> {
         let reporters = self.reporters.lock();
         let clients = reporters.values().flat_map(|reporter| reporter.clients.values());
         clients.map(|client| client.client_id.clone()).collect()

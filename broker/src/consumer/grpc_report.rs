@@ -8,31 +8,31 @@ use serde::{Deserialize, Serialize};
 /// The changes among a node's gRPC clients since the node's last report to this Raft group.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Report {
+pub struct Report {
     /// A random number that identifies the reporting node until that node restarts.
-    pub(crate) reporter: u64,
+    pub reporter: u64,
     /// The clients that are new, have changed, or have sent a further heartbeat.
-    pub(crate) present: Vec<ReportedClient>,
+    pub present: Vec<ReportedClient>,
     /// The session ids of the clients that have left.
-    pub(crate) left: Vec<u64>,
+    pub left: Vec<u64>,
 }
 
 /// One gRPC client on one connection.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ReportedClient {
+pub struct ReportedClient {
     /// The id of the client's session. The reporting node never uses this id for another client or
     /// connection.
-    pub(crate) session: u64,
-    pub(crate) client_id: String,
-    pub(crate) address: std::net::SocketAddr,
+    pub session: u64,
+    pub client_id: String,
+    pub address: std::net::SocketAddr,
     /// The client's user, as [`ledgermq_security::Caller::credential`] gives it.
-    pub(crate) credential: Option<String>,
+    pub credential: Option<String>,
     /// The Remoting code of the client's programming language.
-    pub(crate) language: u8,
+    pub language: u8,
     /// The client library's version, as one of RocketMQ's ordinal numbers.
-    pub(crate) version: i32,
-    pub(crate) role: Role,
+    pub version: i32,
+    pub role: Role,
 }
 
 impl std::fmt::Debug for ReportedClient {
@@ -44,7 +44,7 @@ impl std::fmt::Debug for ReportedClient {
 /// The role of a gRPC client: each client is either one producer or one consumer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub(crate) enum Role {
+pub enum Role {
     /// The gRPC client is a producer. As in RocketMQ, each of its topics is also the name of a
     /// producer group.
     Producer { topics: Vec<String> },
@@ -55,7 +55,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// Returns the topics that the client sends to or subscribes to.
-    pub(crate) fn topics(&self) -> Vec<&str> {
+    pub fn topics(&self) -> Vec<&str> {
         match self {
             Role::Producer { topics } => topics.iter().map(String::as_str).collect(),
             Role::Consumer { subscriptions, .. } => subscriptions.iter().map(|it| it.topic.as_str()).collect(),
@@ -64,7 +64,7 @@ impl Role {
 
     /// Returns an upper bound for the bytes that a producer's topics or a consumer's subscriptions
     /// take, in memory and in a report to the leader.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         const ENTRY_BYTES: usize = 96;
         match self {
             Role::Producer { topics } => topics.iter().map(|topic| ENTRY_BYTES + topic.len()).sum(),
@@ -78,36 +78,36 @@ impl Role {
 /// A consumer's subscription to one topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TopicFilter {
-    pub(crate) topic: String,
+pub struct TopicFilter {
+    pub topic: String,
     /// Whether the expression is SQL92. Otherwise the expression lists tags.
-    pub(crate) is_sql: bool,
-    pub(crate) expression: String,
+    pub is_sql: bool,
+    pub expression: String,
 }
 
 /// The leader's response to a node's report of its gRPC clients.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct ReportAnswer {
+pub struct ReportAnswer {
     /// Whether the leader had no earlier report from the reporting node. That node must then report
     /// all of its clients.
     #[prost(bool, tag = "1")]
-    pub(crate) is_first: bool,
+    pub is_first: bool,
     #[prost(message, repeated, tag = "2")]
-    pub(crate) checks: Vec<TransactionCheck>,
+    pub checks: Vec<TransactionCheck>,
 }
 
 /// A transaction check for one gRPC producer.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct TransactionCheck {
+pub struct TransactionCheck {
     /// The session id of the producer.
     #[prost(uint64, tag = "1")]
-    pub(crate) session: u64,
+    pub session: u64,
     #[prost(string, tag = "2")]
-    pub(crate) transaction_id: String,
+    pub transaction_id: String,
     #[prost(string, tag = "3")]
-    pub(crate) topic: String,
+    pub topic: String,
     /// The half message as a stored record. The field is a copy, because a slice would keep the
     /// whole response in memory.
     #[prost(bytes = "vec", tag = "4")]
-    pub(crate) record: Vec<u8>,
+    pub record: Vec<u8>,
 }

@@ -4,7 +4,7 @@
 pub(crate) mod filter_uses;
 pub mod group;
 pub(crate) mod grpc_clients;
-pub(crate) mod grpc_report;
+pub mod grpc_report;
 mod joined_groups;
 pub mod long_poll;
 pub mod parked;
@@ -14,7 +14,7 @@ pub mod requesters;
 pub mod reset_notices;
 pub(crate) mod retry_index;
 pub(crate) mod stuck_messages;
-pub(crate) mod turns;
+pub mod turns;
 pub(crate) mod unfinished_recalls;
 pub(crate) mod unordered;
 pub mod wake;

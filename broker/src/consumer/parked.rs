@@ -46,18 +46,18 @@ impl ParkedPull {
     }
 
     /// Makes the parked pull time out now.
-    pub(crate) fn end_wait(&mut self) {
+    pub fn end_wait(&mut self) {
         self.until = Instant::now();
     }
 }
 
 /// Maximum time that a pop stays parked. The Java client requests 15 s and times out 10 s after
 /// that.
-pub(crate) const HOLD_MAX: Duration = Duration::from_secs(60);
+pub const HOLD_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum time that a forwarded pop stays parked. The forwarding replica waits 10 s for the
 /// response.
-pub(crate) const HOLD_FORWARDED_MAX: Duration = Duration::from_secs(5);
+pub const HOLD_FORWARDED_MAX: Duration = Duration::from_secs(5);
 
 /// A pop request that is being served or is parked.
 #[derive(Debug)]
@@ -130,15 +130,15 @@ impl ParkedPop {
 
 /// The most urgent messages that a consumer group can pop from a priority topic in one Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Urgent {
-    pub(crate) priority: u32,
+pub struct Urgent {
+    pub priority: u32,
     /// Number of these messages, up to one full pop. A filter may match fewer.
-    pub(crate) count: u32,
+    pub count: u32,
 }
 
 impl Urgent {
     /// Reads the response to a NOTIFICATION.
-    pub(crate) fn of(answer: &RemotingCommand) -> Option<Self> {
+    pub fn of(answer: &RemotingCommand) -> Option<Self> {
         let (priority, count) = answer.ext.get(field::URGENT)?.split_once(':')?;
         Some(Self { priority: priority.parse().ok()?, count: count.parse().ok()? })
     }

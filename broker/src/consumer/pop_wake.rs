@@ -32,7 +32,7 @@ impl ParkedRequests<ParkedPop> {
     }
 
     /// Wakes pops of one group, because `messages` messages of a queue have become available.
-    pub(crate) fn wake_group(&self, key: &GroupQueue, messages: usize) {
+    pub fn wake_group(&self, key: &GroupQueue, messages: usize) {
         self.wake_notifications(&key.topic, key.queue, |parked| *parked.group() == *key.group);
         self.wake_takers(key, messages, |_| true);
     }

@@ -16,7 +16,7 @@ const PAUSE_MS: u64 = 30_000;
 
 /// The popped, unacknowledged messages that one replica could not move out of their queues.
 #[derive(Debug, Default)]
-pub(crate) struct StuckMessages {
+pub struct StuckMessages {
     /// For each queue, the offsets of messages that pops skip, each with the time in ms until which
     /// it is skipped.
     queues: Mutex<HashMap<GroupQueue, HashMap<u64, u64>>>,
@@ -36,7 +36,7 @@ impl StuckMessages {
     }
 
     /// Returns the offsets of the messages in a queue that pops currently skip.
-    pub(crate) fn of(&self, key: &GroupQueue, now_ms: u64) -> HashSet<u64> {
+    pub fn of(&self, key: &GroupQueue, now_ms: u64) -> HashSet<u64> {
         let queues = self.queues.lock();
         let stuck = queues.get(key).into_iter().flatten();
         stuck.filter(|(_, until_ms)| **until_ms > now_ms).map(|(offset, _)| *offset).collect()

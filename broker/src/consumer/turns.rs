@@ -18,7 +18,7 @@ const SWEEP_AT: usize = 1_024;
 /// Locks that let one pop at a time select messages. There is one lock for each consumer group and
 /// queue. Unused locks are removed from time to time.
 #[derive(Debug, Default)]
-pub(crate) struct QueueTurns {
+pub struct QueueTurns {
     queues: Mutex<Queues>,
 }
 
@@ -31,7 +31,7 @@ struct Queues {
 
 /// Guard for the pop lock of one group and queue. Dropping it releases the lock.
 #[derive(Debug)]
-pub(crate) struct QueueTurn(#[allow(dead_code, reason = "held for its drop")] OwnedMutexGuard<()>);
+pub struct QueueTurn(#[allow(dead_code, reason = "held for its drop")] OwnedMutexGuard<()>);
 
 impl QueueTurns {
     /// Takes the pop lock of a queue if it is free.
@@ -40,7 +40,7 @@ impl QueueTurns {
     }
 
     /// Waits for the pop lock of a queue. Waiters get it in order of arrival.
-    pub(crate) async fn take(&self, key: &GroupQueue) -> QueueTurn {
+    pub async fn take(&self, key: &GroupQueue) -> QueueTurn {
         QueueTurn(self.lock_of(key).lock_owned().await)
     }
 

@@ -46,7 +46,7 @@ pub struct WakeReceivers {
     /// Raft index at the end of the last batch of applied entries that changed topics.
     pub topics_changed: watch::Receiver<u64>,
     /// Signal that wakes the timer when a delayed message has been applied.
-    pub(crate) timer_bell: Arc<TimerBell>,
+    pub timer_bell: Arc<TimerBell>,
 }
 
 /// Passes applied changes, such as new messages, from the apply thread to the task that wakes

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 /// Lets the apply thread wake the timer that delivers delayed messages.
 #[derive(Debug)]
-pub(crate) struct TimerBell {
+pub struct TimerBell {
     /// Earliest due time of the messages stored since the last [`TimerBell::take`].
     earliest_ms: AtomicU64,
     rung: Notify,
@@ -21,7 +21,7 @@ impl Default for TimerBell {
 
 impl TimerBell {
     /// Notifies the delivery timer of a newly stored delayed message that is due at `due_ms`.
-    pub(crate) fn ring(&self, due_ms: u64) {
+    pub fn ring(&self, due_ms: u64) {
         if self.earliest_ms.fetch_min(due_ms, Ordering::AcqRel) > due_ms {
             self.rung.notify_one();
         }
@@ -30,12 +30,12 @@ impl TimerBell {
     /// Returns the earliest due time of the delayed messages reported since the last call, or
     /// `u64::MAX` if there were none. Messages reported before that call are already in the
     /// key-value store.
-    pub(crate) fn take(&self) -> u64 {
+    pub fn take(&self) -> u64 {
         self.earliest_ms.swap(u64::MAX, Ordering::AcqRel)
     }
 
     /// Waits until a delayed message is stored that is due before `due_ms`.
-    pub(crate) async fn before(&self, due_ms: u64) {
+    pub async fn before(&self, due_ms: u64) {
         while self.earliest_ms.load(Ordering::Acquire) >= due_ms {
             self.rung.notified().await;
         }

@@ -13,6 +13,6 @@
 //! message only when it is due by that clock, so it is never early. It is delivered once, because
 //! the delivering entry also removes it from the pending messages.
 
-pub(crate) mod bell;
+pub mod bell;
 pub mod moves;
-pub(crate) mod timer;
+pub mod timer;

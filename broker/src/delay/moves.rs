@@ -259,7 +259,7 @@ impl WaitingMessages {
     }
 
     /// Reads the record of a pending message of the system topic `topic`.
-    pub(crate) fn record(&self, topic: &str, place: TimerPlace) -> Option<Bytes> {
+    pub fn record(&self, topic: &str, place: TimerPlace) -> Option<Bytes> {
         // Verify the checksum: local damage copied into a new entry would be replicated as valid
         // data.
         let bytes = match self.log.read_verified(LogPos(place.pos), place.size as usize) {

@@ -8,10 +8,10 @@ use super::bell::TimerBell;
 
 /// Statistics of a replica's delivery timer since startup, and the signal that wakes it.
 #[derive(Debug)]
-pub(crate) struct Timer {
-    pub(crate) bell: Arc<TimerBell>,
+pub struct Timer {
+    pub bell: Arc<TimerBell>,
     /// Bytes of pending delayed and half messages that retention has copied to the log's end.
-    pub(crate) carried_bytes: AtomicU64,
+    pub carried_bytes: AtomicU64,
     delivered: AtomicU64,
     /// Sum and maximum of the time in ms between a message's due time and the commit of its
     /// delivery.
@@ -21,28 +21,28 @@ pub(crate) struct Timer {
 
 impl Timer {
     /// Creates a timer with all counters at zero.
-    pub(crate) fn new(bell: Arc<TimerBell>) -> Self {
+    pub fn new(bell: Arc<TimerBell>) -> Self {
         let zero = AtomicU64::default;
         Self { bell, carried_bytes: zero(), delivered: zero(), late_ms: zero(), latest_ms: zero() }
     }
 
     /// Returns the number of delayed messages delivered while this replica was the leader.
-    pub(crate) fn delivered(&self) -> u64 {
+    pub fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
     }
 
     /// Returns the sum of the times in ms by which delayed messages were delivered after their due
     /// time.
-    pub(crate) fn late_ms(&self) -> u64 {
+    pub fn late_ms(&self) -> u64 {
         self.late_ms.load(Ordering::Relaxed)
     }
 
     /// Returns the longest time in ms by which a delayed message was delivered after its due time.
-    pub(crate) fn latest_ms(&self) -> u64 {
+    pub fn latest_ms(&self) -> u64 {
         self.latest_ms.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn count(&self, dues_ms: &[u64], now_ms: u64) {
+    pub fn count(&self, dues_ms: &[u64], now_ms: u64) {
         for due_ms in dues_ms {
             let late_ms = now_ms.saturating_sub(*due_ms);
             self.late_ms.fetch_add(late_ms, Ordering::Relaxed);

@@ -17,7 +17,7 @@ use super::watch::Watches;
 use crate::server::dispatch::Dispatch;
 
 /// Gives a node's gRPC calls access to all Raft groups of the cluster.
-pub(crate) struct Gateway {
+pub struct Gateway {
     /// The node's replicas, in the order of its config. A node has at least one replica.
     groups: Vec<LocalGroup>,
     /// `host:port` at which gRPC clients reach this node, or an empty string if the node has no
@@ -36,7 +36,7 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     /// Creates the gateway of a node from the dispatchers of all its replicas.
-    pub(crate) fn new(dispatches: Vec<Arc<Dispatch>>) -> Arc<Self> {
+    pub fn new(dispatches: Vec<Arc<Dispatch>>) -> Arc<Self> {
         let groups: Vec<_> = dispatches.into_iter().map(LocalGroup::new).collect();
         let remote = Arc::new(RemoteGroups::new(Arc::clone(groups[0].replica())));
         let replicas = groups.iter().map(|group| Arc::clone(group.replica())).collect();
@@ -46,7 +46,7 @@ impl Gateway {
     }
 
     /// Records the address of the node's open gRPC port, or that the node has no such port.
-    pub(crate) fn advertise(&self, address: Option<String>) {
+    pub fn advertise(&self, address: Option<String>) {
         self.advertised.get_or_init(|| address.unwrap_or_default());
     }
 
@@ -55,7 +55,7 @@ impl Gateway {
     ///
     /// A wildcard host gives way to the first group's current IP address. Clients accept a route
     /// with several addresses only if all are IP addresses.
-    pub(crate) fn advertised(&self) -> Option<String> {
+    pub fn advertised(&self) -> Option<String> {
         let advertised = self.advertised.get()?;
         Some(match advertised.parse::<SocketAddr>() {
             Ok(bound) if bound.ip().is_unspecified() => {
@@ -73,7 +73,7 @@ impl Gateway {
     }
 
     /// Returns the Raft groups of which this node has a replica.
-    pub(crate) fn local_groups(&self) -> std::slice::Iter<'_, LocalGroup> {
+    pub fn local_groups(&self) -> std::slice::Iter<'_, LocalGroup> {
         self.groups.iter()
     }
 

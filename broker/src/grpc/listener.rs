@@ -12,17 +12,17 @@ use super::metrics::Metrics;
 use crate::connection::accept::{ServerSettings, accept};
 
 /// The parts of a node that serve gRPC clients.
-pub(crate) struct Server {
-    pub(crate) gateway: Arc<Gateway>,
-    pub(crate) metrics: Arc<Metrics>,
+pub struct Server {
+    pub gateway: Arc<Gateway>,
+    pub metrics: Arc<Metrics>,
     /// The limits and budgets, which gRPC clients share with Remoting clients.
-    pub(crate) settings: ServerSettings,
+    pub settings: ServerSettings,
 }
 
 impl Server {
     /// Serves the gRPC ports until `stop` becomes true, and then waits until all connections have
     /// ended.
-    pub(crate) async fn serve(
+    pub async fn serve(
         self,
         main: TcpListener,
         external: Option<TcpListener>,

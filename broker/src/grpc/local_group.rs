@@ -27,7 +27,7 @@ use crate::server::dispatch::Dispatch;
 const KEY_WAIT: Duration = Duration::from_secs(2);
 
 /// This node's replica of a Raft group, with its dispatcher.
-pub(crate) struct LocalGroup {
+pub struct LocalGroup {
     pub(super) dispatch: Arc<Dispatch>,
     handles: OnceLock<Handles>,
 }
@@ -42,7 +42,7 @@ impl LocalGroup {
         &self.replica().identity().broker_name
     }
 
-    pub(crate) fn replica(&self) -> &Arc<Replica> {
+    pub fn replica(&self) -> &Arc<Replica> {
         self.links().replica()
     }
 

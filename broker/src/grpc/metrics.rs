@@ -14,7 +14,7 @@ pub(super) const CANCELLED: &str = "CANCELLED";
 
 /// The counters of a node's gRPC port.
 #[derive(Debug)]
-pub(crate) struct Metrics {
+pub struct Metrics {
     /// The number of calls by method and outcome.
     calls: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
     pub(super) connections: AtomicUsize,
@@ -35,7 +35,7 @@ impl Metrics {
     }
 
     /// Adds the metrics of the gRPC port.
-    pub(crate) fn add(&self, metrics: &mut crate::metrics::Metrics) {
+    pub fn add(&self, metrics: &mut crate::metrics::Metrics) {
         let help = "Number of gRPC calls that clients have made to this node, by method (label call) and RocketMQ \
             status code (label code). The code CANCELLED means that the client left before the response.";
         let family = metrics.add("ledgermq_grpc_calls_total", help);

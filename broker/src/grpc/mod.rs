@@ -62,12 +62,12 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
-pub(crate) use self::gateway::Gateway;
-pub(crate) use self::listener::Server;
-pub(crate) use self::metrics::Metrics;
+pub use self::gateway::Gateway;
+pub use self::listener::Server;
+pub use self::metrics::Metrics;
 
 /// Lets other nodes reach the gateway, and starts its background tasks. They run until aborted.
-pub(crate) fn spawn_tasks(gateway: &Arc<Gateway>, tasks: &mut JoinSet<()>) {
+pub fn spawn_tasks(gateway: &Arc<Gateway>, tasks: &mut JoinSet<()>) {
     passed::serve_for(gateway);
     recall_copies::serve_for(gateway);
     for slot in 0..gateway.local_groups().len() {

@@ -56,11 +56,7 @@ fn parse(body: &[u8]) -> Result<Report, Refusal> {
 }
 
 /// Serves a report on the leader. `sender` is `None` for a report of the leader's own node.
-pub(crate) fn take(
-    replica: &Arc<Replica>,
-    report: &Report,
-    sender: Option<&Responder>,
-) -> Result<ReportAnswer, Refusal> {
+pub fn take(replica: &Arc<Replica>, report: &Report, sender: Option<&Responder>) -> Result<ReportAnswer, Refusal> {
     static UNLISTED: LogGate = LogGate::new();
     let role = replica.role();
     if !role.serves() || (sender.is_some() && replica.is_cut_off()) {

@@ -68,7 +68,7 @@ const JAVA_TRIES: u32 = 16;
 
 /// Time in ms after which a popped message becomes visible again once its gRPC consumer has left,
 /// as in RocketMQ's proxy.
-pub(crate) const GIVEN_BACK_MS: u64 = 1_000;
+pub const GIVEN_BACK_MS: u64 = 1_000;
 
 /// Length of the record prefix that contains the reconsume count, even with IPv6 hosts.
 const HEAD_BYTES: usize = 128;

@@ -142,7 +142,7 @@ fn is_pulled(replica: &Replica, key: &GroupQueue) -> bool {
 
 /// Moves expired, unacknowledged pops to the retry topic for groups that have switched back to
 /// pulling. Otherwise these messages would never be redelivered. Called periodically.
-pub(crate) async fn move_expired_to_retry_topic(replica: &Arc<Replica>) {
+pub async fn move_expired_to_retry_topic(replica: &Arc<Replica>) {
     if replica.tables().handed_out_count() == 0 {
         return;
     }

@@ -80,7 +80,7 @@ pub(super) async fn prepare(replica: &Arc<Replica>, query: &PopQuery) -> Result<
 
 /// Wakes the gRPC consumers that can get a message from a retry queue. Does nothing for any other
 /// queue.
-pub(crate) fn wake(replica: &Replica, key: &GroupQueue) {
+pub fn wake(replica: &Replica, key: &GroupQueue) {
     if !is_own_retry_queue(key) {
         return;
     }
@@ -102,7 +102,7 @@ pub(crate) fn wake(replica: &Replica, key: &GroupQueue) {
 
 /// Drops the indexes of the retry queues that have no popped messages any more. Called
 /// periodically.
-pub(crate) fn drop_unused_indexes(replica: &Replica) {
+pub fn drop_unused_indexes(replica: &Replica) {
     for key in replica.clients.retries.queues() {
         if !replica.serves() || held_count(replica, &key) == 0 {
             replica.clients.retries.remove(&key);

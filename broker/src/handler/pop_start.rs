@@ -17,7 +17,7 @@ use crate::stamp::Answer;
 use crate::tables::{GroupTopic, Topic};
 
 /// Whether a consumer group has an offset in each read queue of a topic.
-pub(crate) fn is_started(replica: &Replica, group: &str, topic: &Topic) -> bool {
+pub fn is_started(replica: &Replica, group: &str, topic: &Topic) -> bool {
     let count = topic.settings().read_queues;
     let stored = replica
         .tables()

@@ -414,7 +414,7 @@ fn remembered(replica: &Replica) -> Vec<DedupStatus> {
 }
 
 /// Returns the name of a role, as shown in status output.
-pub(crate) fn role_name(role: Role) -> &'static str {
+pub fn role_name(role: Role) -> &'static str {
     match role {
         Role::Leader { ready: true } => "leader",
         Role::Leader { ready: false } => "leader_not_ready",
@@ -424,7 +424,7 @@ pub(crate) fn role_name(role: Role) -> &'static str {
 }
 
 /// Returns the name of a standing, as shown in status output and metrics.
-pub(crate) fn standing_name(standing: Standing) -> &'static str {
+pub fn standing_name(standing: Standing) -> &'static str {
     match standing {
         Standing::Voter => "voter",
         Standing::Learner => "learner",

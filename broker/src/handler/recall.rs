@@ -19,7 +19,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::{RecallMessage, RecallMessageResponse};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-pub(crate) use self::copies::{Copies, Recalled};
+pub use self::copies::{Copies, Recalled};
 use super::answer::{no_barrier, refused};
 use super::parse::header;
 use crate::connection::responder::Responder;
@@ -29,7 +29,7 @@ use crate::stamp::{Refusal, too_late};
 
 /// The names of a topic's other Raft groups, each with what a recall has found there. `None` means
 /// that the group has not responded.
-pub(crate) type Elsewhere = Vec<(String, Option<Copies>)>;
+pub type Elsewhere = Vec<(String, Option<Copies>)>;
 
 /// Drops the copies of a message in the other Raft groups of its topic. The gRPC gateway provides
 /// this function, because only that higher layer reaches the Raft groups of other nodes.
@@ -89,7 +89,7 @@ fn checked(replica: &Replica, request: &RemotingCommand) -> Result<RecallHandle,
 
 /// Drops the copies of a message that a client has recalled in another Raft group. Fills in the
 /// empty response `answer`.
-pub(crate) async fn for_other_group(
+pub async fn for_other_group(
     replica: &Arc<Replica>,
     recalled: &Arc<Recalled>,
     answer: RemotingCommand,

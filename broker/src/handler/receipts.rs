@@ -28,7 +28,7 @@ use crate::stamp::{Answer, Refusal};
 use crate::tables::{GroupQueue, HandedOutMessage, Topic};
 
 /// Maximum number of receipts in one request.
-pub(crate) const RECEIPTS_MAX: usize = ACKS_PER_COMMAND_MAX;
+pub const RECEIPTS_MAX: usize = ACKS_PER_COMMAND_MAX;
 
 /// Maximum size of a request's body in bytes. An encoded receipt has at most 41 bytes.
 const BODY_BYTES_MAX: usize = 64 * RECEIPTS_MAX;
@@ -38,36 +38,36 @@ const TOPIC_FIELD: &str = "topic";
 
 /// The body of a request that acknowledges, renews or dead-letters popped messages.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Receipts {
+pub struct Receipts {
     #[prost(message, repeated, tag = "1")]
-    pub(crate) receipts: Vec<PopReceipt>,
+    pub receipts: Vec<PopReceipt>,
     /// The new invisible time in ms. Only LEDGER_RENEW_POPS uses it.
     #[prost(uint64, tag = "2")]
-    pub(crate) invisible_ms: u64,
+    pub invisible_ms: u64,
 }
 
 /// Identifies one delivery of a popped message, within a topic and a consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct PopReceipt {
+pub struct PopReceipt {
     #[prost(uint32, tag = "1")]
-    pub(crate) queue: u32,
+    pub queue: u32,
     /// Queue offset of the message.
     #[prost(uint64, tag = "2")]
-    pub(crate) offset: u64,
+    pub offset: u64,
     /// When the message was handed out, in ms since 1970.
     #[prost(uint64, tag = "3")]
-    pub(crate) popped_ms: u64,
+    pub popped_ms: u64,
     /// When the receipt expires, in ms since 1970. Without an expiry, the receipt is valid until
     /// the message is handed out again.
     #[prost(uint64, optional, tag = "4")]
-    pub(crate) expiry_ms: Option<u64>,
+    pub expiry_ms: Option<u64>,
 }
 
 /// The state of a receipt before the request took effect. A response has one such byte for each
 /// receipt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Validity {
+pub enum Validity {
     Valid = 0,
     /// The receipt's popped message was acknowledged earlier, or no longer exists.
     Settled = 1,
@@ -77,14 +77,14 @@ pub(crate) enum Validity {
 
 impl Validity {
     /// Decodes a receipt's validity from its byte in a response.
-    pub(crate) fn of_byte(byte: u8) -> Option<Self> {
+    pub fn of_byte(byte: u8) -> Option<Self> {
         [Self::Valid, Self::Settled, Self::Expired].into_iter().find(|validity| *validity as u8 == byte)
     }
 }
 
 impl Receipts {
     /// Builds a Remoting request with the request code `code` and these receipts as its body.
-    pub(crate) fn request(&self, code: i32, group: &str, topic: &str) -> RemotingCommand {
+    pub fn request(&self, code: i32, group: &str, topic: &str) -> RemotingCommand {
         let request = RemotingCommand::request(code, 0).with_ext(GROUP_FIELD, group).with_ext(TOPIC_FIELD, topic);
         request.with_body(self.encode_to_vec())
     }

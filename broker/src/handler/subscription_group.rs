@@ -175,7 +175,7 @@ fn page_len(groups: &[(Arc<str>, Arc<GroupSettings>)]) -> usize {
 }
 
 /// Converts a consumer group's settings from their JSON form.
-pub(crate) fn settings_of(config: &SubscriptionGroupConfig) -> GroupSettings {
+pub fn settings_of(config: &SubscriptionGroupConfig) -> GroupSettings {
     let policy = &config.group_retry_policy;
     let retry_policy = if *policy == GroupRetryPolicy::default() {
         String::new()

@@ -4,23 +4,23 @@ use crate::replica::handles::{Handles, Kind};
 
 /// The fields of a transaction id. The id is valid only for the topic of its message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TransactionId<'a> {
+pub struct TransactionId<'a> {
     /// Log position at which the half message was first stored.
-    pub(crate) physical_offset: i64,
+    pub physical_offset: i64,
     /// Offset of the half message in the half topic.
-    pub(crate) queue_offset: i64,
-    pub(crate) unique_key: &'a str,
+    pub queue_offset: i64,
+    pub unique_key: &'a str,
 }
 
 impl<'a> TransactionId<'a> {
     /// Signs the fields, and returns the transaction id that the producer gets.
-    pub(crate) fn seal(&self, handles: &Handles, topic: &str) -> String {
+    pub fn seal(&self, handles: &Handles, topic: &str) -> String {
         let Self { physical_offset, queue_offset, unique_key } = self;
         handles.seal(Kind::Transaction, &[topic], &format!("{physical_offset}:{queue_offset}:{unique_key}"))
     }
 
     /// Parses the payload of a transaction id whose MAC is verified.
-    pub(crate) fn parse(payload: &'a str) -> Option<Self> {
+    pub fn parse(payload: &'a str) -> Option<Self> {
         let (physical_offset, rest) = payload.split_once(':')?;
         let (queue_offset, unique_key) = rest.split_once(':')?;
         Some(Self {

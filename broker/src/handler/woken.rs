@@ -21,7 +21,7 @@ use crate::tables::GroupQueue;
 
 /// Receives notifications of applied log entries from `mailbox`, wakes the parked pulls and pops
 /// that they affect, and runs all woken requests. Runs until the task is aborted.
-pub(crate) async fn run_woken(replica: Arc<Replica>, mailbox: Arc<Mailbox>) {
+pub async fn run_woken(replica: Arc<Replica>, mailbox: Arc<Mailbox>) {
     let (pulls, pops) = (&replica.clients.pulls, &replica.clients.pops);
     let mut news = News::default();
     loop {

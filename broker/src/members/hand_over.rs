@@ -49,18 +49,18 @@ async fn hand_over(replica: &Replica, to: RaftId, why: &str) -> bool {
 
 /// If this replica leads, hands the leadership to the best-suited member. Returns whether this
 /// replica no longer leads.
-pub(crate) async fn hand_over_to_any(replica: &Replica, links: &MemberLinks, why: &str) -> bool {
+pub async fn hand_over_to_any(replica: &Replica, links: &MemberLinks, why: &str) -> bool {
     hand_over_to_other(replica, links, &[], why).await
 }
 
 /// Hands the leadership to the member `to`, if that member is able to lead.
-pub(crate) async fn hand_over_to(replica: &Replica, links: &MemberLinks, to: RaftId, why: &str) -> bool {
+pub async fn hand_over_to(replica: &Replica, links: &MemberLinks, to: RaftId, why: &str) -> bool {
     links.may_lead(to).await && hand_over(replica, to, why).await
 }
 
 /// If this replica leads, hands the leadership to the best-suited member that is not in `not_to`.
 /// Returns whether this replica no longer leads.
-pub(crate) async fn hand_over_to_other(replica: &Replica, links: &MemberLinks, not_to: &[RaftId], why: &str) -> bool {
+pub async fn hand_over_to_other(replica: &Replica, links: &MemberLinks, not_to: &[RaftId], why: &str) -> bool {
     if !matches!(replica.role().role, Role::Leader { .. }) {
         return true;
     }

@@ -43,7 +43,7 @@ static NO_TLS: LogGate = LogGate::new();
 
 /// Reason why a forwarded request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LinkError {
+pub enum LinkError {
     /// The request was not sent, so it is safe to send it elsewhere.
     NotSent,
     /// The response to the forwarded request was lost. The request may have been executed.
@@ -57,7 +57,7 @@ pub(crate) enum LinkError {
 type PendingAnswers = Arc<Mutex<HashMap<i32, oneshot::Sender<RemotingCommand>>>>;
 
 /// The connection to one member.
-pub(crate) struct Link {
+pub struct Link {
     address: String,
     dialer: Dialer,
     /// The open connection, if any. The lock is held while connecting, so that concurrent callers
@@ -75,18 +75,18 @@ struct OpenLink {
 }
 
 impl Link {
-    pub(crate) fn new(address: String, dialer: Dialer) -> Self {
+    pub fn new(address: String, dialer: Dialer) -> Self {
         Self { address, dialer, open: tokio::sync::Mutex::new(None), opaque: AtomicI32::new(0) }
     }
 
     /// Sends a request and waits for its response.
-    pub(crate) async fn ask(&self, request: RemotingCommand) -> Result<RemotingCommand, LinkError> {
+    pub async fn ask(&self, request: RemotingCommand) -> Result<RemotingCommand, LinkError> {
         let open = self.open(false).await.map_err(|_| LinkError::NotSent)?;
         self.ask_on(&open, request).await
     }
 
     /// Works like [`Self::ask`], but sends the request only over mutual TLS.
-    pub(crate) async fn ask_node(&self, request: RemotingCommand) -> Result<RemotingCommand, LinkError> {
+    pub async fn ask_node(&self, request: RemotingCommand) -> Result<RemotingCommand, LinkError> {
         let open = self.open(true).await?;
         if open.plain_since.is_some() {
             return Err(LinkError::NotNode);
@@ -106,7 +106,7 @@ impl Link {
     }
 
     /// Sends a one-way request.
-    pub(crate) async fn tell(&self, mut request: RemotingCommand) -> Result<(), LinkError> {
+    pub async fn tell(&self, mut request: RemotingCommand) -> Result<(), LinkError> {
         let open = self.open(false).await.map_err(|_| LinkError::NotSent)?;
         open.frames.send(open.encode(&mut request)?).await.map_err(|_| LinkError::NotSent)
     }

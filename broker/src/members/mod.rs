@@ -1,8 +1,8 @@
 //! Requests to the other members of a Raft group, sent to their client ports, and the leadership
 //! hand-over that depends on their responses.
 
-pub(crate) mod hand_over;
-pub(crate) mod link;
+pub mod hand_over;
+pub mod link;
 pub(crate) mod room;
 
 use std::collections::HashMap;
@@ -26,7 +26,7 @@ use crate::retention::{RoomReport, Verdict};
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for the leader's response to a forwarded request.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(10);
+pub const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// The connections of one replica to the other members of its group.
 pub struct MemberLinks {
@@ -59,7 +59,7 @@ impl MemberLinks {
 
     /// Returns the connection to a member's current address. At most one connection per member is
     /// kept.
-    pub(crate) fn link(&self, member: RaftId) -> Option<Arc<Link>> {
+    pub fn link(&self, member: RaftId) -> Option<Arc<Link>> {
         if self.replica.is_cut_off() {
             return None;
         }
@@ -83,7 +83,7 @@ impl MemberLinks {
 
     /// Asks a member whether a name server lists it. Returns `None` if the member would not accept
     /// the leadership, or runs an older release.
-    pub(crate) async fn is_listed(&self, member: RaftId) -> Option<bool> {
+    pub async fn is_listed(&self, member: RaftId) -> Option<bool> {
         self.offer_to_lead(member).await?.ext.get(field::LISTED)?.parse().ok()
     }
 
@@ -96,12 +96,7 @@ impl MemberLinks {
 
     /// Polls the disks of all `members` except this replica. Members that do not respond in time
     /// are omitted. `verdict` is that of the last poll, and `groups` counts this node's groups.
-    pub(crate) async fn rooms(
-        &self,
-        members: &[RaftId],
-        verdict: &Verdict,
-        groups: u64,
-    ) -> HashMap<RaftId, RoomReport> {
+    pub async fn rooms(&self, members: &[RaftId], verdict: &Verdict, groups: u64) -> HashMap<RaftId, RoomReport> {
         let ask = |member| self.ask_each(&[member], &room::question(verdict.calls(member)), QUESTION_TIMEOUT);
         let asked = members.iter().map(|member| (*member, ask(*member)));
         let mut reports = HashMap::new();
@@ -115,7 +110,7 @@ impl MemberLinks {
 
     /// Asks all `members` except this one for their gRPC addresses. The address of a member without
     /// a gRPC port is empty. Members that do not respond in time are omitted.
-    pub(crate) async fn grpc_addresses(&self, members: &[RaftId]) -> HashMap<RaftId, String> {
+    pub async fn grpc_addresses(&self, members: &[RaftId]) -> HashMap<RaftId, String> {
         let question = RemotingCommand::request(code::LEDGER_GRPC_ADDRESS, 0);
         let asked = members.iter().map(|member| (*member, self.ask_each(&[*member], &question, QUESTION_TIMEOUT)));
         let mut addresses = HashMap::new();

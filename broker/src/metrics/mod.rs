@@ -119,7 +119,7 @@ impl Metrics {
     }
 
     /// Adds the metric that tells a node before its birth from a working node.
-    pub(crate) fn add_birth(&mut self, waits: bool) {
+    pub fn add_birth(&mut self, waits: bool) {
         let help = "1 while this node waits for its cluster to be founded, or to join it, otherwise 0. /readyz says \
             for whom the node waits.";
         self.add_single("ledgermq_waits_for_birth", help, waits);

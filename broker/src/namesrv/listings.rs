@@ -13,7 +13,7 @@ use super::rivals::Rivals;
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// What a replica knows of its registration at each name server.
-pub(crate) struct Listings {
+pub struct Listings {
     /// The version of the group's topic table that each name server has, by address. `None` means
     /// that the last report to it failed.
     versions: watch::Sender<BTreeMap<String, Option<u64>>>,
@@ -26,7 +26,7 @@ pub(crate) struct Listings {
 impl Listings {
     /// Creates the record of which topic table version each name server has. Initially none has
     /// received any.
-    pub(crate) fn new(namesrvs: &[String]) -> Self {
+    pub fn new(namesrvs: &[String]) -> Self {
         let versions = namesrvs.iter().map(|namesrv| (namesrv.clone(), Some(0))).collect();
         Self { versions: watch::Sender::new(versions), closed: Mutex::default(), rivals: Rivals::default() }
     }
@@ -40,13 +40,13 @@ impl Listings {
     }
 
     /// Whether clients can find this replica: false if the last report to every name server failed.
-    pub(crate) fn is_listed(&self) -> bool {
+    pub fn is_listed(&self) -> bool {
         let all = self.versions.borrow();
         all.is_empty() || all.values().any(Option::is_some)
     }
 
     /// Records whether this node can connect to a name server, and has access there.
-    pub(crate) fn note_access(&self, namesrv: &str, has_access: bool) {
+    pub fn note_access(&self, namesrv: &str, has_access: bool) {
         let mut closed = self.closed.lock();
         if has_access {
             closed.remove(namesrv)
@@ -57,7 +57,7 @@ impl Listings {
 
     /// Whether this node has access to no name server. Another leader would help only then: a name
     /// server that refuses a leader's term or topics would refuse every leader.
-    pub(crate) fn is_shut_out(&self) -> bool {
+    pub fn is_shut_out(&self) -> bool {
         let count = self.versions.borrow().len();
         count > 0 && self.closed.lock().len() == count
     }

@@ -25,14 +25,14 @@ use super::link::Link;
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A client for route queries to all configured name servers.
-pub(crate) struct Routes {
+pub struct Routes {
     namesrvs: Vec<NameServer>,
     /// Index of the name server that responded last. It is tried first.
     last: AtomicUsize,
 }
 
 /// One name server, with a reusable connection.
-pub(crate) struct NameServer {
+pub struct NameServer {
     address: String,
     dialer: Dialer,
     /// The connection to the name server, if open. The lock allows one query at a time.
@@ -41,7 +41,7 @@ pub(crate) struct NameServer {
 
 /// The result of a route query.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Route {
+pub enum Route {
     /// The topic's route.
     Found(TopicRouteData),
     /// The topic does not exist.
@@ -54,18 +54,18 @@ pub(crate) enum Route {
 
 impl Routes {
     /// Creates a client for the name servers at these addresses.
-    pub(crate) fn new(addresses: Vec<String>, dialer: &Dialer) -> Self {
+    pub fn new(addresses: Vec<String>, dialer: &Dialer) -> Self {
         let namesrvs = addresses.into_iter().map(|address| NameServer::new(address, dialer.clone())).collect();
         Self { namesrvs, last: AtomicUsize::new(0) }
     }
 
     /// Returns the name servers, so that each can be queried separately.
-    pub(crate) fn namesrvs(&self) -> &[NameServer] {
+    pub fn namesrvs(&self) -> &[NameServer] {
         &self.namesrvs
     }
 
     /// Queries the name servers in turn for a topic's route, until one responds.
-    pub(crate) async fn of(&self, topic: &str) -> Route {
+    pub async fn of(&self, topic: &str) -> Route {
         if self.namesrvs.is_empty() {
             return Route::NoNameServer;
         }
@@ -84,7 +84,7 @@ impl Routes {
 
 impl NameServer {
     /// Creates the client. It connects at its first query.
-    pub(crate) fn new(address: String, dialer: Dialer) -> Self {
+    pub fn new(address: String, dialer: Dialer) -> Self {
         Self { address, dialer, link: Mutex::default() }
     }
 
@@ -95,14 +95,14 @@ impl NameServer {
 
     /// Queries this name server for all registered brokers. Returns `None` on a timeout or an
     /// error.
-    pub(crate) async fn cluster_info(&self) -> Option<ClusterInfo> {
+    pub async fn cluster_info(&self) -> Option<ClusterInfo> {
         let answer = self.ask_in_time(RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO, 0)).await?;
         ClusterInfo::from_json(&answer.body).ok().filter(|_| answer.code == ResponseCode::SUCCESS)
     }
 
     /// Queries this name server for a topic's route. Returns [`Route::Unknown`] on a timeout or an
     /// error.
-    pub(crate) async fn route_of(&self, topic: &str) -> Route {
+    pub async fn route_of(&self, topic: &str) -> Route {
         let header = RouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
         let request = RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC, 0).with_header(&header);
         let known = self.ask_in_time(request).await.and_then(|answer| match answer.code {

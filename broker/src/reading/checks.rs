@@ -10,7 +10,7 @@ use crate::stamp::Refusal;
 use crate::tables::Topic;
 
 /// Looks up a topic in this replica's applied state, or fails with TOPIC_NOT_EXIST.
-pub(crate) fn topic_named(replica: &Replica, name: &str) -> Result<Arc<Topic>, Refusal> {
+pub fn topic_named(replica: &Replica, name: &str) -> Result<Arc<Topic>, Refusal> {
     let not_there = || Refusal::new(ResponseCode::TOPIC_NOT_EXIST, format!("topic {name} does not exist"));
     replica.tables().topic(name).ok_or_else(not_there)
 }

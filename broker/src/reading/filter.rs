@@ -91,7 +91,7 @@ pub(crate) fn of_expression(
 
 /// Whether a record's tag is one of the tags in `expression`, compared as text. A record that
 /// cannot be decoded matches, so that it is not skipped.
-pub(crate) fn has_tag_of(expression: &str, record: &[u8]) -> bool {
+pub fn has_tag_of(expression: &str, record: &[u8]) -> bool {
     let Ok(record) = RecordRef::decode(record) else { return true };
     properties::get(record.properties(), name::TAGS).is_some_and(|own| tags::tags(expression).any(|tag| tag == own))
 }

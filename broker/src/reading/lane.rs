@@ -35,7 +35,7 @@ pub(crate) async fn pop_turn() -> SemaphorePermit<'static> {
 
 /// A class of disk reads. A read waits only for other reads of its class.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Lane {
+pub enum Lane {
     /// Disk reads for pulls and pops of old messages.
     Backlog,
     /// Disk reads for lookups that may need old parts of the log.
@@ -69,7 +69,7 @@ impl Lane {
 
     /// Takes all free permits, to simulate reads on a hanging disk.
     #[cfg(test)]
-    pub(crate) fn block(self) -> Vec<SemaphorePermit<'static>> {
+    pub fn block(self) -> Vec<SemaphorePermit<'static>> {
         std::iter::from_fn(|| TURNS[self as usize].try_acquire().ok()).collect()
     }
 }

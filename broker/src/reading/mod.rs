@@ -1,9 +1,9 @@
 //! Reads messages for the handlers: checks, filters, queues, and the limits on concurrent disk
 //! reads.
 
-pub(crate) mod checks;
-pub(crate) mod filter;
-pub(crate) mod lane;
+pub mod checks;
+pub mod filter;
+pub mod lane;
 pub(crate) mod queue;
 mod repair;
 

@@ -22,12 +22,12 @@ pub struct AppliedState {
     /// Applied state of all broker groups on this node.
     pub neighbours: Neighbours,
     /// The applied Raft index, updated after every batch of applied entries.
-    pub(crate) index: watch::Receiver<u64>,
+    pub index: watch::Receiver<u64>,
 }
 
 impl AppliedState {
     /// Waits until this replica has applied `index`, or until `CALL_TIMEOUT` has passed.
-    pub(crate) async fn reach(&self, index: u64) {
+    pub async fn reach(&self, index: u64) {
         self.wait_applied(index, CALL_TIMEOUT).await;
     }
 

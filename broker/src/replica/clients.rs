@@ -33,13 +33,13 @@ pub struct Clients {
     pub producers: ProducerGroups,
     /// The gRPC clients that nodes have reported. The tables of consumers and producers list these
     /// clients too.
-    pub(crate) grpc: GrpcClients,
+    pub grpc: GrpcClients,
     /// The connections to which request-reply messaging delivers replies.
     pub requesters: Requesters,
     /// The recalls that their producers must repeat.
     pub(crate) unfinished_recalls: UnfinishedRecalls,
     /// When each consumer group was last used on this replica.
-    pub(crate) last_uses: LastUses,
+    pub last_uses: LastUses,
     /// When the stored filters of consumer groups were last in use.
     pub(crate) filter_uses: FilterUses,
     /// The connections that this replica has notified of pending offset resets.
@@ -49,15 +49,15 @@ pub struct Clients {
     /// Long-polling pops that are waiting for messages.
     pub pops: Arc<ParkedRequests<ParkedPop>>,
     /// Locks that let one pop at a time select messages, per consumer group and queue.
-    pub(crate) turns: QueueTurns,
+    pub turns: QueueTurns,
     /// Popped messages that could not be moved to the dead-letter or retry topic.
-    pub(crate) stuck: StuckMessages,
+    pub stuck: StuckMessages,
     /// The first topics of the popped messages in retry queues.
     pub(crate) retries: RetryIndexes,
     /// The namespaces whose clients use each topic.
     pub(crate) namespaces: Namespaces,
     /// The sends that did something else than their producers expect.
-    pub(crate) surprises: Surprises,
+    pub surprises: Surprises,
     /// The consumer groups that receive a FIFO topic without being ordered.
     pub(crate) unordered: UnorderedGroups,
     /// Consumer groups that are being created because a heartbeat or pull named them.
@@ -65,7 +65,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn new(pulls: Arc<ParkedRequests<ParkedPull>>, pops: Arc<ParkedRequests<ParkedPop>>) -> Self {
+    pub fn new(pulls: Arc<ParkedRequests<ParkedPull>>, pops: Arc<ParkedRequests<ParkedPop>>) -> Self {
         Self {
             consumers: ConsumerGroups::default(),
             producers: ProducerGroups::default(),
@@ -100,7 +100,7 @@ impl Clients {
 
     /// Forgets the gRPC clients that no node reports any more. `led_term` is `None` unless this
     /// replica leads.
-    pub(crate) fn expire_grpc(&self, led_term: Option<u64>, now: Instant) {
+    pub fn expire_grpc(&self, led_term: Option<u64>, now: Instant) {
         for connection in self.grpc.expire(led_term, now) {
             self.drop_connection(&connection);
         }
@@ -108,7 +108,7 @@ impl Clients {
 
     /// Returns the groups with a parked pull or pop. Such a consumer may never have sent a
     /// heartbeat.
-    pub(crate) fn polling_groups(&self) -> HashSet<String> {
+    pub fn polling_groups(&self) -> HashSet<String> {
         let mut groups = HashSet::new();
         let mut add = |group: &str| {
             if !groups.contains(group) {

@@ -97,7 +97,7 @@ pub(crate) async fn settle(replica: &Replica, group: &str) -> Result<(), Outcome
 
 impl Replica {
     /// Buffers a one-way offset commit. A replica that is not the leader drops it.
-    pub(crate) fn buffer_offset(&self, group: &Arc<str>, topic: &TopicKey, queue: u32, offset: u64) {
+    pub fn buffer_offset(&self, group: &Arc<str>, topic: &TopicKey, queue: u32, offset: u64) {
         if !self.serves() {
             return;
         }
@@ -112,7 +112,7 @@ impl Replica {
 
     /// Proposes the buffered one-way commits that are due. Drops all of them if this replica is no
     /// longer the leader.
-    pub(crate) fn flush_due_offsets(&self) {
+    pub fn flush_due_offsets(&self) {
         let mut offsets = self.log.offsets.lock();
         if !matches!(self.role().role, Role::Leader { .. }) {
             offsets.clear();
@@ -126,7 +126,7 @@ impl Replica {
 
     /// Proposes all buffered one-way commits and waits for their outcomes. Called before a planned
     /// hand-over or shutdown.
-    pub(crate) async fn flush_all_offsets(&self) {
+    pub async fn flush_all_offsets(&self) {
         let proposed: Vec<_> = {
             let mut offsets = self.log.offsets.lock();
             offsets.take_all().into_iter().map(|command| propose(self, command)).collect()

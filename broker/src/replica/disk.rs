@@ -15,29 +15,29 @@ use crate::retention::{DiskWish, Retention, RoomReport};
 /// The free space on the members' disks, as one replica knows it.
 pub struct Disk {
     /// Free space on the node's disk.
-    pub(crate) room: Arc<Room>,
+    pub room: Arc<Room>,
     /// Whether sends are rejected because this disk is full and no other member has free space.
-    pub(crate) refuses_sends: AtomicBool,
+    pub refuses_sends: AtomicBool,
     /// Whether a majority of members has free disk space. Tracked while this replica is the leader.
-    pub(crate) majority_room: MajorityRoom,
+    pub majority_room: MajorityRoom,
     /// What the plan for this node's disk asks of this group.
-    pub(crate) wish: Mutex<DiskWish>,
+    pub wish: Mutex<DiskWish>,
     /// When this group's leader last called for room.
-    pub(crate) called_at: Mutex<Option<Instant>>,
+    pub called_at: Mutex<Option<Instant>>,
     /// Whether the leader's latest poll carried a call for room.
-    pub(crate) is_calling: AtomicBool,
+    pub is_calling: AtomicBool,
     /// Whether the replica may come from a backup whose pause of retention is not in the log yet. A
     /// full disk refuses that entry, so no segment may count as expired meanwhile.
-    pub(crate) awaits_pause: AtomicBool,
+    pub awaits_pause: AtomicBool,
     /// What this replica, as leader, has deleted for lack of space.
-    pub(crate) early_deletions: EarlyDeletions,
+    pub early_deletions: EarlyDeletions,
     /// This replica's broker name and Raft id, for the error text when a send is rejected for lack
     /// of disk space.
     identity: Arc<Identity>,
 }
 
 impl Disk {
-    pub(crate) fn new(room: Arc<Room>, identity: Arc<Identity>) -> Self {
+    pub fn new(room: Arc<Room>, identity: Arc<Identity>) -> Self {
         Self {
             room,
             refuses_sends: AtomicBool::new(false),
@@ -53,7 +53,7 @@ impl Disk {
 
     /// Returns the reason to reject sends for lack of disk space, if any. Either this disk is full
     /// and no other member has space, or a majority is full.
-    pub(crate) fn refusal(&self) -> Option<String> {
+    pub fn refusal(&self) -> Option<String> {
         let refuses = self.refuses_sends.load(Ordering::Relaxed);
         refuses.then(|| self.full_disk()).or_else(|| self.majority_room.refusal())
     }
@@ -64,7 +64,7 @@ impl Disk {
     }
 
     /// Answers the leader's poll. `retention` has this replica's settings.
-    pub(crate) fn report(&self, calls_for_room: bool, retention: Retention) -> RoomReport {
+    pub fn report(&self, calls_for_room: bool, retention: Retention) -> RoomReport {
         if calls_for_room {
             *self.called_at.lock() = Some(Instant::now());
         }

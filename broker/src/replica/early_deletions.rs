@@ -9,25 +9,25 @@ const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 
 /// The early deletions of one replica since its start.
 #[derive(Debug, Default)]
-pub(crate) struct EarlyDeletions(Mutex<Totals>);
+pub struct EarlyDeletions(Mutex<Totals>);
 
 /// Sums over all early deletions.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Totals {
-    pub(crate) bytes: u64,
-    pub(crate) unconsumed_messages: u64,
+pub struct Totals {
+    pub bytes: u64,
+    pub unconsumed_messages: u64,
     last_at: Option<Instant>,
 }
 
 impl EarlyDeletions {
-    pub(crate) fn add(&self, now: Instant, bytes: u64, unconsumed_messages: u64) {
+    pub fn add(&self, now: Instant, bytes: u64, unconsumed_messages: u64) {
         let mut totals = self.0.lock();
         totals.bytes += bytes;
         totals.unconsumed_messages += unconsumed_messages;
         totals.last_at = Some(now);
     }
 
-    pub(crate) fn totals(&self) -> Totals {
+    pub fn totals(&self) -> Totals {
         *self.0.lock()
     }
 

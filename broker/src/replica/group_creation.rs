@@ -43,7 +43,7 @@ impl Replica {
 
     /// On the leader, creates a missing subscription group and its retry topic in the background. A
     /// follower does nothing: the client's next heartbeat to the leader creates them.
-    pub(crate) fn ensure_group(self: &Arc<Self>, group: &str) {
+    pub fn ensure_group(self: &Arc<Self>, group: &str) {
         let retry_topic = names::retry_topic(group);
         let settings = self.tables().group(group);
         let has_topic = self.tables().topic(&retry_topic).is_some();

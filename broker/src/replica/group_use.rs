@@ -23,7 +23,7 @@ impl Replica {
     ///
     /// # Errors
     /// Returns the outcome of the first batch that fails.
-    pub(crate) async fn call_for_groups(
+    pub async fn call_for_groups(
         &self,
         groups: &[String],
         command: impl Fn(Vec<String>) -> Command,

@@ -24,7 +24,7 @@ const HANDLE_LEN_MAX: usize = 1_024;
 /// The variants' numbers are part of a handle's MAC, so changing a number would invalidate the
 /// handles that clients hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Receipt = 1,
     Transaction = 2,
     Recall = 3,
@@ -32,7 +32,7 @@ pub(crate) enum Kind {
 
 /// Returns the name of the Raft group that a handle claims to come from. Only that group can check
 /// the claim.
-pub(crate) fn claimed_group(handle: &str) -> Option<&str> {
+pub fn claimed_group(handle: &str) -> Option<&str> {
     parts(handle).map(|(group, ..)| group)
 }
 
@@ -47,27 +47,27 @@ fn parts(handle: &str) -> Option<(&str, &str, u128)> {
 }
 
 /// Signs and verifies the receipt handles, transaction ids and recall handles of one Raft group.
-pub(crate) struct Handles {
+pub struct Handles {
     group: String,
     key: hmac::Key,
 }
 
 impl Handles {
-    pub(crate) fn new(group: &str, key: &[u8]) -> Self {
+    pub fn new(group: &str, key: &[u8]) -> Self {
         Self { group: group.to_owned(), key: hmac::Key::new(hmac::HMAC_SHA256, key) }
     }
 
     /// Returns a signed handle that contains `payload` in plain text. The payload must be shorter
     /// than 800 bytes. `context` is signed but not included, so [`Self::payload`] must get the same
     /// context.
-    pub(crate) fn seal(&self, kind: Kind, context: &[&str], payload: &str) -> String {
+    pub fn seal(&self, kind: Kind, context: &[&str], payload: &str) -> String {
         let mac = self.mac(kind, context, payload);
         format!("{}{SEPARATOR}{payload}{SEPARATOR}{mac:0MAC_DIGITS$x}", self.group)
     }
 
     /// Returns the payload of a handle, if this Raft group has made the handle for this kind and
     /// context.
-    pub(crate) fn payload<'a>(&self, kind: Kind, context: &[&str], handle: &'a str) -> Option<&'a str> {
+    pub fn payload<'a>(&self, kind: Kind, context: &[&str], handle: &'a str) -> Option<&'a str> {
         let (group, payload, mac) = parts(handle)?;
         // The MACs are compared as integers, so the comparison's duration does not reveal how many
         // digits match.
@@ -88,7 +88,7 @@ impl Handles {
 impl Replica {
     /// Returns the Raft group's signer of receipt handles, transaction ids and recall handles, once
     /// this replica has the signing key.
-    pub(crate) fn handles(&self) -> Option<Handles> {
+    pub fn handles(&self) -> Option<Handles> {
         self.tables().grpc().map(|grpc| Handles::new(&self.identity.broker_name, &grpc.key))
     }
 }

@@ -36,10 +36,10 @@ pub struct Log {
     pub(crate) gate: Gate,
     /// Tracks a lower bound for the time that the leader assigns to new log entries, even after its
     /// clock was set back.
-    pub(crate) stamped: Mutex<StampedTime>,
+    pub stamped: Mutex<StampedTime>,
     /// Buffered one-way offset commits. The lock is held while they are taken out and proposed, so
     /// that commits for the same queue enter the log in arrival order.
-    pub(crate) offsets: Mutex<OffsetBuffer>,
+    pub offsets: Mutex<OffsetBuffer>,
     /// Offset commits that are proposed and not yet applied.
     pub(crate) commits: CommitsInFlight,
     /// Acknowledgements of popped messages that are waiting to be proposed.
@@ -55,7 +55,7 @@ pub struct Log {
 }
 
 impl Log {
-    pub(crate) fn new(handle: GroupHandle<BrokerStamper<Ticket>>, tables: Arc<Tables>) -> Self {
+    pub fn new(handle: GroupHandle<BrokerStamper<Ticket>>, tables: Arc<Tables>) -> Self {
         Self {
             clock: handle.clock(),
             handle,
@@ -91,7 +91,7 @@ impl Log {
     }
 
     /// Proposes a command and returns a receiver for its outcome.
-    pub(crate) fn propose(&self, mut command: Command) -> oneshot::Receiver<Outcome<Answer>> {
+    pub fn propose(&self, mut command: Command) -> oneshot::Receiver<Outcome<Answer>> {
         // Add the current time to commands that depend on an expired queue lock or invisible time.
         // The leader never gives the log entry a timestamp before that time, so what the handler
         // saw as expired is still expired when the entry is applied.
@@ -123,7 +123,7 @@ impl Log {
     }
 
     /// Like [`Self::call`], for any kind of log item.
-    pub(crate) async fn call_item(&self, item: Item) -> Outcome<Answer> {
+    pub async fn call_item(&self, item: Item) -> Outcome<Answer> {
         outcome(self.propose_item(item)).await
     }
 
@@ -143,13 +143,13 @@ impl Log {
     /// Returns the Raft group's time in ms since 1970, which does not change when only this
     /// machine's clock is set. The leader timestamps log entries with the same clock, so handlers
     /// and the log agree on what is due.
-    pub(crate) fn time_ms(&self) -> u64 {
+    pub fn time_ms(&self) -> u64 {
         self.clock.now_ms()
     }
 
     /// Returns the approximate time that the next log entry will get, in ms since 1970. It is never
     /// earlier than that of a previous entry.
-    pub(crate) fn clock_ms(&self) -> u64 {
+    pub fn clock_ms(&self) -> u64 {
         self.time_ms().max(self.stamped_ms())
     }
 

@@ -10,14 +10,14 @@ use crate::retention::Verdict;
 /// The result of the leader's last poll of the members' free disk space. On a follower it never
 /// shows a shortage.
 #[derive(Debug, Default)]
-pub(crate) struct MajorityRoom {
+pub struct MajorityRoom {
     verdict: Mutex<Verdict>,
     /// Whether the verdict has a refusal. Every send reads this, so it needs no lock.
     refuses: AtomicBool,
 }
 
 impl MajorityRoom {
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> Verdict {
         self.verdict.lock().clone()
     }
 
@@ -26,7 +26,7 @@ impl MajorityRoom {
         self.refuses.load(Ordering::Relaxed).then(|| self.verdict.lock().refusal.clone()).flatten()
     }
 
-    pub(crate) fn note(&self, verdict: Verdict) {
+    pub fn note(&self, verdict: Verdict) {
         let refuses = verdict.refusal.is_some();
         *self.verdict.lock() = verdict;
         if self.refuses.swap(refuses, Ordering::Relaxed) != refuses {

@@ -39,7 +39,7 @@ impl Replica {
     }
 
     /// Returns the commands that bring the stored filters up to date. Only the leader calls this.
-    pub(crate) fn changed_member_filters(&self, now: Instant) -> Vec<SetMemberFilters> {
+    pub fn changed_member_filters(&self, now: Instant) -> Vec<SetMemberFilters> {
         let tables = self.tables();
         let mut all: BTreeMap<_, _> =
             tables.all_member_filters().into_iter().map(|(key, set)| (key, Some(set))).collect();

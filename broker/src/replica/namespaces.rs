@@ -21,7 +21,7 @@ use crate::log_gate::LogGate;
 use crate::stamp::Refusal;
 
 /// The header field in which a Remoting request names its namespace.
-pub(crate) const NAMESPACE_FIELD: &str = "ns";
+pub const NAMESPACE_FIELD: &str = "ns";
 
 /// The topic attribute that names the owning namespace.
 pub(crate) const OWNER: &str = "namespace";
@@ -41,7 +41,7 @@ const CREATION_LOOKS: u32 = 20;
 const CREATION_PAUSE: Duration = Duration::from_millis(50);
 
 /// Number of leading bytes by which namespaces are told apart.
-pub(crate) const NAMESPACE_LEN_MAX: usize = 255;
+pub const NAMESPACE_LEN_MAX: usize = 255;
 
 /// The namespaces that have recently used each topic on this replica.
 #[derive(Debug, Default)]

@@ -22,7 +22,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The disk space as last measured.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub struct Room {
     dir: PathBuf,
     keep_bytes: u64,
     total_bytes: AtomicU64,
@@ -35,7 +35,7 @@ pub(crate) struct Room {
 impl Room {
     /// Creates a watcher for groups with these segment sizes. `keep_bytes` is `disk_keep_bytes`; 0
     /// selects the default reserve.
-    pub(crate) fn new(
+    pub fn new(
         dir: &Path,
         keep_bytes: u64,
         segment_sizes: impl Iterator<Item = u64>,
@@ -55,7 +55,7 @@ impl Room {
     }
 
     /// Measures the free space periodically. Runs until the task is aborted.
-    pub(crate) async fn watch(self: Arc<Self>) {
+    pub async fn watch(self: Arc<Self>) {
         let mut looks = tokio::time::interval(LOOK_INTERVAL);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -76,7 +76,7 @@ impl Room {
 
     /// Returns the bytes that are really free now. A simulated full disk does not count, because it
     /// must not make retention delete real messages.
-    pub(crate) fn measure(&self) -> u64 {
+    pub fn measure(&self) -> u64 {
         statvfs(&self.dir).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
@@ -95,27 +95,27 @@ impl Room {
     }
 
     /// Returns the disk's [`missing_bytes`] as last measured. A simulated full disk does not count.
-    pub(crate) fn missing_bytes(&self) -> u64 {
+    pub fn missing_bytes(&self) -> u64 {
         self.missing_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether the free space is below the reserve.
-    pub(crate) fn is_low(&self) -> bool {
+    pub fn is_low(&self) -> bool {
         self.low.load(Ordering::Relaxed)
     }
 
     /// Returns the reserve in bytes.
-    pub(crate) fn keep_bytes(&self) -> u64 {
+    pub fn keep_bytes(&self) -> u64 {
         self.keep_bytes
     }
 
     /// Returns the size of the disk in bytes; 0 if it is not known yet.
-    pub(crate) fn total_bytes(&self) -> u64 {
+    pub fn total_bytes(&self) -> u64 {
         self.total_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the free bytes as last measured.
-    pub(crate) fn free_bytes(&self) -> u64 {
+    pub fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
 }

@@ -49,14 +49,14 @@ impl Surprise {
 
 /// The surprising sends that this replica has served as leader.
 #[derive(Debug, Default)]
-pub(crate) struct Surprises {
-    pub(crate) missing_delay_levels: Sends,
-    pub(crate) lmq: Sends,
+pub struct Surprises {
+    pub missing_delay_levels: Sends,
+    pub lmq: Sends,
 }
 
 /// The sends with one kind of surprise.
 #[derive(Debug, Default)]
-pub(crate) struct Sends {
+pub struct Sends {
     count: AtomicU64,
     topics: Mutex<BTreeMap<String, LastSend>>,
 }
@@ -70,7 +70,7 @@ struct LastSend {
 
 impl Sends {
     /// Returns the number of messages since the node started.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 

@@ -12,7 +12,7 @@ const CHANGE_LOCKS: u64 = 1_024;
 /// Locks that serialise changes to a topic's settings. Each change writes all settings, so without
 /// a lock the later of two concurrent changes would undo the earlier. Several topics may share a
 /// lock.
-pub(crate) struct TopicLocks(Vec<Mutex<()>>);
+pub struct TopicLocks(Vec<Mutex<()>>);
 
 impl Default for TopicLocks {
     fn default() -> Self {
@@ -22,7 +22,7 @@ impl Default for TopicLocks {
 
 impl TopicLocks {
     /// Locks the settings of these topics until the returned guards are dropped.
-    pub(crate) async fn lock(&self, topics: &[&str]) -> Vec<MutexGuard<'_, ()>> {
+    pub async fn lock(&self, topics: &[&str]) -> Vec<MutexGuard<'_, ()>> {
         // Take each lock once and in sorted order, to prevent deadlocks.
         let locks: BTreeSet<usize> = topics.iter().map(|topic| lock_of(topic)).collect();
         let mut held = Vec::with_capacity(locks.len());

@@ -14,7 +14,7 @@ pub enum DeletionReason {
 }
 
 impl DeletionReason {
-    pub(crate) fn text(self) -> &'static str {
+    pub fn text(self) -> &'static str {
         match self {
             DeletionReason::Bytes => "the log is longer than retention_bytes",
             DeletionReason::Age => "they are older than retention_ms",

@@ -14,10 +14,10 @@ pub struct Retention {
 
 impl Retention {
     /// The settings that delete nothing.
-    pub(crate) const OFF: Retention = Retention { ms: 0, bytes: 0, forced: false };
+    pub const OFF: Retention = Retention { ms: 0, bytes: 0, forced: false };
 
     /// Returns the settings that delete only what both `self` and `other` allow.
-    pub(crate) fn relaxed_to(self, other: Retention) -> Retention {
+    pub fn relaxed_to(self, other: Retention) -> Retention {
         let limit = |a: u64, b: u64| if a == 0 || b == 0 { 0 } else { a.max(b) };
         let forced = self.forced && other.forced;
         Retention { ms: limit(self.ms, other.ms), bytes: limit(self.bytes, other.bytes), forced }

@@ -42,12 +42,12 @@ impl Dispatch {
     }
 
     /// Returns the forwarder of this dispatcher's replica.
-    pub(crate) fn forwarder(&self) -> &Arc<Forwarder> {
+    pub fn forwarder(&self) -> &Arc<Forwarder> {
         &self.local.forwarder
     }
 
     /// Handles a request whose responder already knows the caller.
-    pub(crate) fn handle_identified(&self, request: RemotingCommand, responder: Responder) {
+    pub fn handle_identified(&self, request: RemotingCommand, responder: Responder) {
         let row = requests::row(request.code);
         match self.admit(row, &request, &responder) {
             Ok(()) => self.route(row, request, responder),

@@ -74,9 +74,9 @@ pub struct Forwarder {
     /// When a client last sent a leader-only request here, in ms since the replica started. 0 means
     /// never.
     asked_ms: AtomicU64,
-    pub(crate) gateway: OnceLock<GatewayHandler>,
+    pub gateway: OnceLock<GatewayHandler>,
     /// Passes a recall on to the other Raft groups. The gateway sets it as the node starts.
-    pub(crate) other_groups: OnceLock<OtherGroups>,
+    pub other_groups: OnceLock<OtherGroups>,
 }
 
 /// The result of waiting for a leader.

@@ -30,7 +30,7 @@ pub(super) fn over_budget(remark: String) -> Refusal {
 
 /// Checks that a new subscription group and its retry topic fit within the limits, given the
 /// current counts.
-pub(crate) fn check_room_for_group(group: &str, groups: usize, group_topics: usize) -> Result<(), Refusal> {
+pub fn check_room_for_group(group: &str, groups: usize, group_topics: usize) -> Result<(), Refusal> {
     if groups >= SUBSCRIPTION_GROUPS_MAX {
         return Err(over_budget(format!(
             "consumer group {group} is not created: this broker name has {SUBSCRIPTION_GROUPS_MAX} groups, the limit; \

@@ -29,7 +29,7 @@ pub use stamper::{BrokerStamper, LOCKS_MAX, OFFSETS_MAX, RECORDS_PER_ITEM_MAX};
 
 pub use timers::{Purpose, TimerItem, TimerMove};
 
-pub(crate) use budget::check_room_for_group;
-pub(crate) use stamped_time::StampedTime;
-pub(crate) use stamper::{check_level, incarnation_of};
-pub(crate) use timers::{already_ended, too_late};
+pub use budget::check_room_for_group;
+pub use stamped_time::StampedTime;
+pub use stamper::{check_level, incarnation_of};
+pub use timers::{already_ended, too_late};

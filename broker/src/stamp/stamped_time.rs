@@ -5,7 +5,7 @@
 /// corrected, this time advances at half speed until the clock catches up. If this time stopped
 /// instead, no lock or invisible time would expire during that period.
 #[derive(Debug, Default)]
-pub(crate) struct StampedTime {
+pub struct StampedTime {
     /// While the clock is behind the log's last timestamp: that timestamp in ms since 1970, and the
     /// monotonic time in ms at which it was seen.
     behind: Option<(u64, u64)>,
@@ -15,7 +15,7 @@ impl StampedTime {
     /// Returns a lower bound for the timestamps of new log entries, ms since 1970. `clock_ms` is
     /// the time of the Raft group's clock, `last_ms` the last applied timestamp, and `mono_ms` a
     /// monotonic time.
-    pub(crate) fn read(&mut self, clock_ms: u64, last_ms: u64, mono_ms: u64) -> u64 {
+    pub fn read(&mut self, clock_ms: u64, last_ms: u64, mono_ms: u64) -> u64 {
         let gone_on = |(from_ms, seen_ms): (u64, u64)| from_ms.saturating_add(mono_ms.saturating_sub(seen_ms) / 2);
         let mut now_ms = self.behind.map_or(0, gone_on);
         if last_ms > now_ms {

@@ -180,7 +180,7 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
 
 /// Refuses a request that needs a higher data format level than the Raft group has reached. Clients
 /// do not retry on the refusal's response code.
-pub(crate) fn check_level(tables: &Tables, needed: u32) -> Result<(), Refusal> {
+pub fn check_level(tables: &Tables, needed: u32) -> Result<(), Refusal> {
     let level = tables.level();
     if needed <= level || plant::on(Bug::LevelIgnored) {
         return Ok(());
@@ -194,7 +194,7 @@ pub(crate) fn check_level(tables: &Tables, needed: u32) -> Result<(), Refusal> {
 
 /// Returns the number that distinguishes a topic created by entry `index` from earlier topics of
 /// the same name.
-pub(crate) fn incarnation_of(index: u64) -> u64 {
+pub fn incarnation_of(index: u64) -> u64 {
     if plant::on(Bug::IncarnationIgnored) { 1 } else { index }
 }
 

@@ -275,12 +275,12 @@ pub(super) fn admit_timers(
 }
 
 /// Returns the refusal for a recall of a message that is no longer pending.
-pub(crate) fn too_late() -> Refusal {
+pub fn too_late() -> Refusal {
     Refusal::new(ResponseCode::ILLEGAL_OPERATION, "recall failed: the message is delivered or recalled already")
 }
 
 /// Returns the refusal for a decision on a half message that is no longer pending.
-pub(crate) fn already_ended() -> Refusal {
+pub fn already_ended() -> Refusal {
     let remark = "find prepared transaction message failed: it is committed or rolled back already, or was never here";
     Refusal::new(ResponseCode::SYSTEM_ERROR, remark)
 }

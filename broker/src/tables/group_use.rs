@@ -47,13 +47,13 @@ impl Tables {
     }
 
     /// Returns the consumer groups that are not marked as unused, sorted by name.
-    pub(crate) fn unmarked_groups(&self) -> Vec<Arc<str>> {
+    pub fn unmarked_groups(&self) -> Vec<Arc<str>> {
         self.marks.read().unmarked.iter().cloned().collect()
     }
 
     /// Whether a consumer group may be deleted as unused: it has been unused since `cutoff_ms` or
     /// earlier, and has no custom settings or pending messages.
-    pub(crate) fn is_prunable(&self, group: &str, cutoff_ms: u64) -> bool {
+    pub fn is_prunable(&self, group: &str, cutoff_ms: u64) -> bool {
         self.unused_since_ms(group).is_some_and(|since_ms| since_ms <= cutoff_ms)
             && !names::is_system_group(group)
             && !self.has_own_settings(group)

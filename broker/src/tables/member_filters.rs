@@ -6,7 +6,7 @@ use super::{GroupTopic, Tables, TopicKey};
 use crate::command::SetMemberFilters;
 
 impl GroupTopic {
-    pub(crate) fn of_filters(set: &SetMemberFilters) -> Self {
+    pub fn of_filters(set: &SetMemberFilters) -> Self {
         let topic = TopicKey { name: set.topic.as_str().into(), incarnation: set.incarnation };
         GroupTopic { group: set.group.as_str().into(), topic }
     }
@@ -14,7 +14,7 @@ impl GroupTopic {
 
 impl Tables {
     /// Returns the stored filters of a consumer group's members for a topic.
-    pub(crate) fn member_filters(&self, group: &str, topic: &TopicKey) -> Option<Arc<SetMemberFilters>> {
+    pub fn member_filters(&self, group: &str, topic: &TopicKey) -> Option<Arc<SetMemberFilters>> {
         let all = self.member_filters.read();
         // Every pop calls this function, and nearly always the table is empty.
         if all.is_empty() {
@@ -24,12 +24,12 @@ impl Tables {
     }
 
     /// Returns the stored filters of all consumer groups, sorted by group and topic.
-    pub(crate) fn all_member_filters(&self) -> Vec<(GroupTopic, Arc<SetMemberFilters>)> {
+    pub fn all_member_filters(&self) -> Vec<(GroupTopic, Arc<SetMemberFilters>)> {
         self.member_filters.read().iter().map(|(key, set)| (key.clone(), Arc::clone(set))).collect()
     }
 
     /// Whether `set` would add a pair of consumer group and topic beyond the first `max`.
-    pub(crate) fn lacks_room_for_filters(&self, set: &SetMemberFilters, max: usize) -> bool {
+    pub fn lacks_room_for_filters(&self, set: &SetMemberFilters, max: usize) -> bool {
         let all = self.member_filters.read();
         all.len() >= max && !all.contains_key(&GroupTopic::of_filters(set))
     }

@@ -41,8 +41,8 @@ pub use topic::{Topic, TopicKey};
 
 pub(crate) use locks::Locks;
 pub(crate) use offsets::Offsets;
-pub(crate) use pops::{PopChange, Pops, QueuePops};
-pub(crate) use resets::reset_keeps_pops;
+pub use pops::{PopChange, Pops, QueuePops};
+pub use resets::reset_keeps_pops;
 
 use crate::command::{FIRST_LEVEL, Genesis, GroupSettings, SetAccess, SetGrpc, SetMemberFilters};
 use crate::plant::{self, Bug};
@@ -53,7 +53,7 @@ pub struct Tables {
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
     /// Number of retry and dead-letter topics.
     group_topics: AtomicUsize,
-    pub(crate) topic_changes: RwLock<topic_changes::TopicChanges>,
+    pub topic_changes: RwLock<topic_changes::TopicChanges>,
     groups: RwLock<BTreeMap<Arc<str>, Arc<GroupSettings>>>,
     marks: RwLock<group_use::GroupMarks>,
     offsets: RwLock<Offsets>,
@@ -81,7 +81,7 @@ pub struct Tables {
 /// One change of applied state. The effects of a batch of applied entries are collected in log
 /// order.
 #[derive(Debug, Clone)]
-pub(crate) enum Effect {
+pub enum Effect {
     Genesis(Arc<Genesis>),
     LevelRaised(u32),
     AccessSet(Arc<SetAccess>),
@@ -262,7 +262,7 @@ impl Tables {
 
     /// Returns a consumer group's offset in a queue, and whether it comes from a reset that no
     /// consumer has picked up yet.
-    pub(crate) fn committed(&self, key: &GroupQueue) -> Option<CommittedOffset> {
+    pub fn committed(&self, key: &GroupQueue) -> Option<CommittedOffset> {
         self.offsets.read().get(&key.group, &key.topic, key.queue)
     }
 
@@ -288,7 +288,7 @@ impl Tables {
 
     /// Calls `visit` with the popped, unacknowledged messages. The apply thread cannot change them
     /// during the call.
-    pub(crate) fn with_pops<R>(&self, visit: impl FnOnce(&Pops) -> R) -> R {
+    pub fn with_pops<R>(&self, visit: impl FnOnce(&Pops) -> R) -> R {
         visit(&self.pops.read())
     }
 
@@ -327,7 +327,7 @@ impl Tables {
 
     /// Returns a receiver that is notified when the Raft group's copy of the access control table
     /// ([`Self::access`]) changes.
-    pub(crate) fn watch_access(&self) -> watch::Receiver<Option<Arc<SetAccess>>> {
+    pub fn watch_access(&self) -> watch::Receiver<Option<Arc<SetAccess>>> {
         self.access.subscribe()
     }
 
@@ -338,7 +338,7 @@ impl Tables {
     }
 
     /// Returns a watch on [`Self::grpc`].
-    pub(crate) fn watch_grpc(&self) -> watch::Receiver<Option<Arc<SetGrpc>>> {
+    pub fn watch_grpc(&self) -> watch::Receiver<Option<Arc<SetGrpc>>> {
         self.grpc.subscribe()
     }
 
@@ -381,7 +381,7 @@ impl Tables {
 
     /// Publishes the effects of a batch of applied entries, and then its applied position. The
     /// caller has already updated the queue offsets.
-    pub(crate) fn publish(&self, effects: &[Effect], at: AppliedMarks) {
+    pub fn publish(&self, effects: &[Effect], at: AppliedMarks) {
         for effect in effects {
             match effect {
                 Effect::Genesis(genesis) => *self.genesis.write() = Some(genesis.clone()),
@@ -450,7 +450,7 @@ impl Tables {
     }
 
     /// Replaces the content with that of `other`, a snapshot's state, and leaves `other` empty.
-    pub(crate) fn take_over(&self, other: &Tables) {
+    pub fn take_over(&self, other: &Tables) {
         *self.topics.write() = std::mem::take(&mut *other.topics.write());
         self.group_topics.store(other.group_topic_count(), Ordering::Relaxed);
         self.topic_changes.write().note_all();
@@ -476,14 +476,14 @@ impl Tables {
     }
 
     /// Visits the committed offsets, for apply and the digest.
-    pub(crate) fn with_offsets<R>(&self, visit: impl FnOnce(&Offsets) -> R) -> R {
+    pub fn with_offsets<R>(&self, visit: impl FnOnce(&Offsets) -> R) -> R {
         visit(&self.offsets.read())
     }
 }
 
 /// The tables' applied position, with the counters that are published together with it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct AppliedMarks {
+pub struct AppliedMarks {
     pub(crate) frame: FramePos,
     pub(crate) topics_version: u64,
     pub(crate) groups_version: u64,

@@ -45,7 +45,7 @@ pub struct GroupOffset {
 
 /// All committed offsets.
 #[derive(Debug, Default)]
-pub(crate) struct Offsets {
+pub struct Offsets {
     /// Offsets by group, topic and queue, encoded by [`CommittedOffset::bits`].
     groups: HashMap<Arc<str>, BTreeMap<TopicKey, BTreeMap<u32, u64>>>,
     /// Index of the topic-group pairs in `groups`, so that deleting a topic need not scan all
@@ -62,7 +62,7 @@ impl Offsets {
     }
 
     /// Returns the queues of `topic` in which `group` has an offset, in ascending order.
-    pub(crate) fn queues<'a>(&'a self, group: &str, topic: &TopicKey) -> impl Iterator<Item = u32> + use<'a> {
+    pub fn queues<'a>(&'a self, group: &str, topic: &TopicKey) -> impl Iterator<Item = u32> + use<'a> {
         self.groups.get(group).and_then(|topics| topics.get(topic)).into_iter().flat_map(BTreeMap::keys).copied()
     }
 

@@ -27,19 +27,19 @@ pub struct HandedOutMessage {
 
 /// A popped message's queue offset and new state; `None` means that the message is no longer
 /// tracked.
-pub(crate) type PopChange = (u64, Option<HandedOutMessage>);
+pub type PopChange = (u64, Option<HandedOutMessage>);
 
 /// The popped, unacknowledged messages of all consumer groups, sorted so that iteration is the same
 /// on all replicas.
 #[derive(Debug, Default)]
-pub(crate) struct Pops {
+pub struct Pops {
     queues: BTreeMap<GroupQueue, QueuePops>,
     len: usize,
 }
 
 /// The popped, unacknowledged messages of one consumer group in one queue.
 #[derive(Debug, Default)]
-pub(crate) struct QueuePops {
+pub struct QueuePops {
     by_offset: BTreeMap<u64, HandedOutMessage>,
     /// Index of the queue's popped messages, by the time at which they become visible again and
     /// then by offset.
@@ -47,11 +47,11 @@ pub(crate) struct QueuePops {
 }
 
 impl Pops {
-    pub(crate) fn queue(&self, key: &GroupQueue) -> Option<&QueuePops> {
+    pub fn queue(&self, key: &GroupQueue) -> Option<&QueuePops> {
         self.queues.get(key)
     }
 
-    pub(crate) fn get(&self, key: &GroupQueue, offset: u64) -> Option<&HandedOutMessage> {
+    pub fn get(&self, key: &GroupQueue, offset: u64) -> Option<&HandedOutMessage> {
         self.queues.get(key)?.by_offset.get(&offset)
     }
 
@@ -92,36 +92,36 @@ impl Pops {
         self.queues.range(first..).map(|(key, _)| key).take_while(|key| key.group == *group).cloned().collect()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&GroupQueue, &QueuePops)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&GroupQueue, &QueuePops)> {
         self.queues.iter()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.len
     }
 }
 
 impl QueuePops {
-    pub(crate) fn get(&self, offset: u64) -> Option<&HandedOutMessage> {
+    pub fn get(&self, offset: u64) -> Option<&HandedOutMessage> {
         self.by_offset.get(&offset)
     }
 
     /// Returns the queue's popped, unacknowledged messages, sorted by offset.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &HandedOutMessage)> {
+    pub fn iter(&self) -> impl Iterator<Item = (u64, &HandedOutMessage)> {
         self.by_offset.iter().map(|(offset, handed)| (*offset, handed))
     }
 
     /// Returns the messages whose invisible time has ended at `at_ms`, earliest first.
-    pub(crate) fn visible(&self, at_ms: u64) -> impl Iterator<Item = (u64, &HandedOutMessage)> {
+    pub fn visible(&self, at_ms: u64) -> impl Iterator<Item = (u64, &HandedOutMessage)> {
         self.by_time.range(..=(at_ms, u64::MAX)).map(|(_, offset)| (*offset, &self.by_offset[offset]))
     }
 
     /// Returns the messages that are still invisible at `at_ms`.
-    pub(crate) fn in_hand(&self, at_ms: u64) -> impl Iterator<Item = &HandedOutMessage> {
+    pub fn in_hand(&self, at_ms: u64) -> impl Iterator<Item = &HandedOutMessage> {
         self.by_time.range((at_ms.saturating_add(1), 0)..).map(|(_, offset)| &self.by_offset[offset])
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.by_offset.len()
     }
 }

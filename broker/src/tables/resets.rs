@@ -11,7 +11,7 @@ const KEEPING_LEVEL: u32 = 3;
 
 /// Whether a reset from the offset `from` to the offset `to` keeps the popped, unacknowledged
 /// messages before `to`. The messages from `to` on come again in any case.
-pub(crate) fn reset_keeps_pops(level: u32, from: Option<u64>, to: u64) -> bool {
+pub fn reset_keeps_pops(level: u32, from: Option<u64>, to: u64) -> bool {
     level >= KEEPING_LEVEL && from.is_some_and(|from| to <= from)
 }
 
@@ -27,7 +27,7 @@ impl Tables {
     }
 
     /// Returns the number of a group's popped, unacknowledged messages before the offset `end`.
-    pub(crate) fn unacknowledged_before(&self, key: &GroupQueue, end: u64) -> u64 {
+    pub fn unacknowledged_before(&self, key: &GroupQueue, end: u64) -> u64 {
         self.with_pops(|pops| {
             let popped = pops.queue(key).into_iter().flat_map(QueuePops::iter);
             popped.take_while(|(offset, _)| *offset < end).count() as u64

@@ -46,7 +46,7 @@ struct QueueEnds {
 
 impl Topic {
     /// Creates a topic without messages.
-    pub(crate) fn new(key: TopicKey, settings: TopicSettings) -> Self {
+    pub fn new(key: TopicKey, settings: TopicSettings) -> Self {
         let (queues, index) = (settings.queues(), key.incarnation);
         Self::stored(key, settings, queues, index)
     }
@@ -132,7 +132,7 @@ impl Topic {
     }
 
     /// Sets a queue's minimum offset. Only the apply thread calls this.
-    pub(crate) fn set_min_offset(&self, queue: u32, min: u64) {
+    pub fn set_min_offset(&self, queue: u32, min: u64) {
         self.queues[queue as usize].min.store(min, Ordering::Release);
     }
 }

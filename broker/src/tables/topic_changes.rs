@@ -10,7 +10,7 @@ const NAMES_MAX: usize = 4_096;
 
 /// An in-memory journal of topic changes, numbered from the start of the process.
 #[derive(Debug, Default)]
-pub(crate) struct TopicChanges {
+pub struct TopicChanges {
     names: VecDeque<Arc<str>>,
     next: u64,
 }
@@ -33,13 +33,13 @@ impl TopicChanges {
     }
 
     /// Returns the sequence number that the next topic change gets.
-    pub(crate) fn next_number(&self) -> u64 {
+    pub fn next_number(&self) -> u64 {
         self.next
     }
 
     /// Returns the topics of change `number` and all later changes; `None` if some of those are no
     /// longer kept.
-    pub(crate) fn since(&self, number: u64) -> Option<Vec<Arc<str>>> {
+    pub fn since(&self, number: u64) -> Option<Vec<Arc<str>>> {
         let first = self.names.len().checked_sub((self.next - number) as usize)?;
         Some(self.names.range(first..).cloned().collect())
     }

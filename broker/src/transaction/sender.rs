@@ -47,7 +47,7 @@ impl Process {
 /// How closely a connected producer matches the sender of a message. A greater value is a closer
 /// match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Likeness {
+pub enum Likeness {
     Nothing,
     /// The producer runs on the same host as the message's sender, and nothing shows that it is a
     /// different process.
@@ -75,7 +75,7 @@ impl Sender {
     /// Returns how closely a connected producer matches the sender of a message. `process`
     /// identifies that producer's process, and is known once it has sent a half message to this
     /// replica.
-    pub(crate) fn likeness(&self, peer: SocketAddr, client_id: &str, process: Option<Process>) -> Likeness {
+    pub fn likeness(&self, peer: SocketAddr, client_id: &str, process: Option<Process>) -> Likeness {
         if let Some(sender) = &self.grpc_client_id {
             return if sender == client_id { Likeness::Process } else { Likeness::Nothing };
         }

@@ -50,7 +50,7 @@ const NAMES: &[(&str, &[&str])] = &[
 const WITH_VALUE: [&str; 3] = ["--namesrv", "-n", "--watch"];
 
 /// Returns the command line with an `mqadmin` command name replaced by its LedgerMQ equivalent.
-pub(crate) fn resolved(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub fn resolved(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut words: Vec<OsString> = words.into_iter().collect();
     if words.get(1).is_none_or(|word| word != "admin") {
         return words;

@@ -118,14 +118,14 @@ pub(crate) fn without_timing(error: CallError) -> String {
 }
 
 /// Asks other nodes as a node. It needs no name server, and connects anew for each request.
-pub(crate) struct NodeClient {
+pub struct NodeClient {
     dialer: Dialer,
     contacts: Vec<String>,
 }
 
 impl NodeClient {
     /// Creates a client that looks for members at the client addresses `contacts`.
-    pub(crate) fn new(dialer: &Dialer, contacts: Vec<String>) -> NodeClient {
+    pub fn new(dialer: &Dialer, contacts: Vec<String>) -> NodeClient {
         NodeClient { dialer: dialer.clone(), contacts }
     }
 

@@ -211,14 +211,14 @@ impl Group {
 /// Queries the state of the cluster. Each server gets one short attempt, so a dead server delays
 /// the result by at most a second.
 #[derive(Clone)]
-pub(crate) struct Checkup {
+pub struct Checkup {
     /// One client per name server, with that server's address.
     namesrvs: Vec<(String, Admin)>,
     pub(super) nodes: Admin,
 }
 
 impl Checkup {
-    pub(crate) fn new(namesrvs: &[String]) -> Result<Checkup> {
+    pub fn new(namesrvs: &[String]) -> Result<Checkup> {
         let admin = |config: ClientConfig| {
             let config = config.with_deadline(ANSWER_TIMEOUT).with_attempts_max(1).with_route_watch(false);
             Client::new(config).map(|client| client.admin())
@@ -284,7 +284,7 @@ impl Checkup {
     /// Returns a description of each Raft group that has no serving leader, to explain why commands
     /// may hang, fail or show stale figures. The list is also empty if the user may not read the
     /// groups' status.
-    pub(crate) async fn outages(&self) -> Vec<String> {
+    pub async fn outages(&self) -> Vec<String> {
         let (mut views, mut problems) = (self.ask_namesrvs(), Vec::new());
         let listed = loop {
             match views.join_next().await.and_then(Result::ok) {

@@ -95,7 +95,7 @@ impl NewNode {
 /// The part of a leader's status that a new replica needs in order to join the group.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Invitation {
+pub struct Invitation {
     pub(crate) group: Uuid,
     pub(crate) broker_name: String,
     highest_raft_id: u64,
@@ -129,7 +129,7 @@ pub(crate) struct ReportedMember {
 }
 
 /// Fetches from the leader of `group` what a new replica needs in order to join.
-pub(crate) async fn invitation(admin: &Admin, group: &str) -> Result<Invitation> {
+pub async fn invitation(admin: &Admin, group: &str) -> Result<Invitation> {
     let (address, status) = leader(admin, group).await?;
     ensure!(!status["birth"].is_null(), "the leader at {address} is not serving yet: try again");
     serde_json::from_value(status).with_context(|| {
@@ -150,7 +150,7 @@ impl Invitation {
 
     /// Creates the replica in the config's data folder and adds the group to the config. Returns
     /// the new replica's Raft id.
-    pub(crate) fn accept(
+    pub fn accept(
         &self,
         config: &mut BrokerConfig,
         listen: SocketAddr,
@@ -241,7 +241,7 @@ fn save_identity(seeded: &SeededConfig, config: &BrokerConfig) -> Result<()> {
 
 /// Writes a config atomically: a crash leaves either the old file or the new one. Only the owner
 /// can read a config that holds a secret.
-pub(crate) fn write_config(path: &Path, config: &BrokerConfig) -> Result<()> {
+pub fn write_config(path: &Path, config: &BrokerConfig) -> Result<()> {
     write_config_text(path, config, &toml::to_string(config).context("cannot encode the config")?)
 }
 

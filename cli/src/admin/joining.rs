@@ -42,10 +42,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A join that the operator has permitted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub struct Plan {
     pub(crate) cluster_id: Uuid,
     #[serde(default)]
-    pub(crate) founded_by_seeds: bool,
+    pub founded_by_seeds: bool,
     /// The Raft address of this node.
     pub(crate) raft: String,
     /// The Raft address of the node that leaves.
@@ -76,19 +76,19 @@ impl fmt::Display for Plan {
 }
 
 impl Plan {
-    pub(crate) fn read(data_dir: &Path) -> Result<Option<Plan>> {
+    pub fn read(data_dir: &Path) -> Result<Option<Plan>> {
         let path = data_dir.join(FILE);
         let plan = read_if_there(&path)?.map(|text| toml::from_str(&text)).transpose();
         plan.with_context(|| format!("{} is damaged: empty the data folder, and join again", path.display()))
     }
 
-    pub(crate) fn write(&self, data_dir: &Path) -> Result<()> {
+    pub fn write(&self, data_dir: &Path) -> Result<()> {
         let (path, text) = (data_dir.join(FILE), toml::to_string(self).context("cannot encode the plan to join")?);
         whole_file::replace(&path, text, Readers::Anybody).with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Makes each planned replica a learner, and creates its folder. May be repeated.
-    pub(crate) async fn create_replicas(&self, seeded: &SeededConfig, dialer: &Dialer) -> Result<NodeIdentity> {
+    pub async fn create_replicas(&self, seeded: &SeededConfig, dialer: &Dialer) -> Result<NodeIdentity> {
         let mut groups = Vec::new();
         for planned in &self.replicas {
             let created = self.create_replica(planned, seeded, dialer).await;
@@ -144,7 +144,7 @@ impl Plan {
 }
 
 /// The part of a join that needs the running node.
-pub(crate) struct Joining {
+pub struct Joining {
     data_dir: PathBuf,
     /// The node's name server, if it has only one.
     only_namesrv: Option<String>,
@@ -153,7 +153,7 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    pub(crate) fn new(plan: Plan, dialer: &Dialer, config: &BrokerConfig) -> Joining {
+    pub fn new(plan: Plan, dialer: &Dialer, config: &BrokerConfig) -> Joining {
         let learners = plan.replicas.into_iter().filter_map(|planned| {
             let group = config.groups.iter().find(|group| group.name == planned.group)?;
             let client =
@@ -165,7 +165,7 @@ impl Joining {
     }
 
     /// Makes each learner a voter, however long that takes. Then deletes the plan.
-    pub(crate) async fn finish(self) {
+    pub async fn finish(self) {
         let seats = self.learners.into_iter().map(|(planned, raft_id, client)| seat(planned, raft_id, client));
         JoinSet::from_iter(seats).join_all().await;
         if let Some(namesrv) = self.only_namesrv {

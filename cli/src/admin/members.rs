@@ -37,7 +37,7 @@ const CAUGHT_UP_FOR: Duration = Duration::from_secs(3);
 const INACTIVE_POLLS_MAX: u32 = 4;
 
 /// A way to ask the nodes of a cluster: as a user, or with the keys of a node.
-pub(crate) trait Asker {
+pub trait Asker {
     /// Returns client addresses at which members of `group` may be found.
     async fn members_of(&self, group: &str) -> Result<Vec<String>, CallError>;
 
@@ -184,7 +184,7 @@ pub(super) async fn transfer(admin: &Admin, args: TransferArgs, as_json: bool) -
 
 /// Transfers the leadership of `group` to member `to`, or to a member of the leader's choice.
 /// Returns the new leader's status.
-pub(crate) async fn hand_over(admin: &Admin, group: &str, to: Option<u64>) -> Result<Value> {
+pub async fn hand_over(admin: &Admin, group: &str, to: Option<u64>) -> Result<Value> {
     let (address, status) = leader(admin, group).await?;
     let before = status["term"].as_u64();
     admin.transfer(&address, &json!({ "to": to })).await.map_err(remark_only)?;
@@ -268,13 +268,7 @@ pub(super) async fn replace(session: &Session, args: ReplaceArgs) -> Result<()> 
 
 /// Replaces member `old` with `new`, which is a learner's Raft id or the client address of a new
 /// node. Returns the leader's status after the change.
-pub(crate) async fn replace_member(
-    admin: &Admin,
-    group: &str,
-    old: u64,
-    new: &str,
-    timeout: Duration,
-) -> Result<Value> {
+pub async fn replace_member(admin: &Admin, group: &str, old: u64, new: &str, timeout: Duration) -> Result<Value> {
     let new = match new.parse() {
         Ok(id) => id,
         Err(_) => learner(admin, group, new).await?.0,
@@ -352,7 +346,7 @@ async fn group(admin: &Admin, arg: &GroupArg) -> Result<String> {
 }
 
 /// Returns the status of the replica of `group` on the node at `address`.
-pub(crate) async fn status_at(admin: &impl Asker, group: &str, address: &str) -> Result<Value> {
+pub async fn status_at(admin: &impl Asker, group: &str, address: &str) -> Result<Value> {
     let node = admin.raft_status(address).await?;
     let groups = node.get("groups").and_then(Value::as_array).cloned().unwrap_or_default();
     let own = groups.into_iter().find(|it| it["brokerName"] == json!(group));
@@ -360,7 +354,7 @@ pub(crate) async fn status_at(admin: &impl Asker, group: &str, address: &str) ->
 }
 
 /// Waits until `group` has a serving leader, and returns its address and status.
-pub(crate) async fn leader(admin: &impl Asker, group: &str) -> Result<(String, Value)> {
+pub async fn leader(admin: &impl Asker, group: &str) -> Result<(String, Value)> {
     let until = Instant::now() + LEADER_TIMEOUT;
     loop {
         let mut asked = admin.members_of(group).await?;

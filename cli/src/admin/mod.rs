@@ -5,10 +5,10 @@
 //! ([`watch`]).
 
 mod acl;
-pub(crate) mod alias;
-pub(crate) mod as_node;
+pub mod alias;
+pub mod as_node;
 mod birth;
-pub(crate) mod checkup;
+pub mod checkup;
 mod client;
 mod cluster;
 mod config;
@@ -18,15 +18,15 @@ mod delayed;
 mod existence;
 mod health;
 mod history;
-pub(crate) mod join;
-pub(crate) mod joining;
+pub mod join;
+pub mod joining;
 mod member_name;
-pub(crate) mod members;
+pub mod members;
 mod message;
-pub(crate) mod moment;
+pub mod moment;
 mod namesrv;
 mod offset;
-pub(crate) mod order;
+pub mod order;
 mod own_member;
 mod progress;
 mod prune;
@@ -38,7 +38,7 @@ mod secrets;
 mod shown;
 mod stats;
 mod subscription;
-pub(crate) mod survey;
+pub mod survey;
 mod topic;
 mod trace;
 mod transaction;
@@ -46,7 +46,7 @@ mod upgrade;
 mod user;
 mod vip_clashes;
 mod watch;
-pub(crate) mod wording;
+pub mod wording;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -58,7 +58,7 @@ use ledgermq_protocol::route::BrokerData;
 
 use self::checkup::Checkup;
 use self::health::HealthArgs;
-pub(crate) use self::recover::Salvage;
+pub use self::recover::Salvage;
 use crate::identity::{IdentityArgs, client_config};
 use crate::terminal::{note, widen_tables};
 
@@ -78,7 +78,7 @@ Exit status:
 /// Arguments of `ledgermq admin`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = EXIT_CODES)]
-pub(crate) struct AdminArgs {
+pub struct AdminArgs {
     /// Addresses (host:port) of the name servers
     #[arg(
         short = 'n',
@@ -301,7 +301,7 @@ impl Session {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: AdminArgs, salvage: &dyn Salvage) -> Result<ExitCode> {
+pub fn run(args: AdminArgs, salvage: &dyn Salvage) -> Result<ExitCode> {
     let (is_read_only, namesrv) = (args.command.is_read_only(), args.namesrv.clone());
     match carry_out(args, salvage) {
         Err(error) if !is_read_only && is_in_doubt(&error) => {

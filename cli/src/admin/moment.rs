@@ -18,7 +18,7 @@ pub(super) const FORMS: &str =
     "ms since 1970, a time ago (90s, 10m, 2h, 3d), or a time in UTC (2026-12-18 or 2026-12-18T16:00:00)";
 
 /// Returns this machine's time in ms since 1970.
-pub(crate) fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct OrderArgs {
 
 /// An operator's permission to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Order {
+pub enum Order {
     /// A word that the config key `join` may hold too.
     Word(JoinWord),
     /// Replace the member at the node's own Raft address.
@@ -140,12 +140,12 @@ fn holds_within(timeout: Duration, condition: impl Fn() -> Result<bool>) -> Resu
 }
 
 /// Returns the order that waits in the data folder.
-pub(crate) fn peek(data_dir: &Path) -> Result<Option<Order>> {
+pub fn peek(data_dir: &Path) -> Result<Option<Order>> {
     Ok(read_if_there(&data_dir.join(ORDER_FILE))?.and_then(|text| text.trim().parse().ok()))
 }
 
 /// Tells the waiting command that its order is accepted, or why it is refused.
-pub(crate) fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result<()> {
+pub fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result<()> {
     if let Some(refusal) = refusal {
         let path = data_dir.join(REFUSAL_FILE);
         whole_file::replace(&path, format!("{refusal:#}"), Readers::Anybody)
@@ -155,7 +155,7 @@ pub(crate) fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result
 }
 
 /// Refuses an order from before the node's start. Its reason may be long gone.
-pub(crate) fn discard(data_dir: &Path) -> Result<()> {
+pub fn discard(data_dir: &Path) -> Result<()> {
     match read_if_there(&data_dir.join(ORDER_FILE))? {
         Some(_) => answer(data_dir, Some(&anyhow::anyhow!("it has only just started: repeat the command"))),
         None => Ok(()),

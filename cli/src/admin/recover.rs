@@ -36,7 +36,7 @@ pub(crate) struct RecoverArgs {
 
 /// Opens the replicas of a stopped node. The program passes this in, because opening a replica
 /// needs the broker's state machine and RocksDB.
-pub(crate) trait Salvage {
+pub trait Salvage {
     /// Reports what the node's replica of `group` holds, without changing anything.
     fn survivor(&self, config: &BrokerConfig, group: &GroupConfig) -> Result<Survivor>;
 

@@ -19,7 +19,7 @@ use super::order::Order;
 const ASKED_MAX: usize = 256;
 
 /// The groups of a cluster, as their leaders report them.
-pub(crate) struct Survey {
+pub struct Survey {
     /// The Raft address of the empty node.
     own: String,
     groups: BTreeMap<String, Invitation>,
@@ -28,19 +28,19 @@ pub(crate) struct Survey {
 }
 
 /// Returns the fingerprint of a node's replicas, which does not depend on their order.
-pub(crate) fn fingerprint(replicas: impl Iterator<Item = Uuid>) -> u32 {
+pub fn fingerprint(replicas: impl Iterator<Item = Uuid>) -> u32 {
     replicas.fold(0, |sum, replica| sum ^ replica.as_fields().0)
 }
 
 /// Returns an address in the form in which it can be compared.
-pub(crate) fn canonical(address: &str) -> String {
+pub fn canonical(address: &str) -> String {
     HostPort::parse(address).map_or_else(|| address.to_owned(), |address| address.or_port(RAFT_PORT))
 }
 
 impl Survey {
     /// Asks the client's contacts, and then every member that an answer names. Fails unless every
     /// group has a serving leader.
-    pub(crate) async fn take(client: &NodeClient, cluster_id: Uuid, own: String) -> Result<Survey> {
+    pub async fn take(client: &NodeClient, cluster_id: Uuid, own: String) -> Result<Survey> {
         let mut survey = Survey { own: canonical(&own), groups: BTreeMap::new(), answered: BTreeMap::new() };
         let (mut names, mut nodes) = (BTreeSet::new(), BTreeSet::from([survey.own.clone()]));
         let (mut addresses, mut failure) = (client.contacts().to_vec(), None);
@@ -104,7 +104,7 @@ impl Survey {
     }
 
     /// Says how the empty node can join.
-    pub(crate) fn advice(&self) -> String {
+    pub fn advice(&self) -> String {
         let nodes = self.nodes();
         let is_learner = |group: &Invitation| {
             group.members.iter().any(|it| canonical(&it.peer) == self.own && group.learners.contains(&it.raft_id))
@@ -164,7 +164,7 @@ impl Survey {
     /// Draws new replicas for `order`: one for each group, or for each group of the lost node.
     /// Members at this node's own address leave in any case. `is_command` is false for the config
     /// key `join`.
-    pub(crate) fn plan(&self, order: &Order, is_command: bool, founded_by_seeds: bool) -> Result<Plan> {
+    pub fn plan(&self, order: &Order, is_command: bool, founded_by_seeds: bool) -> Result<Plan> {
         let lost = self.lost_node(order, is_command)?;
         let is_lost = |member: &&ReportedMember| {
             let node = canonical(&member.peer);

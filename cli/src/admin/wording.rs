@@ -35,7 +35,7 @@ fn is_about_tls(why: &str) -> bool {
 }
 
 /// Returns the error with its cause reworded for operators, if a rewording is known.
-pub(crate) fn reworded(error: anyhow::Error, namesrvs: &[String]) -> anyhow::Error {
+pub fn reworded(error: anyhow::Error, namesrvs: &[String]) -> anyhow::Error {
     let namesrvs = ClientConfig::new(namesrvs).namesrvs;
     let plain = error.chain().enumerate().find_map(|(at, cause)| Some((at, plain(cause, &namesrvs)?)));
     let Some((at, words)) = plain else { return error };

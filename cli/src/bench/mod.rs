@@ -37,7 +37,7 @@ use clap::{Args, Subcommand};
 
 /// Arguments of `ledgermq bench`.
 #[derive(Debug, Args)]
-pub(crate) struct BenchArgs {
+pub struct BenchArgs {
     #[command(subcommand)]
     command: BenchCommand,
 }
@@ -64,7 +64,7 @@ enum BenchCommand {
 }
 
 /// Runs the subcommand. The exit status is 0 if all messages were sent and read correctly.
-pub(crate) fn run(args: BenchArgs) -> Result<ExitCode> {
+pub fn run(args: BenchArgs) -> Result<ExitCode> {
     if matches!(env!("OPT_LEVEL"), "0" | "1") {
         tracing::warn!("this build is not optimised, so its figures are too low: build with `cargo build --release`");
     }

@@ -19,7 +19,7 @@ pub(super) fn check_files(config: &BrokerConfig) -> Result<()> {
 }
 
 /// Fails if a name server could not use the files that its config names.
-pub(crate) fn check_namesrv_files(config: &NamesrvConfig) -> Result<()> {
+pub fn check_namesrv_files(config: &NamesrvConfig) -> Result<()> {
     let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
     let keys = NodeKeys::new(config.peer_tls.as_ref(), secret.as_ref().map(|secret| secret.expose().as_bytes()))?;
     Acceptor::new(&config.tls.clone().unwrap_or_default(), keys)?;

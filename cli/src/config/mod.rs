@@ -29,16 +29,16 @@ use ledgermq_namesrv::NamesrvConfig;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::file::read_text;
-pub(crate) use self::key_files::check_namesrv_files;
-pub(crate) use self::node::{load, load_settings, node_sources};
-pub(crate) use self::origin::Origin;
+pub use self::key_files::check_namesrv_files;
+pub use self::node::{load, load_settings, node_sources};
+pub use self::origin::Origin;
 use self::reader::Reader;
 pub(crate) use self::shape::Shape;
-pub(crate) use self::show::CheckArgs;
-pub(crate) use self::sources::Sources;
+pub use self::show::CheckArgs;
+pub use self::sources::Sources;
 
 /// Returns all keys of a node's config.
-pub(crate) fn broker_shape() -> Shape {
+pub fn broker_shape() -> Shape {
     Shape::of::<SeedKeys>().and(Shape::of::<BrokerConfig>())
 }
 
@@ -47,12 +47,12 @@ fn namesrv_shape() -> Shape {
 }
 
 /// Reads a TOML file without the environment, and without validating it.
-pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
+pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
     Sources::file(path, Shape::of::<T>())?.parse()
 }
 
 /// Reads and validates a config file that lists its groups, without the environment.
-pub(crate) fn listed(path: &Path) -> Result<BrokerConfig> {
+pub fn listed(path: &Path) -> Result<BrokerConfig> {
     let sources = Sources::file(path, broker_shape())?;
     let config: BrokerConfig = sources.parse()?;
     config.validate().map_err(|error| sources.locate(error))?;

@@ -23,7 +23,7 @@ fn node_file(named: Option<&Path>) -> Option<PathBuf> {
 
 /// Reads a node's file and environment. `insecure` is applied before validation, because the config
 /// may be valid only with it.
-pub(crate) fn node_sources(file: Option<&Path>, insecure: bool) -> Result<Sources> {
+pub fn node_sources(file: Option<&Path>, insecure: bool) -> Result<Sources> {
     let mut sources = Sources::broker(node_file(file).as_deref())?;
     if insecure {
         sources.set_flag("insecure", true, "--insecure");
@@ -32,18 +32,18 @@ pub(crate) fn node_sources(file: Option<&Path>, insecure: bool) -> Result<Source
 }
 
 /// Loads and validates a node's settings. Without `file`, `LEDGERMQ_CONFIG` may name one.
-pub(crate) fn load_settings(file: Option<&Path>, insecure: bool) -> Result<NodeSettings> {
+pub fn load_settings(file: Option<&Path>, insecure: bool) -> Result<NodeSettings> {
     node_sources(file, insecure)?.node_settings()
 }
 
 /// Loads the complete config of a node that is in a cluster.
-pub(crate) fn load(path: &Path, insecure: bool) -> Result<BrokerConfig> {
+pub fn load(path: &Path, insecure: bool) -> Result<BrokerConfig> {
     Ok(load_settings(Some(path), insecure)?.into_config()?)
 }
 
 impl Sources {
     /// Builds and validates a node's settings.
-    pub(crate) fn node_settings(&self) -> Result<NodeSettings> {
+    pub fn node_settings(&self) -> Result<NodeSettings> {
         NodeSettings::from_table(self.table().clone(), self.path()).map_err(|error| match error {
             ConfigError::Parse { .. } => self.parse_node().err().unwrap_or_else(|| error.into()),
             ConfigError::Missing { key, .. } if self.path().is_none() => {
@@ -67,7 +67,7 @@ impl Sources {
     }
 
     /// Checks the files that a node's settings name, and prints the effective values.
-    pub(crate) fn check_node(&self, args: &CheckArgs, settings: &NodeSettings) -> Result<()> {
+    pub fn check_node(&self, args: &CheckArgs, settings: &NodeSettings) -> Result<()> {
         check_files(settings.shared()).map_err(|error| self.locate(error))?;
         let mut effective = Value::from(settings.to_table().context("cannot encode the config")?);
         let mut born = Vec::new();

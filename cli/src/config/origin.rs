@@ -7,7 +7,7 @@ use anyhow::anyhow;
 
 /// The source of one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     Default,
     /// The cluster's birth decided the value.
     Birth,

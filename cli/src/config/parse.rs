@@ -11,7 +11,7 @@ use super::sources::Sources;
 
 impl Sources {
     /// Builds a config from all values that were given.
-    pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T> {
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
         self.parse_table(self.table().clone())
     }
 
@@ -35,7 +35,7 @@ impl Sources {
     }
 
     /// Adds to a validation error the origins of the keys and values that it names.
-    pub(crate) fn locate(&self, error: impl Into<anyhow::Error>) -> anyhow::Error {
+    pub fn locate(&self, error: impl Into<anyhow::Error>) -> anyhow::Error {
         let error = error.into();
         let text = format!("{error:#}");
         let words: Vec<&str> = text.split(' ').map(|word| word.trim_matches([',', ':', ';', '`', '"'])).collect();

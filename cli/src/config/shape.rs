@@ -19,7 +19,7 @@ pub(super) const ANY_NAME: &str = "NAME";
 
 /// The kind of a value in a config.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub enum Shape {
     /// A table with fixed keys.
     Table(Vec<Field>),
     /// A table whose keys are names that the operator chooses.
@@ -46,7 +46,7 @@ pub(crate) enum Shape {
 
 /// One key of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Field {
+pub struct Field {
     pub(super) name: &'static str,
     pub(super) shape: Shape,
     /// Whether the field is an `Option`, and thus may have no value at all.

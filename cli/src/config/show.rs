@@ -20,7 +20,7 @@ const HIDDEN: &str = "<secret>";
 
 /// The options that check a config instead of starting the server.
 #[derive(Debug, Args)]
-pub(crate) struct CheckArgs {
+pub struct CheckArgs {
     /// Check the config, print each value with its origin, and exit. Opens no port and changes no
     /// file
     #[arg(long)]
@@ -31,7 +31,7 @@ pub(crate) struct CheckArgs {
 }
 
 impl CheckArgs {
-    pub(crate) fn is_asked(&self) -> bool {
+    pub fn is_asked(&self) -> bool {
         self.check_config
     }
 }
@@ -47,7 +47,7 @@ pub(super) struct Row<'a> {
 
 impl Sources {
     /// Prints the values of `effective`. `born` names the keys and tables that birth has decided.
-    pub(crate) fn show(&self, args: &CheckArgs, effective: &impl Serialize, born: &[&str]) -> Result<()> {
+    pub fn show(&self, args: &CheckArgs, effective: &impl Serialize, born: &[&str]) -> Result<()> {
         let rows = self.rows(effective, born)?;
         if args.json {
             let settings: serde_json::Map<_, _> = rows.iter().map(|row| (row.key.clone(), row.to_json())).collect();

@@ -16,7 +16,7 @@ use super::variables::{self, Server};
 
 /// The values that the operator gave, in the form that the config types expect. The type does not
 /// implement `Debug`, because the values include secrets.
-pub(crate) struct Sources {
+pub struct Sources {
     pub(super) shape: Shape,
     /// The server whose variables apply. `None` for a file alone.
     pub(super) server: Option<Server>,
@@ -37,13 +37,13 @@ impl Sources {
     }
 
     /// Reads a name server's config from its file, if it has one, and from the environment.
-    pub(crate) fn namesrv(path: Option<&Path>) -> Result<Sources> {
+    pub fn namesrv(path: Option<&Path>) -> Result<Sources> {
         Sources::of(Server::Namesrv, path, std::env::vars_os()).map(Sources::logged)
     }
 
     /// Reads a file without the environment. A command that rewrites the file must use this, or it
     /// would store the values of variables.
-    pub(crate) fn file(path: &Path, shape: Shape) -> Result<Sources> {
+    pub fn file(path: &Path, shape: Shape) -> Result<Sources> {
         Sources::of_file(Some(path), shape).map(Sources::logged)
     }
 
@@ -113,23 +113,23 @@ impl Sources {
     }
 
     /// Returns the path of the config file.
-    pub(crate) fn path(&self) -> Option<&Path> {
+    pub fn path(&self) -> Option<&Path> {
         self.path.as_deref()
     }
 
     /// Whether a source sets the key, which is given by its full name.
-    pub(crate) fn has(&self, key: &str) -> bool {
+    pub fn has(&self, key: &str) -> bool {
         self.origins.contains_key(key)
     }
 
     /// Sets a key from a command-line option, which overrides the file and the environment.
-    pub(crate) fn set_flag(&mut self, key: &str, value: impl Into<Value>, flag: &'static str) {
+    pub fn set_flag(&mut self, key: &str, value: impl Into<Value>, flag: &'static str) {
         self.set(key, value.into(), Origin::Flag(flag));
     }
 
     /// Sets a key unless the operator has set it. A value that is no default also replaces the
     /// value of a fallback variable, such as `LEDGERMQ_GRPC_LISTEN`.
-    pub(crate) fn set_if_unset(&mut self, key: &str, value: impl Into<Value>, origin: Origin) {
+    pub fn set_if_unset(&mut self, key: &str, value: impl Into<Value>, origin: Origin) {
         let is_default = matches!(origin, Origin::Default | Origin::Birth);
         if self.given(key).is_none_or(|(given, _)| !is_default && self.fallbacks.contains(&given)) {
             self.set(key, value.into(), origin);

@@ -17,10 +17,10 @@ pub(crate) mod cluster_file;
 mod configs;
 pub(crate) mod control;
 mod layout;
-pub(crate) mod parent;
+pub mod parent;
 mod plan;
 #[cfg(feature = "planted-bugs")]
-pub(crate) mod planted;
+pub mod planted;
 pub(crate) mod remove_node;
 mod supervisor;
 pub(crate) mod watched;
@@ -47,7 +47,7 @@ pub(crate) const DEFAULT_DIR: &str = "ledgermq-dev";
 /// Arguments of `ledgermq dev`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct DevArgs {
+pub struct DevArgs {
     #[command(subcommand)]
     command: Option<DevCommand>,
     /// Number of nodes, 1 to 9. A single node replicates nothing and is for development only
@@ -155,7 +155,7 @@ enum DevCommand {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: DevArgs) -> Result<()> {
+pub fn run(args: DevArgs) -> Result<()> {
     // Run on the main thread only: a child is killed when the thread that spawned it exits
     // (parent.rs).
     let runtime =

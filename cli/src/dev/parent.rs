@@ -10,7 +10,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 /// The hidden flag that passes the parent's pid to a child.
 #[derive(Debug, Args)]
-pub(crate) struct ParentArgs {
+pub struct ParentArgs {
     /// Exit when the process with this pid exits
     #[arg(long, hide = true, value_name = "PID")]
     parent: Option<i32>,
@@ -18,7 +18,7 @@ pub(crate) struct ParentArgs {
 
 impl ParentArgs {
     /// Makes this process die with its parent, if `--parent` was given.
-    pub(crate) fn tie(&self) -> Result<()> {
+    pub fn tie(&self) -> Result<()> {
         let Some(parent) = self.parent else { return Ok(()) };
         set_parent_process_death_signal(Some(Signal::KILL)).context(
             "cannot arrange for this process to be killed \

@@ -2,7 +2,7 @@
 
 /// Looks up a planted bug by its command-line name. Planted bugs are deliberate defects that can be
 /// enabled to check that the tests detect them.
-pub(crate) fn parse_bug(name: &str) -> Result<&'static str, String> {
+pub fn parse_bug(name: &str) -> Result<&'static str, String> {
     let names = ledgermq_broker::plant::names();
     let known = names.iter().copied().find(|known| *known == name);
     known.ok_or_else(|| format!("no such planted bug; there are {}", names.join(", ")))

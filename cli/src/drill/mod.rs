@@ -49,7 +49,7 @@ in the config of each node.";
 /// Arguments of `ledgermq drill`.
 #[derive(Debug, Args)]
 #[command(after_help = EFFECTS)]
-pub(crate) struct DrillArgs {
+pub struct DrillArgs {
     #[command(subcommand)]
     command: DrillCommand,
 }
@@ -102,7 +102,7 @@ enum DrillCommand {
 }
 
 /// Runs the subcommand. The exit status is 0 only if every guarantee held.
-pub(crate) fn run(args: DrillArgs) -> Result<ExitCode> {
+pub fn run(args: DrillArgs) -> Result<ExitCode> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
     let (kind, args) = match args.command {

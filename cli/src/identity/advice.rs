@@ -4,12 +4,12 @@
 use ledgermq_client::{CallError, Cause, PullError, RequestError, RouteProblem, SendError};
 
 /// Whether `error` arose because a server denied access.
-pub(crate) fn is_denied(error: &anyhow::Error) -> bool {
+pub fn is_denied(error: &anyhow::Error) -> bool {
     failed_call(error).is_some_and(CallError::is_denied)
 }
 
 /// Returns the text of `error`, with a line of advice if the user or TLS settings may be the cause.
-pub(crate) fn with_advice(error: &anyhow::Error) -> String {
+pub fn with_advice(error: &anyhow::Error) -> String {
     match failed_call(error).and_then(advice) {
         Some(advice) => format!("{error:#}\n{advice}"),
         None => format!("{error:#}"),
@@ -24,7 +24,7 @@ fn failed_call(error: &anyhow::Error) -> Option<&CallError> {
 }
 
 /// Returns advice for a failed call, if the user or TLS settings may be the cause.
-pub(crate) fn advice(error: &CallError) -> Option<String> {
+pub fn advice(error: &CallError) -> Option<String> {
     match error {
         CallError::Refused { remark, .. } if error.is_denied() => Some(match super::user() {
             _ if remark.contains("has no permission") => "`ledgermq admin acl list` shows the rights of users".into(),

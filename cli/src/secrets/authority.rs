@@ -8,7 +8,7 @@ use ledgermq_security::tls::Authority;
 use ledgermq_security::whole_file::{self, Readers};
 
 /// Paths of the CA's certificate and key inside the cluster's folder.
-pub(crate) const AUTHORITY: &str = "tls/ca.pem";
+pub const AUTHORITY: &str = "tls/ca.pem";
 const AUTHORITY_KEY: &str = "tls/ca-key.pem";
 
 /// The CA's name is fixed, so that new certificates verify against the CA certificate written
@@ -16,7 +16,7 @@ const AUTHORITY_KEY: &str = "tls/ca-key.pem";
 const AUTHORITY_NAME: &str = "ledgermq dev";
 
 /// Creates the CA of the cluster in `dir`.
-pub(crate) fn create_authority(dir: &Path) -> Result<()> {
+pub fn create_authority(dir: &Path) -> Result<()> {
     let folder = dir.join("tls");
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let authority = Authority::generate(AUTHORITY_NAME)?;
@@ -25,7 +25,7 @@ pub(crate) fn create_authority(dir: &Path) -> Result<()> {
 }
 
 /// Writes a new key and a certificate for these hosts, signed by the CA of the cluster in `dir`.
-pub(crate) fn sign(dir: &Path, hosts: &[String], cert: &Path, key: &Path) -> Result<()> {
+pub fn sign(dir: &Path, hosts: &[String], cert: &Path, key: &Path) -> Result<()> {
     let ca_key = dir.join(AUTHORITY_KEY);
     let text = std::fs::read_to_string(&ca_key).with_context(|| {
         format!("cannot read {}: only a cluster that was created with --tls or --secure has a CA", ca_key.display())
@@ -39,6 +39,6 @@ pub(crate) fn sign(dir: &Path, hosts: &[String], cert: &Path, key: &Path) -> Res
 
 /// Replaces a file atomically and makes it readable only by its owner. The file is synced, because
 /// it may hold the cluster secret, without which the stored passwords cannot be decrypted.
-pub(crate) fn write_private(path: &Path, text: &str) -> Result<()> {
+pub fn write_private(path: &Path, text: &str) -> Result<()> {
     whole_file::replace(path, text, Readers::Owner).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -16,14 +16,14 @@ const TEXT_WIDTH_MIN: usize = 20;
 static IS_WIDE: AtomicBool = AtomicBool::new(false);
 
 /// Makes [`show_narrow`] print all columns in full from now on (`--wide`).
-pub(crate) fn widen_tables() {
+pub fn widen_tables() {
     IS_WIDE.store(true, Ordering::Relaxed);
 }
 
 /// The parts of a table that may be dropped when it is too wide. Names and ids are never truncated,
 /// because users copy them.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Spare<'a> {
+pub struct Spare<'a> {
     /// Headings of the columns that may be left out, the least important first.
     pub(crate) columns: &'a [&'a str],
     /// Whether the last column is free text, which may be truncated.
@@ -31,7 +31,7 @@ pub(crate) struct Spare<'a> {
 }
 
 /// Prints a table with as many columns as fit, and lists the omitted ones.
-pub(crate) fn show_narrow(heading: &[&str], rows: &[Vec<String>], spare: Spare<'_>) {
+pub fn show_narrow(heading: &[&str], rows: &[Vec<String>], spare: Spare<'_>) {
     if IS_WIDE.load(Ordering::Relaxed) {
         return show_table(heading, rows);
     }
@@ -70,7 +70,7 @@ fn narrowed<'a>(heading: &[&'a str], rows: &[Vec<String>], spare: Spare<'_>) -> 
 
 /// Splits a wide table into several narrow ones that each repeat the first `key_columns`. Used for
 /// results that cannot simply be fetched again with `--wide`.
-pub(crate) fn stacked_tables(heading: &[&str], rows: &[Vec<String>], key_columns: usize) -> String {
+pub fn stacked_tables(heading: &[&str], rows: &[Vec<String>], key_columns: usize) -> String {
     let widths = widths(heading, rows);
     let (mut parts, mut part) = (Vec::new(), Vec::new());
     for at in 0..heading.len() {

@@ -206,7 +206,7 @@ impl<S: Stamper> GroupCore<S> {
 
     /// Returns the store time for new entries, in ms since 1970: the wall clock, corrected if it is
     /// far from the group's.
-    pub(crate) fn stamp_ms(&self) -> u64 {
+    pub fn stamp_ms(&self) -> u64 {
         self.clock.wall_ms.saturating_add_signed(self.clock_error_ms())
     }
 

@@ -68,7 +68,7 @@ pub use outputs::{
 pub use published::GroupClock;
 pub(crate) use published::PublishedState;
 pub use role::{Role, RoleView, Standing, Unfit};
-pub(crate) use tuning::TICK;
+pub use tuning::TICK;
 pub use tuning::{Flush, GroupTuning};
 
 /// Whether this is the response to a vote or pre-vote request.

@@ -55,7 +55,7 @@ pub struct Restore {
     /// Folder of the snapshot's state.
     pub(crate) new: PathBuf,
     /// Last frame that the snapshot's state includes.
-    pub(crate) tail: FramePos,
+    pub tail: FramePos,
     /// Membership as of `tail`.
     pub(crate) membership: Membership,
     pub(crate) view: LogView,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Length of a tick.
-pub(crate) const TICK: Duration = Duration::from_millis(50);
+pub const TICK: Duration = Duration::from_millis(50);
 
 /// When an entry counts as written on a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -323,7 +323,7 @@ fn check_level(level: u32, path: &Path) -> Result<(), MetaError> {
 
 /// Returns the data format level in a meta file slot written by any release, or `None` if the slot
 /// is damaged.
-pub(crate) fn level_of(slot: &[u8]) -> Option<u32> {
+pub fn level_of(slot: &[u8]) -> Option<u32> {
     let slot: &[u8; SLOT_LEN] = slot.first_chunk()?;
     let is_whole = slot[0..4] == MAGIC && slot[4..8] == payload_crc(&slot[8..]).to_le_bytes();
     slot[LEVEL_AT..].first_chunk().filter(|_| is_whole).map(|level| u32::from_le_bytes(*level))

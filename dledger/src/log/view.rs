@@ -346,7 +346,7 @@ impl LogView {
 
     /// Marks the disk as too full for another segment. The simulator needs this because it lacks
     /// the thread that prepares segment files, which normally detects a full disk.
-    pub(crate) fn simulate_full_disk(&self) {
+    pub fn simulate_full_disk(&self) {
         self.shared.spares.simulate_full_disk();
     }
 

@@ -126,20 +126,20 @@ pub(crate) struct Welcome {
 
 /// The decoded handshake message of the node that opened the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub struct Hello {
     pub(crate) lane: u32,
     pub(crate) cluster_id: Uuid,
     pub(crate) run_id: Uuid,
     pub(crate) address: String,
     pub(crate) replicas: Vec<(GroupId, Uuid, RaftId)>,
     /// The origins of the dialer's groups that a forced recovery has made.
-    pub(crate) origins: Vec<(GroupId, Origin)>,
+    pub origins: Vec<(GroupId, Origin)>,
     pub(crate) program: Program,
 }
 
 /// The result of checking the handshake of a peer whose incoming connection is accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct PeerCheck {
+pub struct PeerCheck {
     /// Raft groups from which the dialing node's replica was removed, each with the accepting
     /// node's Raft ID in that group.
     pub(crate) removed: Vec<(GroupId, RaftId)>,
@@ -150,7 +150,7 @@ pub(crate) struct PeerCheck {
     pub(crate) refused: Vec<(GroupId, String)>,
     /// The dialer's groups that a forced recovery has replaced, each with its successor on the
     /// accepting node.
-    pub(crate) replaced: Vec<(GroupId, GroupId)>,
+    pub replaced: Vec<(GroupId, GroupId)>,
 }
 
 impl PeerCheck {
@@ -381,7 +381,7 @@ pub(crate) async fn accept(
 }
 
 /// Passes the bytes of `dialer`'s handshake to `acceptor` without a socket, for the simulator.
-pub(crate) fn in_memory(dialer: &LocalNode, acceptor: &LocalNode) -> Result<(Hello, PeerCheck), String> {
+pub fn in_memory(dialer: &LocalNode, acceptor: &LocalNode) -> Result<(Hello, PeerCheck), String> {
     let bytes = Hello::of(dialer, Lane::Control).encode();
     let hello = Hello::decode(&bytes[FIXED_LEN..bytes.len() - 4])?;
     let peer_check = hello.peer_check(acceptor, None)?;

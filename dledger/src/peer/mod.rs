@@ -5,7 +5,7 @@
 
 mod cluster_keys;
 mod expiry;
-pub(crate) mod handshake;
+pub mod handshake;
 mod side_protocol;
 mod stream;
 pub(crate) mod tls;
@@ -46,7 +46,7 @@ pub(crate) enum Lane {
 
 /// This node's identity and groups, as presented to its peers.
 #[derive(Debug)]
-pub(crate) struct LocalNode {
+pub struct LocalNode {
     pub(crate) cluster_id: Uuid,
     /// Random ID of this process, new at each start, by which peers detect a restart.
     pub(crate) run_id: Uuid,
@@ -54,7 +54,7 @@ pub(crate) struct LocalNode {
     pub(crate) address: String,
     pub(crate) groups: Mutex<Vec<LocalGroup>>,
     /// What each group's replica knows of forced recoveries.
-    pub(crate) lineages: HashMap<GroupId, Arc<Lineage>>,
+    pub lineages: HashMap<GroupId, Arc<Lineage>>,
     /// TLS certificates from files.
     pub(crate) tls: Option<Arc<PeerTls>>,
     /// TLS keys derived from the cluster's shared secret, used if no certificate files are
@@ -66,7 +66,7 @@ pub(crate) struct LocalNode {
 
 impl LocalNode {
     /// Creates the node's identity with a new random ID for this process.
-    pub(crate) fn new(cluster_id: Uuid, address: String, groups: Vec<LocalGroup>) -> LocalNode {
+    pub fn new(cluster_id: Uuid, address: String, groups: Vec<LocalGroup>) -> LocalNode {
         LocalNode {
             cluster_id,
             run_id: Uuid::new_v4(),
@@ -124,12 +124,12 @@ impl LocalNode {
 
 /// A group that this node hosts.
 #[derive(Debug, Clone)]
-pub(crate) struct LocalGroup {
-    pub(crate) group: GroupId,
-    pub(crate) raft_id: RaftId,
-    pub(crate) replica: Uuid,
+pub struct LocalGroup {
+    pub group: GroupId,
+    pub raft_id: RaftId,
+    pub replica: Uuid,
     /// The membership as applied on this node.
-    pub(crate) membership: Arc<Membership>,
+    pub membership: Arc<Membership>,
 }
 
 /// A non-blocking connection that has passed the handshake and is being handed to the raft loop.

@@ -107,13 +107,13 @@ impl SnapshotSource {
     }
 
     /// Withdraws the old checkpoint and creates an empty folder for the next one.
-    pub(crate) fn prepare(&self) -> io::Result<()> {
+    pub fn prepare(&self) -> io::Result<()> {
         self.take_back()?;
         self.fs.create_dir_all(&self.dir)
     }
 
     /// Withdraws and deletes the checkpoint. Receivers are then told that it is gone.
-    pub(crate) fn take_back(&self) -> io::Result<()> {
+    pub fn take_back(&self) -> io::Result<()> {
         *self.given.write() = None;
         if self.fs.try_exists(&self.dir)? { self.fs.remove_dir_all(&self.dir) } else { Ok(()) }
     }
@@ -124,7 +124,7 @@ impl SnapshotSource {
     /// # Errors
     /// Fails if a file of the checkpoint cannot be read, or there are too many files. The
     /// checkpoint is then not offered.
-    pub(crate) fn publish(&self, checkpoint: Checkpoint) -> Result<Manifest, SourceError> {
+    pub fn publish(&self, checkpoint: Checkpoint) -> Result<Manifest, SourceError> {
         let Checkpoint { first, at, membership, files } = checkpoint;
         let checked = files.into_iter().map(|file| {
             let path = self.dir.join(&file.name);

@@ -37,7 +37,7 @@ pub(crate) const SLOW_BATCH: Duration = Duration::from_millis(250);
 /// Without a limit on unsent bytes, each slow client holds a whole kernel send buffer that no
 /// memory budget counts: 4 MiB by default (`tcp_wmem`). Writes would also succeed so rarely that a
 /// slow client would look stalled.
-pub(crate) const UNSENT_BYTES_MAX: u32 = 128 << 10;
+pub const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// Writes queued responses, one batch at a time, until the connection closes.
 pub(super) async fn write_answers(

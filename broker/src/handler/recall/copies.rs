@@ -45,8 +45,8 @@ const SEARCHES_MAX: usize = 4;
 
 /// A recalled message, as all Raft groups can recognise its copies.
 #[derive(Debug, Clone)]
-pub(crate) struct Recalled {
-    pub(crate) handle: RecallHandle,
+pub struct Recalled {
+    pub handle: RecallHandle,
     /// Hash of the message's body, tag, keys and requested delay.
     fingerprint: u64,
     /// The earliest due time of a copy, in ms since 1970.
@@ -57,7 +57,7 @@ pub(crate) struct Recalled {
 
 /// What a recall has found in some Raft groups. The highest value describes them all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Copies {
+pub enum Copies {
     /// No copy was waiting.
     None,
     /// All waiting copies are dropped.
@@ -76,7 +76,7 @@ impl Copies {
     }
 
     /// Reads a response to [`Recalled::request_for`]. Returns `None` if the request has failed.
-    pub(crate) fn of_response(answer: &RemotingCommand) -> Option<Self> {
+    pub fn of_response(answer: &RemotingCommand) -> Option<Self> {
         let named = answer.ext.get(field::RECALLED_COPIES);
         match answer.code {
             // An older release names no result. It serves the request as a client's recall.
@@ -122,7 +122,7 @@ impl Recalled {
     }
 
     /// Returns the request that makes another Raft group drop its copies.
-    pub(crate) fn request_for(&self, broker_name: &str) -> RemotingCommand {
+    pub fn request_for(&self, broker_name: &str) -> RemotingCommand {
         let handle = RecallHandle { broker_name: broker_name.to_owned(), ..self.handle.clone() };
         let header =
             RecallMessage { topic: handle.topic.clone(), recall_handle: handle.encode(), producer_group: None };
