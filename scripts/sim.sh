@@ -40,6 +40,6 @@ export LEDGERMQ_SIM_FIRST_SEED=$first
 export LEDGERMQ_SIM_SEEDS=${seeds:-2000}
 export LEDGERMQ_SIM_PLANT=$bug
 if [ "$planted" = yes ]; then
-    exec cargo test "${everything[@]}" --test system -- --nocapture --ignored planted::every_planted_bug_is_found
+    exec cargo test "${everything[@]}" --test broker_sim -- --nocapture --ignored planted::every_planted_bug_is_found
 fi
-exec cargo test "${everything[@]}" --test system -- --nocapture simulation::every_seed_holds
+exec cargo test "${everything[@]}" --test broker_sim -- --nocapture simulation::every_seed_holds

@@ -8,9 +8,8 @@ use ledgermq_dledger::{Membership, RaftId};
 use ledgermq_protocol::extension::{ListenerAddresses, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::store_host::StoreHost;
 use parking_lot::RwLock;
-
-use crate::store_host::StoreHost;
 
 /// One replica of one group, as its clients know it.
 #[derive(Debug)]

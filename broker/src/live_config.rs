@@ -10,14 +10,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ledgermq_bootstrap::config::BrokerConfig;
 use ledgermq_protocol::delay_levels::DelayLevels;
 use ledgermq_protocol::names;
+use ledgermq_state::command::{FIRST_LEVEL, PutTopic};
+use ledgermq_state::retention::Retention;
+use ledgermq_state::tables::Tables;
 use parking_lot::RwLock;
-
-use crate::command::{FIRST_LEVEL, PutTopic};
-use crate::config::BrokerConfig;
-use crate::retention::Retention;
-use crate::tables::Tables;
 
 /// Returns the format level from which every member obeys a live change of `key`. An older leader
 /// would ignore the change without a word.
@@ -139,7 +138,7 @@ impl LiveConfig {
         now
     }
 
-    /// Builds the command that changes settings named in [`crate::config::LIVE_KEYS`]. An empty value reverts a
+    /// Builds the command that changes settings named in [`ledgermq_bootstrap::config::LIVE_KEYS`]. An empty value reverts a
     /// setting to the node's config.
     ///
     /// # Errors

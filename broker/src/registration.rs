@@ -14,6 +14,7 @@ mod request;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_bootstrap::birth;
 use ledgermq_dledger::Role;
 use ledgermq_protocol::extension::{SECOND_CLUSTER, field};
 use ledgermq_protocol::json::Body;
@@ -29,7 +30,6 @@ use tokio::time::Instant;
 use self::lineage::LedPeriod;
 use self::request::{LIFETIME_MS, Statement, changed, register_request};
 use crate::access::Exchange;
-use crate::birth;
 use crate::namesrv::link::{Link, NameServerError, REQUEST_TIMEOUT};
 use crate::namesrv::topics::{data_version, topic_table};
 use crate::replica::Replica;

@@ -1,7 +1,7 @@
 //! One replica of a broker group, as the handlers see it: the log handle, the applied state, and
 //! in-memory state about clients.
 //!
-//! [`crate::node`] creates the replica, and handlers get a reference to it. Its four parts show
+//! [`ledgermq_node`] creates the replica, and handlers get a reference to it. Its four parts show
 //! what a handler touches: [`Log`], [`AppliedState`], [`Clients`] and [`Disk`]. [`Replica`] itself
 //! has the methods that need several parts. It decides nothing about messages.
 
@@ -32,6 +32,11 @@ use ledgermq_dledger::{Faults, Outcome, RoleView, Unfit};
 use ledgermq_protocol::message::id::UniqKeyMaker;
 use ledgermq_security::Guard;
 use ledgermq_security::tls::Dialer;
+use ledgermq_state::delay::timer::Timer;
+use ledgermq_state::stamp::{Answer, Item};
+use ledgermq_state::stats::{Now, Stats};
+use ledgermq_state::store::KvError;
+use ledgermq_state::tables::Tables;
 use parking_lot::Mutex;
 
 use self::applied::AppliedState;
@@ -40,15 +45,10 @@ use self::disk::Disk;
 use self::log::{Log, outcome};
 use self::topic_locks::TopicLocks;
 use crate::connection::ticket::{SendTicket, complete_now};
-use crate::delay::timer::Timer;
 use crate::identity::Identity;
 use crate::live_config::LiveConfig;
 use crate::namesrv::listings::Listings;
 use crate::namesrv::routes::Routes;
-use crate::stamp::{Answer, Item};
-use crate::stats::{Now, Stats};
-use crate::store::KvError;
-use crate::tables::Tables;
 
 /// Maximum time that a handler waits for committed entries to be applied before it responds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use ledgermq_drill::dev::parent::ParentArgs;
+use ledgermq_tools::config::{CheckArgs, Origin, node_sources};
 
-use crate::config::{CheckArgs, Origin, node_sources};
-use crate::dev::parent::ParentArgs;
 use crate::open_files::raise_files_max;
 
 /// Arguments of `ledgermq broker`.
@@ -32,7 +32,7 @@ pub(crate) struct BrokerArgs {
     grpc_external_listen: Option<SocketAddr>,
     /// Name of a deliberate bug to enable, in order to check that the tests detect it
     #[cfg(feature = "planted-bugs")]
-    #[arg(long, value_name = "BUG", value_parser = crate::dev::planted::parse_bug)]
+    #[arg(long, value_name = "BUG", value_parser = ledgermq_drill::dev::planted::parse_bug)]
     plant: Option<&'static str>,
     #[command(flatten)]
     parent: ParentArgs,

@@ -2,38 +2,20 @@
 
 #![forbid(unsafe_code)]
 
-mod admin;
-mod bench;
 mod broker;
-mod completions;
-mod config;
-mod consume;
-mod dev;
-mod drill;
 mod examples;
-mod failure;
-mod grpc;
-mod identity;
-mod inspect;
-mod interrupt;
 mod namesrv;
 mod node;
 mod open_files;
-mod probe;
-mod proc;
-mod produce;
-mod secrets;
-mod sender;
-mod signals;
-mod spelling;
 mod telemetry;
-mod terminal;
 mod version;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ledgermq_drill::{bench, dev, drill};
+use ledgermq_tools::{admin, completions, consume, identity, inspect, produce, spelling, terminal};
 use tikv_jemallocator::Jemalloc;
 
 /// Use jemalloc: the system allocator keeps the memory of every burst of delayed messages, while

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ledgermq_drill::dev::parent::ParentArgs;
 use ledgermq_namesrv::config::GUESTS_MAX;
 use ledgermq_namesrv::{Namesrv, NamesrvConfig};
+use ledgermq_tools::config::{CheckArgs, Origin, Sources, check_namesrv_files};
+use ledgermq_tools::signals::Signals;
 
-use crate::config::{CheckArgs, Origin, Sources, check_namesrv_files};
-use crate::dev::parent::ParentArgs;
 use crate::open_files::{fit_connections, raise_files_max};
-use crate::signals::Signals;
 
 /// File descriptors needed besides connections: listeners, standard streams and the runtime's own.
 const OWN_FILES: usize = 32;
@@ -66,7 +66,7 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
         sources.set_flag("insecure", true, "--insecure");
     }
     if let Some(file) = &args.node_config {
-        let node = crate::config::load_settings(file.as_deref(), args.insecure)?;
+        let node = ledgermq_tools::config::load_settings(file.as_deref(), args.insecure)?;
         for (key, value) in crate::node::namesrv_keys(&node)? {
             sources.set_if_unset(&key, value, Origin::NodeConfig);
         }

@@ -14,7 +14,7 @@ pub(crate) fn text() -> &'static str {
         if !AVAILABLE {
             return version.to_owned();
         }
-        let bugs = ledgermq_broker::plant::names();
+        let bugs = ledgermq_state::plant::names();
         format!("{version} (NOT FOR USE: built with planted-bugs: {})", bugs.join(", "))
     })
 }

@@ -1,5 +1,5 @@
 //! The file system operations that the log needs, as traits with a real ([`OsFs`]) and a simulated
-//! ([`crate::sim::disk::SimFs`]) implementation.
+//! (`sim::SimFs`, with the feature `testing`) implementation.
 //!
 //! File content is durable after [`File::sync_data`]. A created, renamed or removed name is durable
 //! after [`Fs::sync_dir`] of its folder. A failed sync must never be retried: the kernel marks the
@@ -9,6 +9,8 @@
 mod direct;
 mod mmap;
 mod os;
+#[cfg(feature = "testing")]
+pub mod sim;
 
 use std::io;
 use std::ops::Range;

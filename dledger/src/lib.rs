@@ -11,7 +11,7 @@
 //! `tests/tests/layers.rs` checks this.
 //!
 //! ```text
-//! sim, salvage                  run a replica without a node: the simulator, `unsafe-recover`
+//! salvage                       runs a replica without a node, for `unsafe-recover`
 //! plain                         the hooks of an application that appends its records unchanged
 //! node                          starts the threads and connects them
 //! handle, raft_loop             the interface of a running group, and the thread that drives Raft
@@ -54,14 +54,13 @@ pub mod replica;
 pub mod salvage;
 mod scrub;
 mod seam;
-pub mod sim;
 pub mod snapshot;
 mod snapshot_worker;
 mod storage;
 mod transport;
 mod types;
 
-pub use apply::{Applier, ReplayError};
+pub use apply::{Applier, FlushBy, ReplayError};
 pub use faults::{FAULT_TIME_MAX, Fault, Faults};
 pub use group::status::{GroupStatus, PeerStatus};
 pub use group::{GroupClock, ReadError, Role, RoleView, Standing, Unfit};

@@ -6,9 +6,9 @@
 use std::ops::Range;
 
 use ledgermq_dledger::fs::OpenMode;
+use ledgermq_dledger::fs::sim::{Fate, SimFs, Unsynced};
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::log::{Doubts, LogWriter, MetaWrite, WriteJob};
-use ledgermq_dledger::sim::disk::{Fate, SimFs, Unsynced};
 use ledgermq_dledger::{FramePos, LogPos};
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 
 use ledgermq_dledger::LogPos;
 use ledgermq_dledger::fs::OpenMode;
+use ledgermq_dledger::fs::sim::{Fate, SimFs};
 use ledgermq_dledger::log::recovery::TORN_JOB_SPAN;
 use ledgermq_dledger::log::segment::{idx_path, segment_path};
 use ledgermq_dledger::log::view::ViewError;
 use ledgermq_dledger::log::{Doubts, MetaError, MetaFile, RecoveryError, TailState, WriteJob, recover};
-use ledgermq_dledger::sim::disk::{Fate, SimFs};
 
 use crate::log_support::{Bed, Entry, SMALL, append, assert_bytes, positions, read_all};
 

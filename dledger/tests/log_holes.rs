@@ -2,9 +2,9 @@
 
 use ledgermq_dledger::LogPos;
 use ledgermq_dledger::fs::OpenMode;
+use ledgermq_dledger::fs::sim::{Fate, SECTOR, SimFs, Unsynced};
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::log::{Doubts, TailState};
-use ledgermq_dledger::sim::disk::{Fate, SECTOR, SimFs, Unsynced};
 
 use crate::log_support::{Bed, Entry, SMALL, append, reference_bytes, segment_bytes};
 

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
+use ledgermq_dledger::fs::sim::Fate;
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::inspect;
 use ledgermq_dledger::log::segment::{idx_path, segment_path};
 use ledgermq_dledger::log::view::{ReadTarget, ViewError};
 use ledgermq_dledger::log::{FirstFrame, LogView, LogWriter, Meta, TailState};
-use ledgermq_dledger::sim::disk::Fate;
 use ledgermq_dledger::{FramePos, LogPos};
 
 use crate::log_support;

@@ -7,11 +7,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::fs::{Fs, OpenMode, OsFs};
 use ledgermq_dledger::log::segment::{SegmentSupply, idx_path, segment_path};
 use ledgermq_dledger::log::view::FRAMES_MAX;
 use ledgermq_dledger::log::{FrameError, LogWriter, MetaFile, ViewError, WriteJob, frame_len, recover};
-use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{FrameKind, FramePos, LogPos, inspect};
 use tempfile::TempDir;
 

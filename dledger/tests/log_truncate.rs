@@ -5,10 +5,10 @@
 //! chaining to show that this test would notice.
 
 use ledgermq_dledger::LogPos;
+use ledgermq_dledger::fs::sim::Fate;
 use ledgermq_dledger::log::TailState;
 use ledgermq_dledger::log::recovery::TORN_JOB_SPAN;
 use ledgermq_dledger::log::segment::idx_path;
-use ledgermq_dledger::sim::disk::Fate;
 
 use crate::log_support::resurrect::{replace_and_restart, truncating};
 use crate::log_support::{Bed, Entry, SMALL, append, assert_bytes, positions, read_all};

@@ -1,4 +1,4 @@
-//! Tests of the replicated log through its public items: files, groups, nodes and the simulator.
+//! Tests of the replicated log through its public items: files, groups and nodes.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test fails by panicking, and prints its counts")]
 
@@ -20,6 +20,3 @@ mod log_truncate;
 mod node;
 mod peer_corpus;
 mod peer_law;
-mod sim_planted;
-mod sim_replicated_log;
-mod sim_scenarios;

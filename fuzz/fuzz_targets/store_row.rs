@@ -1,21 +1,21 @@
 //! Fuzzes the decoders of the store's keys and values. They and their checks are included directly
-//! from the sources of `broker`, because the whole crate would pull in RocksDB.
+//! from the sources of `broker/state`, which keeps them private.
 //!
 //! `cargo +nightly fuzz run store_row fuzz/corpus/store_row fuzz/seeds/store_row`
 
 #![no_main]
 #![allow(dead_code, unused_imports, reason = "the checks use only a part of the modules")]
 
-#[path = "../../broker/src/command/mod.rs"]
+#[path = "../../broker/state/src/command/mod.rs"]
 pub mod command;
 
-#[path = "../../broker/src/plant.rs"]
+#[path = "../../broker/state/src/plant.rs"]
 mod plant;
 
-#[path = "../../broker/src/tables/mod.rs"]
+#[path = "../../broker/state/src/tables/mod.rs"]
 pub mod tables;
 
-#[path = "../../broker/src/store/rows.rs"]
+#[path = "../../broker/state/src/store/rows.rs"]
 mod rows;
 
 /// Provides `store::rows`, the module path that the checks import.
@@ -23,7 +23,7 @@ mod store {
     pub(crate) use super::rows;
 }
 
-#[path = "../../broker/src/store/rows/law.rs"]
+#[path = "../../broker/state/src/store/rows/law.rs"]
 mod law;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| law::check(bytes));

@@ -10,8 +10,6 @@
 //! those that our own client must pass against any broker, including [Apache's](rocketmq).
 //!
 //! [`grpc`] has the scenarios of the official gRPC clients.
-//!
-//! Separately, [`sim`] runs the broker's state machine in dledger's simulator.
 #![forbid(unsafe_code)]
 
 pub mod alone;
@@ -43,7 +41,6 @@ pub mod retrying;
 pub mod rocketmq;
 pub mod rollout;
 pub mod scenario;
-pub mod sim;
 pub mod sql92;
 pub mod stage;
 pub mod together;

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_broker::filter::sql::{SqlError, SqlFilter};
+use ledgermq_state::filter::sql::{SqlError, SqlFilter};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, SeedableRng};

@@ -1,5 +1,4 @@
-//! Tests of the whole product: clusters of real processes, official clients, and the simulator with
-//! the real state machine.
+//! Tests of the whole product: clusters of real processes, and official clients.
 //!
 //! Tests marked `#[ignore = "drill: …"]` are run only by `scripts/drills.sh`.
 //! docs/internals/contributing.md says which tests belong where.
@@ -53,7 +52,6 @@ mod notices;
 mod partitions;
 mod pauses;
 mod peer_tls;
-mod planted;
 mod pop;
 mod produce;
 mod queries;
@@ -69,9 +67,6 @@ mod security_clients;
 mod security_mqadmin;
 mod security_tools;
 mod shared_disks;
-mod simulation;
-mod simulation_retention;
-mod simulation_scenarios;
 mod slow_disks;
 mod snapshots;
 mod sql92;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_security::{AccessTable, Mode, TableVersion};
+use ledgermq_state::command::{ACCESS_LEVEL, SetAccess};
+use ledgermq_state::stamp::Refusal;
 use tokio::time::{Instant, sleep};
 
 use super::Keeper;
 use super::exchange::Round;
-use crate::command::{ACCESS_LEVEL, SetAccess};
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Interval at which a node compares its access table with those of the Raft leaders, and retries
 /// failed writes of the table.

@@ -12,16 +12,16 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::{AccessTable, Action, Caller, Change, ChangeError, Mode, Need, TableVersion};
+use ledgermq_state::command::{Command, SetAccess};
+use ledgermq_state::stamp::{Answer, Refusal};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
 use super::Keeper;
 use super::exchange::WAIT_MAX;
 use super::peers::Directory;
-use crate::command::{Command, SetAccess};
 use crate::members::link::LinkError;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal};
 
 /// Maximum time for which a change to the access table waits for earlier changes.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ledgermq_net::log_gate::LogGate;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -10,7 +11,6 @@ use tokio::task::JoinSet;
 use super::io::{self, ConnectionSettings, Service};
 use super::places::{Place, Places};
 use super::{CloseReason, Connection, next_id};
-use crate::log_gate::LogGate;
 
 /// Pause after a failed accept, for example when file descriptors run out. An immediate retry would
 /// fail again.

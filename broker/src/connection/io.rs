@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::message::properties::MAX_PROPERTIES_LEN;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameError, FrameHead, FrameLimits, HeaderError};
@@ -35,7 +36,6 @@ use super::places::{Place, Rank};
 use super::request_budget::{ALLOWANCE_BYTES, Arrival, Intake, RequestBudget, paced_bytes};
 use super::responder::Responder;
 use super::{CloseReason, Connection};
-use crate::log_gate::LogGate;
 
 /// Number of bytes by which the read buffer grows.
 const BUFFER_STEP_BYTES: usize = 64 * 1024;

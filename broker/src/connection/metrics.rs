@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use ledgermq_net::metrics::Metrics;
+
 use super::accept::ServerSettings;
-use crate::metrics::Metrics;
 
 /// Adds the metrics of the node's request, response and connection limits, and of its TLS.
 pub fn add(server: &ServerSettings, metrics: &mut Metrics) {

@@ -185,7 +185,7 @@ impl std::fmt::Debug for Connection {
 
 impl Connection {
     /// Creates a connection for tests, with its own unlimited memory budget for responses.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn new(id: u64, peer: SocketAddr, unread_bytes_max: usize) -> Arc<Self> {
         Self::of_node(id, peer, unread_bytes_max, AnswerBudget::new(usize::MAX))
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use ledgermq_net::traces::RequestSpan;
 use ledgermq_protocol::extension::{Forwarded, field};
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand, SerializeType};
 use ledgermq_protocol::remoting::request_code::RequestCode;
@@ -15,7 +16,6 @@ use ledgermq_security::Caller;
 use super::budget::{Budget, Claim};
 use super::request_budget::Pool;
 use super::{Connection, Outgoing};
-use crate::traces::RequestSpan;
 
 /// The remark for a request whose response does not fit into the node's response budget.
 pub const NO_ROOM_FOR_ANSWER: &str = "[TIMEOUT_CLEAN_QUEUE] too many unread responses are queued on this \

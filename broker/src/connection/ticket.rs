@@ -13,12 +13,12 @@ use ledgermq_protocol::message::recall::RecallHandle;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::SendMessageResponse;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::{Answer, BrokerStamper, SendReceipt};
 use tokio::sync::oneshot;
 
 use super::responder::Responder;
 use super::{Connection, Outgoing};
 use crate::identity::Identity;
-use crate::stamp::{Answer, BrokerStamper, SendReceipt};
 
 /// Maximum number of message ids in the response to a batch send, if the response's header must
 /// stay below 256 KiB. Messages beyond this number are still stored.
@@ -194,11 +194,11 @@ mod tests {
     use std::net::SocketAddr;
 
     use ledgermq_protocol::extension::{ListenerAddresses, field};
+    use ledgermq_state::stamp::Refusal;
 
     use super::*;
     use crate::connection::budget::Claim;
     use crate::identity::Members;
-    use crate::stamp::Refusal;
 
     fn identity() -> Arc<Identity> {
         Arc::new(Identity {

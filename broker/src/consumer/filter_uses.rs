@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ledgermq_protocol::heartbeat::{TYPE_SQL92, TYPE_TAG};
+use ledgermq_state::command::{MemberFilter, SetMemberFilters};
+use ledgermq_state::filter::Filter;
+use ledgermq_state::tables::GroupTopic;
 use parking_lot::Mutex;
 
 use super::group::ABSENCE_MAX;
-use crate::command::{MemberFilter, SetMemberFilters};
-use crate::filter::Filter;
-use crate::tables::GroupTopic;
 
 /// Time without a member and without a pop after which a consumer group counts as offline.
 const OFFLINE_MIN: Duration = Duration::from_secs(60);

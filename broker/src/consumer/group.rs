@@ -22,12 +22,12 @@ use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel, 
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::group::NotifyConsumerIdsChanged;
 use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_state::filter::{Filter, FilterError};
 use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::joined_groups::JoinedGroups;
 use crate::connection::{Connection, Outgoing};
-use crate::filter::{Filter, FilterError};
 
 pub(crate) use cohorts::ABSENCE_MAX;
 pub use cohorts::{COHORTS_MAX, Commit, Retries};

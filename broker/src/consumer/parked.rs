@@ -8,11 +8,11 @@ use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::PopMessage;
 use ledgermq_protocol::remoting::headers::pull::PullMessage;
+use ledgermq_state::apply::Unit;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::tables::GroupQueue;
 
-use crate::apply::Unit;
 use crate::connection::responder::Responder;
-use crate::filter::Filter;
-use crate::tables::GroupQueue;
 
 /// A pull that is waiting for new messages.
 #[derive(Debug)]

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ledgermq_protocol::remoting::headers::pop::ANY_QUEUE;
+use ledgermq_state::apply::QueueAdvance;
+use ledgermq_state::tables::{GroupQueue, TopicKey};
 
 use super::long_poll::{ParkedRequests, QueueKey};
 use super::parked::ParkedPop;
-use crate::apply::QueueAdvance;
-use crate::tables::{GroupQueue, TopicKey};
 
 /// Returns the two keys under which pops wait for a queue: the queue's own, and the one for any
 /// queue of the topic.

@@ -17,13 +17,13 @@ use std::time::Instant;
 
 use ledgermq_protocol::consumer_list::{ProducerConnection, ProducerInfo, ProducerTable};
 use ledgermq_security::Caller;
+use ledgermq_state::transaction::sender::{Likeness, Process, Sender};
 use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::group::{ClientInfo, MEMBER_EXPIRY};
 use super::joined_groups::JoinedGroups;
 use crate::connection::Connection;
-use crate::transaction::sender::{Likeness, Process, Sender};
 
 /// Maximum number of producer groups with members on one replica.
 pub const PRODUCER_GROUPS_MAX: usize = 100_000;

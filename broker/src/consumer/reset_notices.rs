@@ -8,9 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use ledgermq_state::tables::GroupQueue;
 use parking_lot::Mutex;
-
-use crate::tables::GroupQueue;
 
 /// Maximum number of queues for which a replica remembers which consumers it has notified of an
 /// offset reset. Beyond it all are forgotten, and the consumers are notified again.
@@ -72,8 +71,9 @@ impl ResetNotices {
 
 #[cfg(test)]
 mod tests {
+    use ledgermq_state::tables::TopicKey;
+
     use super::*;
-    use crate::tables::TopicKey;
 
     fn queue(queue: u32) -> GroupQueue {
         GroupQueue { group: "g".into(), topic: TopicKey { name: "T".into(), incarnation: 7 }, queue }

@@ -8,9 +8,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ledgermq_state::tables::GroupQueue;
 use parking_lot::Mutex;
-
-use crate::tables::GroupQueue;
 
 /// The indexes of all retry queues that have popped, unacknowledged messages.
 #[derive(Debug, Default)]

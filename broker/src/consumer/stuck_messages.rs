@@ -6,9 +6,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use ledgermq_state::tables::GroupQueue;
 use parking_lot::Mutex;
-
-use crate::tables::GroupQueue;
 
 /// How long pops skip a message that could not be moved out of its queue (for example to the
 /// dead-letter topic), in ms.
@@ -45,8 +44,9 @@ impl StuckMessages {
 
 #[cfg(test)]
 mod tests {
+    use ledgermq_state::tables::TopicKey;
+
     use super::*;
-    use crate::tables::TopicKey;
 
     /// A message that pops skip must be retried later, or its consumer group would lose it. The
     /// record of the skip must then be removed, or memory would leak.

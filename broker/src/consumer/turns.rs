@@ -7,10 +7,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ledgermq_state::tables::GroupQueue;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
-
-use crate::tables::GroupQueue;
 
 /// Unused per-queue pop locks are removed only when their table has at least this many entries.
 const SWEEP_AT: usize = 1_024;
@@ -59,8 +58,9 @@ impl QueueTurns {
 
 #[cfg(test)]
 mod tests {
+    use ledgermq_state::tables::TopicKey;
+
     use super::*;
-    use crate::tables::TopicKey;
 
     fn key(queue: u32) -> GroupQueue {
         GroupQueue { group: "g".into(), topic: TopicKey { name: "T".into(), incarnation: 7 }, queue }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ledgermq_state::tables::{Tables, Topic};
 use parking_lot::Mutex;
-
-use crate::tables::{Tables, Topic};
 
 /// Maximum number of remembered subscriptions. Further ones are noted once these are mended.
 const SUBSCRIPTIONS_MAX: usize = 16;

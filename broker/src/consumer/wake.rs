@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::pop::ANY_QUEUE;
+use ledgermq_state::apply::{ApplyObserver, QueueAdvance, Round, UNIT_LEN};
+use ledgermq_state::delay::bell::TimerBell;
+use ledgermq_state::tables::GroupQueue;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::long_poll::{ParkedRequests, QueueKey};
 use super::parked::{ParkedPop, ParkedPull};
-use crate::apply::{ApplyObserver, QueueAdvance, Round, UNIT_LEN};
-use crate::delay::bell::TimerBell;
-use crate::tables::GroupQueue;
 
 /// Maximum bytes of applied changes that wait to be matched against long-poll requests, about
 /// 200,000 messages. Beyond that, all waiting requests are run again instead.
@@ -146,8 +146,9 @@ pub(crate) fn pops_may_wait(pops: &ParkedRequests<ParkedPop>, advance: &QueueAdv
 
 #[cfg(test)]
 mod tests {
+    use ledgermq_state::tables::TopicKey;
+
     use super::*;
-    use crate::tables::TopicKey;
 
     /// If the task that wakes parked requests is blocked, the pending changes must neither grow
     /// without limit nor be missed.

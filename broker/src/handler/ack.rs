@@ -17,16 +17,16 @@ use ledgermq_protocol::remoting::headers::pop::{
     AckMessage, ChangeInvisibleTime, ChangeInvisibleTimeResponse, REVIVE_QUEUE_ORDERED,
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{self, ACKS_PER_COMMAND_MAX, Command, HandOut, INVISIBLE_MS_MAX};
+use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::tables::{GroupQueue, TopicKey};
 
 use super::answer::refused;
 use super::parse::{body, check_group, header};
-use crate::command::{self, ACKS_PER_COMMAND_MAX, Command, HandOut, INVISIBLE_MS_MAX};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal};
-use crate::tables::{GroupQueue, TopicKey};
 
 /// Maximum number of messages that one request may acknowledge. This bounds memory: a 1 KB request
 /// can name thousands of messages, and each needs its own copy of the group and topic names.

@@ -4,15 +4,15 @@
 use ledgermq_dledger::{Outcome, ReadError};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::Command;
+use ledgermq_state::stamp::{Answer, Refusal};
 
-use crate::command::Command;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::identity::Identity;
 use crate::reading::from_disk;
 use crate::replica::Replica;
 use crate::replica::log::outcome;
-use crate::stamp::{Answer, Refusal};
 
 /// Proposes a command and returns `answer` once it is applied on this replica. Returns an error
 /// response if the proposal fails.

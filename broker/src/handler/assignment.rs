@@ -16,6 +16,8 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::ANY_QUEUE;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{PERM_READ, TopicRouteData};
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::{GroupMode, GroupTopic};
 
 use super::answer::refused;
 use super::parse::body;
@@ -23,8 +25,6 @@ use crate::connection::responder::Responder;
 use crate::consumer::group::Sharers;
 use crate::namesrv::routes::Route;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::tables::{GroupMode, GroupTopic};
 
 /// Responds with the queues assigned to the requesting consumer.
 pub async fn query(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -12,12 +12,12 @@ use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::{self, Message};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
+use ledgermq_state::stamp::{RECORDS_PER_ITEM_MAX, Refusal, SendItem};
 
 use super::send_checks::{check_body, check_names, check_properties, check_sys_flag, illegal};
 use super::send_target::{PreparedSend, Target};
 use crate::replica::Replica;
 use crate::replica::surprises::Surprise;
-use crate::stamp::{RECORDS_PER_ITEM_MAX, Refusal, SendItem};
 
 /// Checks and encodes a batch.
 pub(super) fn prepare(

@@ -10,20 +10,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use Change::{AtStart, Fixed, Number, Plain};
+use ledgermq_bootstrap::config::{BrokerConfig, FlushMode, GroupConfig, LIVE_KEYS, is_config_key};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::settings_text::{self, Settings};
+use ledgermq_state::command::{Command, PutTopic};
+use ledgermq_state::stamp::{Refusal, check_level};
 
 use super::answer::carry_out;
-use crate::command::{Command, PutTopic};
-use crate::config::{BrokerConfig, FlushMode, GroupConfig, LIVE_KEYS, is_config_key};
 use crate::connection::responder::Responder;
 use crate::live_config::level_of_key;
 use crate::namesrv::topics::data_version;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, check_level};
 
 /// Prefix of LedgerMQ's own setting names.
 const OWN: &str = "ledgermq";

@@ -10,13 +10,13 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::ViewBrokerStats;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{BrokerStatsData, name};
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::stats::GroupCount;
 
 use super::answer::answer_from_disk;
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::stats::GroupCount;
 
 /// Responds with the requested statistics.
 pub async fn broker_stats(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

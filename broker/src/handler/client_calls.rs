@@ -17,6 +17,7 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{ClientOffsets, GetConsumerStatusBody};
 use ledgermq_security::Action;
+use ledgermq_state::stamp::Refusal;
 use tokio::task::JoinSet;
 
 use super::answer::refused;
@@ -25,7 +26,6 @@ use super::view_message;
 use crate::connection::call::CallError;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Timeout for a request that the broker sends to a consumer. It allows time for the consumer's
 /// listener to process a message.

@@ -3,12 +3,12 @@
 use ledgermq_protocol::heartbeat::CheckClientRequestBody;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::Refusal;
 
 use super::parse::body;
 use crate::connection::responder::Responder;
-use crate::filter::Filter;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Checks that the subscription's filter expression compiles.
 pub fn check_client_config(_: &Replica, request: &RemotingCommand, responder: Responder) {

@@ -10,6 +10,8 @@ use ledgermq_protocol::remoting::headers::admin::{CloneGroupOffset, QueryCorrect
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{CorrectionOffsets, QueueOffsets};
 use ledgermq_security::{Action, Need};
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::Topic;
 
 use super::answer::{no_barrier, refused};
 use super::consume_stats::committed_topics;
@@ -23,8 +25,6 @@ use crate::connection::ticket::failed;
 use crate::consumer::group::Lookup;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::tables::Topic;
 
 /// Copies a group's offsets to another group. The copy is an offset reset, so commits from running
 /// consumers do not undo it. A missing destination group is created if there are offsets to copy.

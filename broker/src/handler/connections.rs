@@ -19,6 +19,7 @@ use ledgermq_protocol::remoting::headers::topic::{SubscriptionGroup, TopicOnly};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::TopicList;
+use ledgermq_state::stamp::Refusal;
 
 use super::answer::refused;
 use super::consume_stats::committed_topics;
@@ -26,7 +27,6 @@ use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::consumer::group::Lookup;
 use crate::replica::{Replica, wall_clock_ms};
-use crate::stamp::Refusal;
 
 /// Responds with the consumers or producers of a group, with all producers, or with a group's
 /// subscription to a topic.

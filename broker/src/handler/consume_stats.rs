@@ -16,6 +16,9 @@ use ledgermq_protocol::stats::{
     AllConsumerOffsets, ConsumeStats, ConsumeStatsList, ConsumeTimeSpans, OffsetWrapper, QueueOffsets, QueueTimeSpan,
 };
 use ledgermq_protocol::topic::DataVersion;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::stats::GroupCount;
+use ledgermq_state::tables::{GroupQueue, GroupTopic, QueuePops, Tables, Topic, TopicKey};
 use tokio::sync::Semaphore;
 
 use super::answer::{answer_from_disk, no_barrier};
@@ -26,9 +29,6 @@ use super::topic_stats::message_queue;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::replica::{Replica, wall_clock_ms};
-use crate::stamp::Refusal;
-use crate::stats::GroupCount;
-use crate::tables::{GroupQueue, GroupTopic, QueuePops, Tables, Topic, TopicKey};
 
 /// Maximum number of consumer groups in one page of results.
 const PAGE_GROUPS_MAX: usize = 1_024;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::GroupQueue;
 use serde::Deserialize;
 
 use super::answer::{no_barrier, refused};
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::tables::GroupQueue;
 
 /// The body of the request.
 #[derive(Debug, Deserialize)]

@@ -15,6 +15,7 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::replicas::{BrokerNames, ReplicaIdentity, SyncState, SyncStates};
 use ledgermq_protocol::route::BrokerMemberGroup;
+use ledgermq_state::stamp::Refusal;
 
 use super::ha_status::{followers, leads};
 use super::members;
@@ -23,7 +24,6 @@ use crate::connection::responder::Responder;
 use crate::members::MemberLinks;
 use crate::reading::from_disk;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Maximum time to wait until this replica knows the new leader. Normally that takes one Raft
 /// heartbeat.

@@ -13,6 +13,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::transaction::EndTransaction;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::{Action, Need};
+use ledgermq_state::stamp::{Refusal, unreadable};
 
 use super::parse::header;
 use super::permission::require;
@@ -21,7 +22,6 @@ use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, unreadable};
 
 /// Maximum number of records with the message's unique key that one search reads.
 const SEARCHED_MAX: usize = 1_024;

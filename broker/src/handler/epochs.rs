@@ -7,12 +7,12 @@ use ledgermq_dledger::log::view::ViewError;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::replicas::{Epoch, Epochs};
+use ledgermq_state::stamp::unreadable;
 
 use super::answer::answer_from_disk;
 use super::broker_config::broker_id;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
-use crate::stamp::unreadable;
 
 /// Maximum number of terms reported, counting from the newest. Each costs about 30 log lookups.
 const TERMS_MAX: usize = 100;

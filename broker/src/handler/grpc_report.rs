@@ -6,11 +6,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, TYPE_SQL92, TYPE_TAG};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::transaction::CheckTransactionState;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 use prost::Message;
 
 use super::answer::refused;
@@ -21,10 +23,8 @@ use crate::connection::in_process::Sent;
 use crate::connection::responder::Responder;
 use crate::consumer::group::{CLIENT_ID_LEN_MAX, ClientInfo, Consumption, Join};
 use crate::consumer::grpc_report::{Report, ReportAnswer, ReportedClient, Role, TopicFilter, TransactionCheck};
-use crate::log_gate::LogGate;
 use crate::replica::Replica;
 use crate::replica::handles::Handles;
-use crate::stamp::Refusal;
 
 /// Maximum size of a report in bytes. Nodes send much smaller reports.
 const REPORT_BYTES_MAX: usize = 4 << 20;

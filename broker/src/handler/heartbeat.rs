@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::extension::{field, release_number};
 use ledgermq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel, ProducerData, SubscriptionData};
 use ledgermq_protocol::message::tags::TagFilter;
@@ -15,15 +16,14 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::group::UnregisterClient;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::filter::{Filter, FilterError};
+use ledgermq_state::stamp::Refusal;
 
 use super::parse::{body, check_group, header};
 use super::pop_start::start_subscribed;
 use crate::connection::responder::Responder;
 use crate::consumer::group::{CLIENT_ID_LEN_MAX, ClientInfo, ConsumerGroups, Consumption, Join, Subscription, Warning};
-use crate::filter::{Filter, FilterError};
-use crate::log_gate::LogGate;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Handles a heartbeat. If one of its groups is misconfigured, the response's remark describes the
 /// problem.

@@ -14,15 +14,17 @@ use ledgermq_protocol::lock::{LockBatchRequest, LockBatchResponse};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{
+    Command, LOCK_CLIENT_LEN_MAX, LOCKS_PER_COMMAND_MAX, LockQueues, QueueOfTopic, UnlockQueues,
+};
+use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::tables::GroupQueue;
 
 use super::answer::{carried_out, refused};
 use super::parse::body;
-use crate::command::{Command, LOCK_CLIENT_LEN_MAX, LOCKS_PER_COMMAND_MAX, LockQueues, QueueOfTopic, UnlockQueues};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal};
-use crate::tables::GroupQueue;
 
 /// How long a queue lock lasts without renewal. This is RocketMQ's value, twice the time for which
 /// its clients trust a lock.

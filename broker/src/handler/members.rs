@@ -15,6 +15,7 @@ use ledgermq_dledger::group::{ChangeError, MemberChange};
 use ledgermq_dledger::{MemberInfo, Membership, RaftId};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -22,7 +23,6 @@ use crate::connection::responder::Responder;
 use crate::members::MemberLinks;
 use crate::members::hand_over::{hand_over_to, hand_over_to_other};
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Timeout for a membership change. With a majority available, a proposal commits within
 /// milliseconds.

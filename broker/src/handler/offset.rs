@@ -14,18 +14,18 @@ use ledgermq_dledger::Outcome;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::offset::{OffsetResponse, QueryConsumerOffset, UpdateConsumerOffset};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{Command, CommitOffsets, OffsetCommit};
+use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::tables::{GroupQueue, GroupTopic, Topic};
 
 use super::answer::{no_barrier, refused};
 use super::parse::{check_group, header};
-use crate::command::{Command, CommitOffsets, OffsetCommit};
 use crate::connection::Connection;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::consumer::group::Commit;
 use crate::reading::checks::is_young;
 use crate::replica::{Replica, commits};
-use crate::stamp::{Answer, Refusal};
-use crate::tables::{GroupQueue, GroupTopic, Topic};
 
 /// Responds with a group's offset in a queue.
 pub async fn query(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -13,11 +13,11 @@ use std::time::Duration;
 use ledgermq_protocol::extension::TOPIC_IN_ONE_GROUP;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::QueueData;
+use ledgermq_state::command::PutTopic;
+use ledgermq_state::stamp::Refusal;
 
-use crate::command::PutTopic;
 use crate::namesrv::routes::{NameServer, Route};
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Maximum time that the creation of a topic with deduplication waits for the name servers to list
 /// it. Once it is listed, no other broker group can create it.

@@ -5,8 +5,7 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::{FieldError, Header};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-
-use crate::stamp::Refusal;
+use ledgermq_state::stamp::Refusal;
 
 /// Returns the error for a missing or malformed header field.
 pub(crate) fn bad_field(error: FieldError) -> Refusal {

@@ -7,15 +7,15 @@ use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::{ANY_QUEUE, MESSAGES_MAX, PeekMessage, PopMessageResponse};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::Refusal;
 
 use super::answer::refused;
 use super::parse::header;
 use super::pop_look::{BYTES_MAX, PopQuery, look};
 use crate::connection::responder::{NO_ROOM_FOR_ANSWER, Responder};
-use crate::filter::Filter;
 use crate::reading::checks::{queue_of, readable};
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Responds with the messages that the next pops would get.
 pub async fn peek(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -8,10 +8,10 @@ use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
 use ledgermq_security::{Action, Caller, Mode, Need};
+use ledgermq_state::stamp::{Refusal, unreadable};
 
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, unreadable};
 
 /// Checks that the caller of a request has the rights in `need`. A caller without them is refused
 /// only in the access control mode `enforce`.

@@ -27,26 +27,26 @@ use ledgermq_protocol::remoting::headers::pop::{
     ANY_QUEUE, INIT_LAST, MESSAGES_MAX, NotificationResponse, PopMessage, PopMessageResponse, REVIVE_QUEUE_ORDERED,
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{Command, HandOut, INVISIBLE_MS_MAX, POPPED_QUEUES_MAX, PopMessages, RenewPops};
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::{Answer, Refusal, unreadable};
+use ledgermq_state::stats::Batch;
+use ledgermq_state::tables::{GroupQueue, HandedOutMessage};
 
 use super::parse::header;
 use super::permission::require_still_sub;
 use super::pop_look::{BYTES_MAX, Glance, PopQuery, QueueFindings, look};
 use super::pop_start::{self, settle};
 use super::{pop_moves, pop_retries};
-use crate::command::{Command, HandOut, INVISIBLE_MS_MAX, POPPED_QUEUES_MAX, PopMessages, RenewPops};
 use crate::connection::answer_budget::AnswerAccount;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::consumer::long_poll::{Parking, QueueKey};
 use crate::consumer::parked::{ParkedPop, Urgent};
 use crate::consumer::turns::QueueTurn;
-use crate::filter::Filter;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
 use crate::reading::filter;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal, unreadable};
-use crate::stats::Batch;
-use crate::tables::{GroupQueue, HandedOutMessage};
 
 /// Only one pop at a time may work on a consumer group's queue. This is the minimum time that a pop
 /// waits for that lock, even without long polling. The holder needs it for about one log commit.
@@ -642,8 +642,9 @@ fn park(replica: &Arc<Replica>, asked: &PopQuery, mut parked: ParkedPop) -> Opti
 
 #[cfg(test)]
 mod tests {
+    use ledgermq_state::apply::harness::message;
+
     use super::*;
-    use crate::apply::harness::message;
     use crate::connection::Connection;
     use crate::connection::answer_budget::copied_bytes;
 

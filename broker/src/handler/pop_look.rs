@@ -10,18 +10,18 @@ use bytes::Bytes;
 use ledgermq_protocol::message::record::{QUEUE_OFFSET_AT, RecordRef};
 use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::names;
+use ledgermq_state::command::{POPPED_MESSAGES_MAX, PoppedQueue};
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::{HANDED_OUT_MAX, Refusal};
+use ledgermq_state::tables::{GroupQueue, HandedOutMessage, QueuePops, Tables, Topic};
 
-use crate::command::{POPPED_MESSAGES_MAX, PoppedQueue};
 use crate::connection::answer_budget::AnswerAccount;
 use crate::consumer::parked::Urgent;
-use crate::filter::Filter;
 use crate::reading::filter::has_tag_of;
 use crate::reading::from_disk;
 use crate::reading::lane::pop_turn;
 use crate::reading::queue::{BYTES_DEFAULT, Read, ReadRequest, ReadScope, read};
 use crate::replica::Replica;
-use crate::stamp::{HANDED_OUT_MAX, Refusal};
-use crate::tables::{GroupQueue, HandedOutMessage, QueuePops, Tables, Topic};
 
 /// Maximum number of popped, unacknowledged messages per group and queue. Without it, a group that
 /// never acknowledges would exhaust the memory of all replicas.
@@ -440,11 +440,11 @@ fn queue_offset(record: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use ledgermq_dledger::FrameKind;
+    use ledgermq_state::apply::harness::{Log, from_template, new_machine, send};
+    use ledgermq_state::command::{Command, CommitOffsets, OffsetCommit, TruncatePrefix};
+    use ledgermq_state::stamp::Item;
 
     use super::*;
-    use crate::apply::harness::{Log, from_template, new_machine, send};
-    use crate::command::{Command, CommitOffsets, OffsetCommit, TruncatePrefix};
-    use crate::stamp::Item;
 
     /// A pop must not select new messages beyond the per-queue or the total limit of unacknowledged
     /// messages. The whole pop would be rejected, and its redeliveries with it.

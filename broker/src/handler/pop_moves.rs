@@ -11,17 +11,17 @@ use ledgermq_dledger::Outcome;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::HandOut;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::{Answer, Item, Refusal, unreadable};
+use ledgermq_state::tables::{GroupQueue, GroupTopic, HandedOutMessage};
 
 use super::pop_look::{PopQuery, look};
 use super::pop_retries::is_own_retry_queue;
 use super::send_back::{copy_to, retry_target};
 use super::send_target::Target;
-use crate::command::HandOut;
 use crate::consumer::long_poll::QueueKey;
-use crate::filter::Filter;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Item, Refusal, unreadable};
-use crate::tables::{GroupQueue, GroupTopic, HandedOutMessage};
 
 /// Maximum number of messages that are moved from one queue to the retry or dead-letter topic at a
 /// time.

@@ -17,9 +17,11 @@ use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::pop::{ANY_QUEUE, MESSAGES_MAX};
+use ledgermq_state::command::{Command, PopMessages, PoppedQueue};
+use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::tables::{GroupQueue, QueuePops, Topic};
 
 use super::pop_look::PopQuery;
-use crate::command::{Command, PopMessages, PoppedQueue};
 use crate::consumer::group::Lookup;
 use crate::consumer::long_poll::QueueKey;
 use crate::consumer::parked::ParkedPop;
@@ -27,8 +29,6 @@ use crate::consumer::retry_index::RetryIndex;
 use crate::reading::lane::Lane;
 use crate::reading::queue::record_at_offset;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal};
-use crate::tables::{GroupQueue, QueuePops, Topic};
 
 /// Maximum number of messages that one update of an index reads.
 const READS_MAX: usize = 1_024;

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumerData, MessageModel};
+use ledgermq_state::command::{Command, POPPED_QUEUES_MAX, PopMessages, PoppedQueue};
+use ledgermq_state::stamp::Answer;
+use ledgermq_state::tables::{GroupTopic, Topic};
 
-use crate::command::{Command, POPPED_QUEUES_MAX, PopMessages, PoppedQueue};
 use crate::reading::checks::is_young;
 use crate::replica::log::outcome;
 use crate::replica::{Replica, commits};
-use crate::stamp::Answer;
-use crate::tables::{GroupTopic, Topic};
 
 /// Whether a consumer group has an offset in each read queue of a topic.
 pub fn is_started(replica: &Replica, group: &str, topic: &Topic) -> bool {

@@ -17,18 +17,18 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::prune::{MAX_LISTED_GROUPS, PruneAnswer, PruneRequest};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{Command, GROUP_USE_LEVEL, PruneGroups, TimerRef};
+use ledgermq_state::delay::moves::WaitingMessages;
+use ledgermq_state::stamp::{Answer, Refusal, check_level};
+use ledgermq_state::store::KvError;
+use ledgermq_state::wait::Delay;
 
 use super::answer::{answer_from_disk, no_barrier};
 use super::parse::body;
-use crate::command::{Command, GROUP_USE_LEVEL, PruneGroups, TimerRef};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
-use crate::delay::moves::WaitingMessages;
 use crate::reading::from_disk;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal, check_level};
-use crate::store::KvError;
-use crate::wait::Delay;
 
 /// Maximum number of delayed messages that one request reads to find consumer groups with pending
 /// retries.

@@ -19,6 +19,10 @@ use ledgermq_protocol::remoting::headers::pull::{
     FLAG_COMMIT_OFFSET, FLAG_SUSPEND, PullMessage, PullMessageResponse, status,
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::stats::Batch;
+use ledgermq_state::tables::Topic;
 
 use super::parse::header;
 use super::permission::require_still_sub;
@@ -29,15 +33,11 @@ use crate::connection::responder::Responder;
 use crate::consumer::group::{Commit, Retries};
 use crate::consumer::long_poll::{Parking, QueueKey};
 use crate::consumer::parked::ParkedPull;
-use crate::filter::Filter;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
 use crate::reading::lane::Lane;
 use crate::reading::queue::{BYTES_DEFAULT, Messages, Read, ReadRequest, ReadScope, read};
 use crate::reading::{filter, from_disk};
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::stats::Batch;
-use crate::tables::Topic;
 
 /// Maximum number of messages in one pull response. Official clients request 32.
 pub const MESSAGES_MAX: usize = 1_024;

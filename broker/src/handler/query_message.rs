@@ -19,6 +19,7 @@ use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{QueryMessage, QueryMessageResponse, index_type};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::{Refusal, unreadable};
 use tokio::sync::Semaphore;
 
 use super::answer::refused;
@@ -27,7 +28,6 @@ use super::shown_host::{shown_host, with_host};
 use crate::connection::responder::Responder;
 use crate::reading::from_disk;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, unreadable};
 
 /// Maximum number of messages in one query response; the same as in RocketMQ.
 pub const MESSAGES_MAX: usize = 64;

@@ -12,16 +12,16 @@ use ledgermq_protocol::remoting::headers::offset::{
 };
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::apply::{self, Unit};
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::Topic;
 
 use super::answer::{answer_from_disk, no_barrier};
 use super::parse::header;
-use crate::apply::{self, Unit};
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::reading::queue::record_at;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::tables::Topic;
 
 /// The store time that is reported for a queue without messages.
 pub(super) const NO_MESSAGE_MS: i64 = -1;

@@ -10,6 +10,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::QueryConsumeQueue;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{QueueUnit, QueueUnits};
+use ledgermq_state::stamp::Refusal;
 
 use super::answer::answer_from_disk;
 use super::parse::header;
@@ -17,7 +18,6 @@ use crate::connection::responder::Responder;
 use crate::consumer::group::Lookup;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Responds with the requested ConsumeQueue entries.
 pub async fn queue_units(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -11,10 +11,10 @@ use ledgermq_dledger::group::ElectionReason;
 use ledgermq_dledger::{Distribution, FramePos, GroupStatus, Program, Role, Standing};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::DEDUP_ID_BYTES;
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::command::DEDUP_ID_BYTES;
 use crate::connection::responder::Responder;
 use crate::namesrv::rivals::Rival;
 use crate::replica::Replica;

@@ -20,12 +20,13 @@ use ledgermq_protocol::remoting::headers::send::{RecallMessage, RecallMessageRes
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 pub use self::copies::{Copies, Recalled};
+use ledgermq_state::stamp::{Refusal, too_late};
+
 use super::answer::{no_barrier, refused};
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, too_late};
 
 /// The names of a topic's other Raft groups, each with what a recall has found there. `None` means
 /// that the group has not responded.

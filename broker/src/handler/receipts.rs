@@ -11,21 +11,21 @@ use bytes::Bytes;
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{ACKS_PER_COMMAND_MAX, Command, HandOut, RenewPops};
+use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::tables::{GroupQueue, HandedOutMessage, Topic};
 use prost::Message;
 
 use super::answer::{no_barrier, refused};
 use super::parse::check_group;
 use super::pop_moves::move_to_dead_letters;
 use super::pop_retries;
-use crate::command::{ACKS_PER_COMMAND_MAX, Command, HandOut, RenewPops};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
 use crate::reading::queue::record_at_offset;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal};
-use crate::tables::{GroupQueue, HandedOutMessage, Topic};
 
 /// Maximum number of receipts in one request.
 pub const RECEIPTS_MAX: usize = ACKS_PER_COMMAND_MAX;

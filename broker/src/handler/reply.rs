@@ -21,6 +21,7 @@ use ledgermq_protocol::remoting::headers::send::{PushReply, SendMessage, SendMes
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Mode;
+use ledgermq_state::stamp::Refusal;
 
 use super::answer::refused;
 use super::parse::{bad_field, header};
@@ -30,7 +31,6 @@ use crate::connection::responder::Responder;
 use crate::consumer::requesters::has_user;
 use crate::members::MemberLinks;
 use crate::replica::{Replica, wall_clock_ms};
-use crate::stamp::Refusal;
 
 /// Timeout for the requesting client to confirm that it received a reply. It equals the replier's
 /// default send timeout.

@@ -10,16 +10,16 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::pop::{RequestMode, SetRequestMode};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{self, Command};
+use ledgermq_state::stamp::{Answer, Refusal};
 
 use super::answer::refused;
 use super::parse::body;
 use super::subscription_group::create_if_missing;
-use crate::command::{self, Command};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal};
 
 /// Sets the mode and responds once the change is applied. A missing group is created.
 pub async fn set_request_mode(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -24,13 +24,15 @@ use ledgermq_protocol::remoting::headers::admin::ResetOffset;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::ResetOffsetBody;
+use ledgermq_state::apply::Boundary;
+use ledgermq_state::command::{Command, CommitOffsets, OFFSETS_PER_COMMAND_MAX, OffsetCommit};
+use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::tables::{GroupQueue, Topic};
 
 use super::answer::{no_barrier, refused};
 use super::offset::flush_group_offsets;
 use super::parse::header;
 use super::queue_ends::offset_at;
-use crate::apply::Boundary;
-use crate::command::{Command, CommitOffsets, OFFSETS_PER_COMMAND_MAX, OffsetCommit};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::connection::{Connection, Outgoing};
@@ -38,8 +40,6 @@ use crate::reading::checks::topic_named;
 use crate::reading::from_disk;
 use crate::replica::Replica;
 use crate::replica::log::outcome;
-use crate::stamp::{Answer, Refusal};
-use crate::tables::{GroupQueue, Topic};
 
 /// Resets a group's offsets in one topic, and responds with the new offsets.
 pub async fn reset_offset(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::ResetOffset;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::{GroupQueue, Topic, reset_keeps_pops};
 use serde::{Deserialize, Serialize};
 
 use super::answer::refused;
@@ -14,8 +16,6 @@ use super::reset_offset::{Target, Targets, carry_out, targets};
 use crate::connection::responder::Responder;
 use crate::reading::from_disk;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::tables::{GroupQueue, Topic, reset_keeps_pops};
 
 /// The body of a LEDGER_RESET_OFFSETS request.
 #[derive(Debug, Clone, Deserialize)]

@@ -13,13 +13,13 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_state::stats::Rates;
 
 use super::answer::answer_from_disk;
 use super::queue_ends::NO_MESSAGE_MS;
 use super::raft_status::role_name;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
-use crate::stats::Rates;
 
 /// Keys that RocketMQ's tools require but that do not apply to LedgerMQ, which has no request
 /// thread pools, page cache lock or timer wheel.

@@ -1,6 +1,6 @@
 //! SEND_MESSAGE and SEND_MESSAGE_V2: validates a message, encodes it once into its stored form, and
-//! proposes it. A delayed message is stored in the timer topic ([`crate::delay`]), and a half
-//! message in the half topic ([`crate::transaction`]).
+//! proposes it. A delayed message is stored in the timer topic ([`ledgermq_state::delay`]), and a half
+//! message in the half topic ([`ledgermq_state::transaction`]).
 //!
 //! This module checks only the message itself. The topic's existence, permission and queues are
 //! checked in log order, when the leader assigns the offsets. [`crate::connection::ticket`]
@@ -15,6 +15,9 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::{SendMessage, SendMessageResponse};
 use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_state::stamp::{Item, Refusal};
+use ledgermq_state::transaction;
+use ledgermq_state::wait::{Delay, Wait, level_asked};
 
 use super::batch;
 use super::parse::bad_field;
@@ -27,9 +30,6 @@ use crate::connection::responder::Responder;
 use crate::connection::ticket::SendTicket;
 use crate::replica::Replica;
 use crate::replica::surprises::Surprise;
-use crate::stamp::{Item, Refusal};
-use crate::transaction;
-use crate::wait::{Delay, Wait, level_asked};
 
 /// Handles one send or one batch.
 pub fn send(replica: &Arc<Replica>, request: &RemotingCommand, responder: Responder) {

@@ -21,6 +21,10 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::ConsumerSendMsgBack;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Action;
+use ledgermq_state::command::GroupSettings;
+use ledgermq_state::stamp::{Answer, AutoCreate, Item, Refusal, SendItem, unreadable};
+use ledgermq_state::tables::Topic;
+use ledgermq_state::wait::{Delay, Wait};
 
 use super::answer::refused;
 use super::parse::{check_group, header};
@@ -28,14 +32,10 @@ use super::permission::require_for_message;
 use super::send_checks::too_long;
 use super::send_target::{Target, encode};
 use super::view_message;
-use crate::command::GroupSettings;
 use crate::connection::responder::{Responder, misreads_refusals};
 use crate::connection::ticket::failed;
 use crate::replica::Replica;
 use crate::replica::surprises::Surprise;
-use crate::stamp::{Answer, AutoCreate, Item, Refusal, SendItem, unreadable};
-use crate::tables::Topic;
-use crate::wait::{Delay, Wait};
 
 /// Delay level of the first retry (10 s by default). Each further retry uses the next level.
 const FIRST_RETRY_LEVEL: i64 = 3;
@@ -241,9 +241,9 @@ mod tests {
     use bytes::BytesMut;
     use ledgermq_protocol::message::properties::MAX_PROPERTIES_LEN;
     use ledgermq_protocol::message::record;
+    use ledgermq_state::apply::harness::message;
 
     use super::*;
-    use crate::apply::harness::message;
 
     /// A copy must name the topic from which its group consumed the message. A gRPC consumer gets a
     /// replayed message only through that topic.

@@ -5,10 +5,10 @@ use ledgermq_protocol::message::{record, sys_flag};
 use ledgermq_protocol::names::{self, NameError};
 use ledgermq_protocol::remoting::headers::send::SendMessage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::system_topics;
 
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::system_topics;
 
 /// The property in which a send lists its light message queues (LMQ).
 const MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";

@@ -8,14 +8,14 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
 use ledgermq_security::Mode;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::transaction::sender::Process;
 
 use super::send_checks::too_long;
 use crate::connection::responder::Responder;
 use crate::consumer::group::{CLIENT_ID_LEN_MAX, ClientInfo};
 use crate::consumer::requesters::id_with_user;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::transaction::sender::Process;
 
 /// Records the connection of a producer whose message expects a reply, so that the reply can reach
 /// it before its first heartbeat, which may come 30 s later. For other messages this costs one

@@ -7,11 +7,11 @@ use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::{self, EncodeError, Message};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
+use ledgermq_state::stamp::{AutoCreate, Refusal, SendItem};
+use ledgermq_state::wait::{self, TIMER_QUEUE, Wait};
 
 use super::send_checks::{illegal, too_long};
 use crate::replica::Replica;
-use crate::stamp::{AutoCreate, Refusal, SendItem};
-use crate::wait::{self, TIMER_QUEUE, Wait};
 
 /// Number of retries before a message becomes a dead letter, for a group without settings.
 const RETRY_TIMES_DEFAULT: i32 = 16;

@@ -15,15 +15,17 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::subscription_group::{
     CreateGroupList, GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupWrapper,
 };
+use ledgermq_state::command::{
+    Command, DeleteSubscriptionGroup, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings,
+};
+use ledgermq_state::stamp::{Answer, Refusal, SUBSCRIPTION_GROUPS_MAX};
 use prost::Message;
 
 use super::answer::{carry_out, carry_out_all, refused};
 use super::parse::{body, header};
-use crate::command::{Command, DeleteSubscriptionGroup, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings};
 use crate::connection::responder::Responder;
 use crate::namesrv::topics::data_version;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Refusal, SUBSCRIPTION_GROUPS_MAX};
 
 /// Maximum number of subscription groups in one page of results: about 400 KiB of JSON with typical
 /// settings.

@@ -12,20 +12,20 @@ use ledgermq_protocol::remoting::headers::topic::{CreateTopic, DeleteTopicInBrok
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::TopicList;
 use ledgermq_protocol::topic::CreateTopicList;
+use ledgermq_state::command::{
+    Command, DEDUP, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DeleteTopic, MESSAGE_TYPE, PutTopic, TopicSettings,
+};
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::system_topics;
 
 use super::answer::{carried_out, carry_out, carry_out_all, refused};
 use super::one_group::{self, Home};
 use super::parse::{body, header};
-use crate::command::{
-    Command, DEDUP, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DeleteTopic, MESSAGE_TYPE, PutTopic, TopicSettings,
-};
 use crate::connection::responder::Responder;
 use crate::namesrv::topics::{topic_config, topic_table};
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 use crate::replica::namespaces::OWNER;
-use crate::stamp::Refusal;
-use crate::system_topics;
 
 /// A topic attribute that is stored but has no effect, as in RocketMQ without tiered storage. Its
 /// value is a number of hours, or -1.

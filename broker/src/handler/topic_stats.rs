@@ -11,6 +11,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::TopicOnly;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{TopicOffset, TopicStatsTable};
+use ledgermq_state::stamp::Refusal;
 
 use super::answer::{answer_from_disk, no_barrier};
 use super::parse::header;
@@ -18,7 +19,6 @@ use super::queue_ends::store_time;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Responds with the statistics of a topic.
 pub async fn topic_stats(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

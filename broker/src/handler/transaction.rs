@@ -19,20 +19,20 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::transaction::{EndTransaction, ResumeCheckHalfMessage};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::{Action, Mode};
+use ledgermq_state::command::{CheckHalves, Command, HalfCheck};
+use ledgermq_state::stamp::{Answer, Item, Refusal, already_ended};
+use ledgermq_state::store::KvError;
+use ledgermq_state::transaction::{Decision, FoundHalf};
 use serde::{Deserialize, Serialize};
 
 use super::answer::{carried_out, refused};
 use super::earlier_decision;
 use super::parse::header;
 use super::permission::require_for_message;
-use crate::command::{CheckHalves, Command, HalfCheck};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::reading::lane::Lane;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Item, Refusal, already_ended};
-use crate::store::KvError;
-use crate::transaction::{Decision, FoundHalf};
 
 /// Maximum number of half messages in one response to LEDGER_HALF_MESSAGES.
 const LISTED_MAX: usize = 256;

@@ -14,6 +14,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::ViewMessage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Action;
+use ledgermq_state::stamp::{Refusal, unreadable};
 
 use super::parse::header;
 use super::permission::require_for_message;
@@ -21,7 +22,6 @@ use super::shown_host::{shown_host, with_host};
 use crate::connection::responder::Responder;
 use crate::reading::lane::Lane;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, unreadable};
 
 /// Responds with the record at the requested physical offset.
 pub async fn view_message(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use ledgermq_protocol::names;
+use ledgermq_state::tables::GroupQueue;
 use tokio::task::coop::consume_budget;
 
 use super::{pop, pull};
@@ -17,7 +18,6 @@ use crate::consumer::long_poll::QueueKey;
 use crate::consumer::parked::{ParkedPop, ParkedPull};
 use crate::consumer::wake::{Mailbox, News, key_of, pops_may_wait};
 use crate::replica::Replica;
-use crate::tables::GroupQueue;
 
 /// Receives notifications of applied log entries from `mailbox`, wakes the parked pulls and pops
 /// that they affect, and runs all woken requests. Runs until the task is aborted.

@@ -8,11 +8,11 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::{RaftId, Role};
+use ledgermq_net::traces::TARGET;
 use tracing::field::Empty;
 
 use super::MemberLinks;
 use crate::replica::Replica;
-use crate::traces::TARGET;
 
 /// Time allowed for handlers that started before the leadership hand-over to submit their
 /// proposals.

@@ -14,13 +14,13 @@ use ledgermq_protocol::extension::{Forwarded, code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::ext_fields::ExtLimit;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::retention::{RoomReport, Verdict};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use self::link::Link;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
-use crate::retention::{RoomReport, Verdict};
 
 /// Longest wait for a member's answer about its own state.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);

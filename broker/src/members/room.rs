@@ -3,8 +3,7 @@
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-
-use crate::retention::{DiskWish, Retention, RoomReport};
+use ledgermq_state::retention::{DiskWish, Retention, RoomReport};
 
 /// Builds the poll.
 pub(super) fn question(calls_for_room: bool) -> RemotingCommand {

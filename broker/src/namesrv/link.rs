@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use ledgermq_dledger::host_moved;
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameLimits};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::tls::{Dialer, Fallback, Stream};
 use thiserror::Error;
 use tokio::task::JoinSet;
-
-use crate::log_gate::LogGate;
 
 /// Timeout for connecting and for one request. A slower name server is treated as unreachable.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

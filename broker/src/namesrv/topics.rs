@@ -2,8 +2,7 @@
 
 use ledgermq_protocol::extension::TOPIC_IN_ONE_GROUP;
 use ledgermq_protocol::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper, TopicFilterType};
-
-use crate::tables::{Tables, Topic};
+use ledgermq_state::tables::{Tables, Topic};
 
 /// Returns all topics, with the version by which a name server detects changes.
 pub(crate) fn topic_table(tables: &Tables, term: u64) -> TopicConfigSerializeWrapper {

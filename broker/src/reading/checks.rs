@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::GroupSettings;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::Topic;
 
-use crate::command::GroupSettings;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
-use crate::tables::Topic;
 
 /// Looks up a topic in this replica's applied state, or fails with TOPIC_NOT_EXIST.
 pub fn topic_named(replica: &Replica, name: &str) -> Result<Arc<Topic>, Refusal> {

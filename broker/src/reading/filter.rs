@@ -12,11 +12,11 @@ use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::message::tags;
 use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, PullMessage};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::Refusal;
 
 use crate::consumer::group::{Lookup, Subscription};
-use crate::filter::Filter;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Returns the filter for a pull.
 ///

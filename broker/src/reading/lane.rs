@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
 use ledgermq_dledger::log::view::WARM_WINDOW;
+use ledgermq_state::stamp::Refusal;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 use super::from_disk;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Lower and upper bound for the number of concurrent disk reads of one class, across the whole
 /// process.
@@ -68,7 +68,7 @@ impl Lane {
     }
 
     /// Takes all free permits, to simulate reads on a hanging disk.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn block(self) -> Vec<SemaphorePermit<'static>> {
         std::iter::from_fn(|| TURNS[self as usize].try_acquire().ok()).collect()
     }

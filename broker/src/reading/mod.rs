@@ -8,8 +8,7 @@ pub(crate) mod queue;
 mod repair;
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-
-use crate::stamp::Refusal;
+use ledgermq_state::stamp::Refusal;
 
 /// Runs `read` on a blocking thread and returns its result. `what` names the operation in the log
 /// line for a panic.

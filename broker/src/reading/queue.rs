@@ -9,13 +9,13 @@ use ledgermq_dledger::LogPos;
 use ledgermq_dledger::log::view::{ViewError, WARM_WINDOW};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::message::tags::TagFilter;
+use ledgermq_state::apply::{UNITS_PER_READ_MAX, Unit};
+use ledgermq_state::filter::Filter;
+use ledgermq_state::stamp::{Refusal, unreadable};
+use ledgermq_state::tables::Topic;
 
 use super::repair;
-use crate::apply::{UNITS_PER_READ_MAX, Unit};
-use crate::filter::Filter;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, unreadable};
-use crate::tables::Topic;
 
 /// Size limit of a pull response if the client sets none; the same as in RocketMQ. A single message
 /// may be larger.

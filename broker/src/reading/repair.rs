@@ -15,11 +15,11 @@ use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::message::tags::tags_code;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::apply::Unit;
+use ledgermq_state::stamp::{Refusal, unreadable};
+use ledgermq_state::tables::Topic;
 
-use crate::apply::Unit;
 use crate::replica::Replica;
-use crate::stamp::{Refusal, unreadable};
-use crate::tables::Topic;
 
 /// When the log is searched for the message of a damaged ConsumeQueue entry, at most this many
 /// preceding messages are tried as the starting point.

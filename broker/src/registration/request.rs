@@ -10,10 +10,10 @@ use ledgermq_protocol::remoting::frame;
 use ledgermq_protocol::remoting::headers::register::RegisterBroker;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
+use ledgermq_state::tables::Tables;
 
 use crate::identity::Identity;
 use crate::namesrv::topics::topic_config;
-use crate::tables::Tables;
 
 /// Expiry time requested from an official name server for a registration without heartbeats.
 /// LedgerMQ's name server uses its own setting.
@@ -88,10 +88,10 @@ mod tests {
     use std::sync::Arc;
 
     use ledgermq_protocol::extension::{ListenerAddresses, TOPIC_IN_ONE_GROUP};
+    use ledgermq_state::command::TopicSettings;
+    use ledgermq_state::tables::{AppliedMarks, Effect, Topic, TopicKey};
 
     use super::*;
-    use crate::command::TopicSettings;
-    use crate::tables::{AppliedMarks, Effect, Topic, TopicKey};
 
     fn topics(names: &[(&str, i32)]) -> BTreeMap<String, TopicConfig> {
         names.iter().map(|(name, queues)| ((*name).to_owned(), TopicConfig::new(*name, *queues, 6))).collect()

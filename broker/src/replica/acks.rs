@@ -8,13 +8,13 @@
 use std::sync::Arc;
 
 use ledgermq_dledger::Outcome;
+use ledgermq_state::command::{ACKS_PER_COMMAND_MAX, AckMessages, Command, HandOut};
+use ledgermq_state::stamp::Answer;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Replica;
 use super::log::outcome;
-use crate::command::{ACKS_PER_COMMAND_MAX, AckMessages, Command, HandOut};
-use crate::stamp::Answer;
 
 /// Maximum number of acknowledgement requests that wait for the next log entry.
 const WAITING_MAX: usize = 65_536;

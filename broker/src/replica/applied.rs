@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_state::delay::moves::WaitingMessages;
+use ledgermq_state::tables::Tables;
 use tokio::sync::watch;
 
 use super::log::CALL_TIMEOUT;
-use crate::delay::moves::WaitingMessages;
-use crate::tables::Tables;
 
 /// The handlers' read access to the state built from the applied log entries.
 pub struct AppliedState {
     /// Topics, groups and offsets.
     pub tables: Arc<Tables>,
     /// Read access to the ConsumeQueues.
-    pub queues: crate::apply::ConsumeQueues,
+    pub queues: ledgermq_state::apply::ConsumeQueues,
     /// Read access to the key index.
-    pub keys: crate::apply::KeyIndex,
+    pub keys: ledgermq_state::apply::KeyIndex,
     /// Delayed messages that are not due yet, and half messages that are not decided yet.
     pub waiting: WaitingMessages,
     /// Applied state of all broker groups on this node.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use ledgermq_state::last_use::LastUses;
 use parking_lot::Mutex;
 
 use super::namespaces::Namespaces;
@@ -23,7 +24,6 @@ use crate::consumer::stuck_messages::StuckMessages;
 use crate::consumer::turns::QueueTurns;
 use crate::consumer::unfinished_recalls::UnfinishedRecalls;
 use crate::consumer::unordered::UnorderedGroups;
-use crate::last_use::LastUses;
 
 /// The consumers, producers and parked requests of one replica.
 pub struct Clients {

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledgermq_dledger::{Outcome, Role};
+use ledgermq_state::command::Command;
+use ledgermq_state::stamp::Answer;
+use ledgermq_state::tables::TopicKey;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Replica;
 use super::log::{CALL_TIMEOUT, outcome};
-use crate::command::Command;
-use crate::stamp::Answer;
-use crate::tables::TopicKey;
 
 /// The offset proposals in flight on one replica. A proposal is removed when it is applied, fails
 /// or times out.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use ledgermq_state::retention::{DiskWish, Retention, RoomReport};
 use parking_lot::Mutex;
 
 use super::early_deletions::EarlyDeletions;
 use super::majority_room::MajorityRoom;
 use super::room::Room;
 use crate::identity::Identity;
-use crate::retention::{DiskWish, Retention, RoomReport};
 
 /// The free space on the members' disks, as one replica knows it.
 pub struct Disk {

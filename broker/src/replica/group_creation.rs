@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use ledgermq_dledger::Outcome;
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::names;
+use ledgermq_state::command::{Command, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings};
+use ledgermq_state::stamp::{Answer, Refusal, check_room_for_group};
 
 use super::{CATCH_UP_TIMEOUT, Replica};
-use crate::command::{Command, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings};
-use crate::log_gate::LogGate;
-use crate::stamp::{Answer, Refusal, check_room_for_group};
 
 /// Maximum number of consumer groups being created at once. Further groups are created on a later
 /// heartbeat.

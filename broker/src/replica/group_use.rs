@@ -2,10 +2,10 @@
 
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::names;
+use ledgermq_state::command::{Command, GROUP_USE_LEVEL, GROUPS_PER_COMMAND_MAX};
+use ledgermq_state::stamp::Answer;
 
 use super::Replica;
-use crate::command::{Command, GROUP_USE_LEVEL, GROUPS_PER_COMMAND_MAX};
-use crate::stamp::Answer;
 
 /// Maximum bytes that one consumer group adds to a command that lists many groups: the longest name
 /// plus the other fields.

@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::{GroupClock, GroupHandle, Outcome, Proposal, ReadError, Role};
+use ledgermq_state::command::Command;
+use ledgermq_state::plant::{self, Bug};
+use ledgermq_state::stamp::{Answer, BrokerStamper, Item, OffsetBuffer, StampedTime};
+use ledgermq_state::tables::Tables;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::acks::Acks;
 use super::commits::CommitsInFlight;
 use super::gate::Gate;
-use crate::command::Command;
 use crate::connection::ticket::{SendTicket, Ticket, complete_now};
-use crate::plant::{self, Bug};
-use crate::stamp::{Answer, BrokerStamper, Item, OffsetBuffer, StampedTime};
-use crate::tables::Tables;
 
 /// Time after which a handler stops waiting for a proposal. It is long enough for an election and
 /// one retry, and exceeds any client's timeout.

@@ -3,9 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ledgermq_state::retention::Verdict;
 use parking_lot::Mutex;
-
-use crate::retention::Verdict;
 
 /// The result of the leader's last poll of the members' free disk space. On a follower it never
 /// shows a shortage.

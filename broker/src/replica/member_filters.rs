@@ -13,10 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use ledgermq_state::command::{MemberFilter, SetMemberFilters};
+use ledgermq_state::filter::Filter;
+use ledgermq_state::tables::{GroupTopic, TopicKey};
+
 use super::Replica;
-use crate::command::{MemberFilter, SetMemberFilters};
-use crate::filter::Filter;
-use crate::tables::{GroupTopic, TopicKey};
 
 impl Replica {
     /// Returns the filters of a consumer group's present and awaited members for a pop with the

@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{Command, PutTopic};
+use ledgermq_state::stamp::Refusal;
 use parking_lot::Mutex;
 
 use super::Replica;
-use crate::command::{Command, PutTopic};
-use crate::log_gate::LogGate;
-use crate::stamp::Refusal;
 
 /// The header field in which a Remoting request names its namespace.
 pub const NAMESPACE_FIELD: &str = "ns";

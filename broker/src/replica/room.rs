@@ -10,11 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ledgermq_bootstrap::config::reserve_bytes;
 use ledgermq_dledger::Faults;
+use ledgermq_state::retention::missing_bytes;
 use rustix::fs::statvfs;
-
-use crate::config::reserve_bytes;
-use crate::retention::missing_bytes;
 
 /// Interval at which free disk space is measured. At 1 GB/s half a gigabyte is written in between,
 /// which is less than the two segments kept in reserve.

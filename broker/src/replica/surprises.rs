@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::delay_levels::DelayLevels;
 use parking_lot::Mutex;
 
 use super::Replica;
-use crate::log_gate::LogGate;
 
 /// Time for which `health` reports a surprise after its last send.
 const REPORTED_FOR: Duration = Duration::from_secs(3_600);

@@ -8,11 +8,11 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::send::SendMessage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 
 use super::requests::Row;
 use crate::identity::Identity;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// The header field with the broker name that a client addresses. The short header of sends uses
 /// `SHORT_BROKER_NAME`.

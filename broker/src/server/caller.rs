@@ -11,11 +11,11 @@ use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::{Caller, Guard, Mode};
+use ledgermq_state::stamp::Refusal;
 
 use crate::connection::Connection;
 use crate::connection::responder::Responder;
 use crate::handler::permission::refusal;
-use crate::stamp::Refusal;
 
 /// Whether the peer of a connection may act as a member of the Raft group, for example by
 /// forwarding requests. Without mutual TLS, members cannot be told from clients, so any peer may

@@ -9,6 +9,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Mode;
+use ledgermq_state::stamp::Refusal;
 
 use super::addressee::{self, Addressee};
 use super::caller;
@@ -22,7 +23,6 @@ use crate::connection::places::Rank;
 use crate::connection::responder::Responder;
 use crate::handler::unsupported;
 use crate::replica::namespaces::NAMESPACE_FIELD;
-use crate::stamp::Refusal;
 
 /// The field with the topic in the short header of sends.
 const SHORT_TOPIC: &str = "b";

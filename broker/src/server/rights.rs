@@ -21,12 +21,12 @@ use ledgermq_protocol::subscription_group::{CreateGroupList, SubscriptionGroupCo
 use ledgermq_protocol::topic::CreateTopicList;
 use ledgermq_security::Action::{self, Create, Delete, Get, Pub, Sub, Update};
 use ledgermq_security::Need;
+use ledgermq_state::stamp::Refusal;
 
 use crate::connection::responder::Responder;
 use crate::handler::parse::{bad_field, body, header};
 use crate::handler::{consume_stats, permission, rewind};
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// Maximum number of required rights (resource and actions) that one line of the audit trail lists.
 const AUDITED_NEEDS_MAX: usize = 4;

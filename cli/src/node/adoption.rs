@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use ledgermq_broker::config::{BrokerConfig, reserve_bytes};
+use ledgermq_bootstrap::config::{BrokerConfig, reserve_bytes};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::MetaFile;
-
-use crate::admin::as_node::NodeClient;
-use crate::admin::members::status_at;
+use ledgermq_tools::admin::as_node::NodeClient;
+use ledgermq_tools::admin::members::status_at;
 
 /// Fails if a node with the config `new` must not continue with the data of `old`.
 pub(super) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {

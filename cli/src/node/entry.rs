@@ -12,18 +12,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_broker::birth::{self, ClientAddress, Home, Outcome, Outsider, Record, Settings, Terms};
-use ledgermq_broker::config::{BrokerConfig, GroupIdentity, HostPort, JoinWord, NodeIdentity, SeededConfig};
-use ledgermq_broker::node::Lobby;
+use ledgermq_bootstrap::birth::{self, ClientAddress, Home, Outcome, Outsider, Record, Settings, Terms};
+use ledgermq_bootstrap::config::{BrokerConfig, GroupIdentity, HostPort, JoinWord, NodeIdentity, SeededConfig};
+use ledgermq_node::Lobby;
 use ledgermq_security::{Mode, secret};
+use ledgermq_tools::admin::as_node::NodeClient;
+use ledgermq_tools::admin::joining::{Joining, Plan};
+use ledgermq_tools::admin::order::{self, Order};
+use ledgermq_tools::admin::survey::{Survey, canonical, fingerprint};
 use tokio::sync::watch;
 
 use super::adoption::{check_successor, refuse_twin};
 use super::mounts::go_missing_together;
-use crate::admin::as_node::NodeClient;
-use crate::admin::joining::{Joining, Plan};
-use crate::admin::order::{self, Order};
-use crate::admin::survey::{Survey, canonical, fingerprint};
 
 /// Pause between two attempts of a node that cannot enter yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -167,7 +167,7 @@ impl Entry<'_> {
         if !exists(path)? {
             return Ok(false);
         }
-        let (old, data_dir): (BrokerConfig, _) = (crate::config::read(path)?, &self.home.data_dir);
+        let (old, data_dir): (BrokerConfig, _) = (ledgermq_tools::config::read(path)?, &self.home.data_dir);
         let identity =
             self.seeded.identity_of(&old, None).with_context(|| format!("cannot adopt {}", path.display()))?;
         if !exists(&data_dir.join(&identity.groups[0].name))? {

@@ -14,17 +14,18 @@ mod salvage;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
-use ledgermq_broker::birth;
-use ledgermq_broker::config::NodeSettings;
-use ledgermq_broker::node::{BrokerNode, FILES_PER_GROUP};
+use ledgermq_bootstrap::birth;
+use ledgermq_bootstrap::config::NodeSettings;
 use ledgermq_dledger::Membership;
+use ledgermq_node::{BrokerNode, FILES_PER_GROUP};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(crate) use self::namesrv::namesrv_keys;
 pub(crate) use self::salvage::StoredReplicas;
+use ledgermq_tools::signals::{Ending, Signals};
+
 use crate::open_files::fit_connections;
-use crate::signals::{Ending, Signals};
 
 /// Runs a node until a signal stops it. The process may open `files_max` files.
 pub(crate) fn run(settings: NodeSettings, files_max: u64) -> Result<()> {

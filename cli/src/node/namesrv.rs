@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
-use ledgermq_broker::birth;
-use ledgermq_broker::config::{NAMESRV_PORT, NodeIdentity, NodeSettings, SeededConfig};
+use ledgermq_bootstrap::birth;
+use ledgermq_bootstrap::config::{NAMESRV_PORT, NodeIdentity, NodeSettings, SeededConfig};
 use ledgermq_namesrv::{NamesrvAclConfig, NamesrvConfig};
 use ledgermq_security::Mode;
 use uuid::Uuid;

@@ -1,12 +1,11 @@
 //! Lets `admin raft unsafe-recover` open the replicas of a stopped node.
 
 use anyhow::Result;
-use ledgermq_broker::config::{BrokerConfig, GroupConfig};
-use ledgermq_broker::node::salvage;
+use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig};
 use ledgermq_dledger::salvage::{Recovered, Survivor};
+use ledgermq_node::salvage;
+use ledgermq_tools::admin::Salvage;
 use uuid::Uuid;
-
-use crate::admin::Salvage;
 
 /// The replicas in a node's data folder.
 pub(crate) struct StoredReplicas;

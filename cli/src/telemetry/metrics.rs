@@ -6,8 +6,8 @@
 use std::sync::{OnceLock, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ledgermq_broker::http::Readiness;
-use ledgermq_broker::metrics::{Family, Kind, Metrics, Series, Value};
+use ledgermq_net::http::Readiness;
+use ledgermq_net::metrics::{Family, Kind, Metrics, Series, Value};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_client::MetricsServiceClient;
 use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};

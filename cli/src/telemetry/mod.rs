@@ -13,8 +13,8 @@ use std::sync::{OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
-use ledgermq_broker::http::Readiness;
-use ledgermq_broker::traces;
+use ledgermq_net::http::Readiness;
+use ledgermq_net::traces;
 use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_otlp::{SpanExporter, WithTonicConfig};

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
-use ledgermq_broker::http::{self, Readiness, ReadyReport};
-use ledgermq_broker::metrics::{Metrics, process};
 use ledgermq_namesrv::{BrokerName, Namesrv, Observer};
+use ledgermq_net::http::{self, Readiness, ReadyReport};
+use ledgermq_net::metrics::{Metrics, process};
 use tokio::net::TcpListener;
 
 struct Watched(Observer);

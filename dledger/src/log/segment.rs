@@ -476,8 +476,8 @@ pub(crate) fn fill_with_zeros(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fs::sim::SimFs;
     use crate::log::frame::SEGMENT_SIZE_MIN;
-    use crate::sim::disk::SimFs;
 
     /// After a full disk, the next segment file must be prepared at the disk's full speed. With
     /// this test's rate limit it would take hours.

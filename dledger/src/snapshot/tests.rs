@@ -16,6 +16,7 @@ use super::wire::Request;
 use super::*;
 use crate::codec::MESSAGE_LEN_MAX;
 use crate::doorbell::{Doorbell, Inbox};
+use crate::fs::sim::SimFs;
 use crate::fs::{Fs, OpenMode};
 use crate::group::PullOrder;
 use crate::log::frame::{FrameBytes, Layout, make_header};
@@ -28,7 +29,6 @@ use crate::log::writer::{LogWriter, WriteJob};
 use crate::peer::PeerStream;
 use crate::replica;
 use crate::seam::{CheckpointFile, MemberInfo, Membership};
-use crate::sim::disk::SimFs;
 use crate::snapshot_worker::SnapshotWork;
 use crate::types::{FrameKind, FramePos, GroupId};
 

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::group::GroupTuning;
 use ledgermq_dledger::log::MetaFile;
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::replica::Supply;
-use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{LogPos, Outcome};
 
 use super::rig::{One, elect, exchange, others, pass, place, three};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use ledgermq_dledger::fs::sim::{Fate, SimFs};
 use ledgermq_dledger::group::{Flush, GroupTuning};
 use ledgermq_dledger::log::{Doubts, LogWriter, RecoveryError};
 use ledgermq_dledger::replica::{self, OpenError, OpenReplica, Supply};
-use ledgermq_dledger::sim::disk::{Fate, SimFs};
 
 use super::disks::{disk_of, folder, fs_of};
 use super::rig::{Nothing, Plain, START};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_dledger::fs::Fs;
+use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::group::GroupTuning;
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::log::{Identity, Member};
 use ledgermq_dledger::replica::{self, Supply};
-use ledgermq_dledger::sim::disk::SimFs;
 use uuid::Uuid;
 
 use super::rig::{One, elect, exchange, pass, place};

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ledgermq_dledger::fs::Fs;
+use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::log::Lineage;
 use ledgermq_dledger::log::meta::{GroupFormat, Identity, Member};
-use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{GroupId, replica, salvage};
 use uuid::Uuid;
 

@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::fs::{Fs, OpenMode};
 use ledgermq_dledger::log::segment::{LOG_DIR, SegmentSupply, segment_path};
 use ledgermq_dledger::log::{
     GroupFormat, Header, Identity, Layout, LogWriter, Meta, MetaFile, RecoveredLog, TailState, make_header, recover,
 };
-use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{FrameKind, FramePos, GroupId, LogPos};
 use uuid::Uuid;
 

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ledgermq_dledger::fs::Fs;
+use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::log::frame::{Layout, blank_header};
 use ledgermq_dledger::log::segment::{SegmentSupply, segment_path};
 use ledgermq_dledger::log::{
     FrameBytes, GroupFormat, Identity, LogWriter, Meta, MetaFile, RecoveryError, TailState, WriteJob, make_header,
     recover,
 };
-use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{Frame, FrameKind, FramePos, GroupId};
 use uuid::Uuid;
 

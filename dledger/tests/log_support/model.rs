@@ -2,9 +2,9 @@
 //! find.
 
 use bytes::Bytes;
+use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::log::frame::{ALIGN, HEADER_LEN, Layout};
 use ledgermq_dledger::log::{LogWriter, MetaWrite, TailState, WriteJob};
-use ledgermq_dledger::sim::disk::SimFs;
 use ledgermq_dledger::{FrameKind, FramePos};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

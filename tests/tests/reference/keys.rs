@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ledgermq_broker::config::{
+use ledgermq_bootstrap::config::{
     BrokerConfig, GroupConfig, GrpcConfig, Limits, ListenerConfig, MemberConfig, PeerTlsConfig, SeedKeys,
 };
 use ledgermq_namesrv::{NamesrvAclConfig, NamesrvConfig};
@@ -19,8 +19,8 @@ use super::{in_repository, read_all, row};
 
 /// The files and folders that define the configs.
 const SOURCES: [&str; 5] = [
-    "broker/src/config.rs",
-    "broker/src/config",
+    "broker/bootstrap/src/config.rs",
+    "broker/bootstrap/src/config",
     "namesrv/src/config.rs",
     "security/src/config.rs",
     "security/src/tls/config.rs",

@@ -44,14 +44,14 @@ pub(super) fn tables(scraped: &str) -> String {
 
     // Check that every metric named in the source was scraped. One that only some servers export
     // would otherwise be missing from the manual unnoticed.
-    let sources = ["broker/src", "cli/src/telemetry"].map(|folder| read_all(&in_repository(folder))).concat();
+    let sources = ["broker", "cli/src/telemetry"].map(|folder| read_all(&in_repository(folder))).concat();
     for name in literals(&sources) {
         assert!(labels_of.contains_key(name), "no server of tests/tests/monitoring.rs exports {name}");
     }
 
     let mut tables =
         HEADINGS.map(|it| format!("\n## {it}\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n"));
-    let shared = ledgermq_broker::metrics::process::metrics();
+    let shared = ledgermq_net::metrics::process::metrics();
     for (name, labels) in labels_of {
         let [kind, help] = ["TYPE", "HELP"].map(|it| comment(it, name).unwrap_or_else(|| panic!("{name} has no {it}")));
         let (table, help) = match help.strip_suffix(" Exported by the leader.") {

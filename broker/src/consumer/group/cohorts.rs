@@ -19,10 +19,10 @@ use std::time::{Duration, Instant};
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::tags::{TagFilter, tags};
 use ledgermq_protocol::names;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::tables::TopicKey;
 
 use super::{SUBSCRIPTIONS_PER_GROUP_MAX, Subscription, TEXT_PER_GROUP_BYTES_MAX};
-use crate::filter::Filter;
-use crate::tables::TopicKey;
 
 /// Maximum number of cohorts (different sets of subscriptions) in one consumer group.
 pub const COHORTS_MAX: usize = 1_024;

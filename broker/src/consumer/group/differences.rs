@@ -11,11 +11,11 @@ use std::sync::atomic::Ordering;
 
 use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::names;
+use ledgermq_state::filter::Filter;
+use ledgermq_state::tables::TopicKey;
 
 use super::cohorts::{Cohort, Cohorts, Commit, Retries};
 use super::{ConsumerGroups, Group, Lookup, Subscription};
-use crate::filter::Filter;
-use crate::tables::TopicKey;
 
 /// Maximum bytes of text in one listing of the members' subscriptions. Members beyond the limit are
 /// omitted.

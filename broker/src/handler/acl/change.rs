@@ -14,16 +14,16 @@ use ledgermq_protocol::remoting::headers::acl::{AclSubject, DeleteAcl, DeleteAcl
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Change;
+use ledgermq_state::command::ACCESS_LEVEL;
+use ledgermq_state::stamp::{Refusal, check_level};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::required;
 use crate::access::{Author, Keeper, Ordered};
-use crate::command::ACCESS_LEVEL;
 use crate::connection::responder::Responder;
 use crate::handler::answer::refused;
 use crate::handler::parse::{body, header};
 use crate::members::{ANSWER_MAX, header_is_full, on_behalf};
-use crate::stamp::{Refusal, check_level};
 
 /// Maximum time spent retrying to reach the leader that changes the access table. It is long enough
 /// for an election, and shorter than the clients' timeout of 3 s.

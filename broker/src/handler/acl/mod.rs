@@ -10,7 +10,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 pub use self::change::change;
 pub use self::read::read;
 pub use self::sync::sync;
-use crate::stamp::Refusal;
+use ledgermq_state::stamp::Refusal;
 
 /// Returns the text of a header field, or RocketMQ's error if it is missing or blank.
 fn required(text: Option<String>, name: &str) -> Result<String, Refusal> {

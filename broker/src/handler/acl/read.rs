@@ -13,6 +13,7 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::topic::DataVersion;
 use ledgermq_security::{AccessTable, Action, Caller, Guard, Need};
+use ledgermq_state::stamp::Refusal;
 
 use super::required;
 use crate::access::Keeper;
@@ -21,7 +22,6 @@ use crate::handler::answer::answer_from_disk;
 use crate::handler::parse::{body, header};
 use crate::identity::Identity;
 use crate::replica::Replica;
-use crate::stamp::Refusal;
 
 /// The file name under which RocketMQ's ACL 1.0 tools show the access table's version.
 const ACL_FILE: &str = "plain_acl.yml";

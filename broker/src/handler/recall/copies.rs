@@ -20,13 +20,13 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::RecallMessage;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::{Answer, Item, Purpose, Refusal, TimerItem, TimerMove, unreadable};
 
 use crate::connection::ticket::failed;
 use crate::handler::answer::{no_barrier, refused};
 use crate::handler::view_message;
 use crate::reading::lane::Lane;
 use crate::replica::Replica;
-use crate::stamp::{Answer, Item, Purpose, Refusal, TimerItem, TimerMove, unreadable};
 
 /// Maximum time in ms by which a copy is due before the recalled message. Deduplication expects
 /// repeats for as long by default.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::sim::disk::{Fate, SimFs};
+use crate::fs::sim::{Fate, SimFs};
 
 fn meta(term: u64, vote: RaftId) -> Meta {
     let identity = Identity {

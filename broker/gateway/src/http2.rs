@@ -1,0 +1,232 @@
+//! One connection of a gRPC client: the handshakes, the turns of its task, and the reasons to
+//! close.
+//!
+//! ```text
+//! each turn:  read frames -> begin, wake or drop calls -> poll the woken calls -> write all output
+//! ```
+//! | Client | Result |
+//! |---|---|
+//! | does not finish its handshakes in `limits.first_frame_ms` | closed |
+//! | has no open call, and begins none for `limits.idle_ms` | closed with GOAWAY |
+//! | has an open call, and begins none for `limits.idle_ms` | pinged, and closed without a pong |
+//! | leaves responses unread | closed, as a Remoting client is |
+//! | breaks the rules of HTTP/2, or floods | closed with GOAWAY, by [`ledgermq_grpc::http2`] |
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use ledgermq_broker::connection::io::writer::UNSENT_BYTES_MAX;
+use ledgermq_broker::connection::io::{ConnectionSettings, logged_reason};
+use ledgermq_broker::connection::multiplexed::{CallIntake, Outbox, STALL_CHECK_INTERVAL, StallWatch};
+use ledgermq_broker::connection::places::{Place, Rank};
+use ledgermq_broker::connection::{CloseReason, Connection};
+use ledgermq_grpc::http2::{Event, Head};
+use ledgermq_grpc::pb::Code;
+use ledgermq_security::tls::{GrpcAcceptor, StreamIo};
+use socket2::SockRef;
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep_until};
+use tonic::Status;
+
+use super::call::Call;
+use super::exchange;
+use super::failure::Failure;
+use super::gateway::Gateway;
+use super::metrics::{Counted, Metrics};
+use super::open_calls::OpenCalls;
+use super::reply::{self, Reply};
+use super::rpc::{Kind, Rpc};
+use super::sign_in::sign_in;
+use super::upload::Upload;
+use super::wire::{SharedSession, Wire};
+
+/// Number of gRPC calls that each connection may have open even if the node's shared limit on calls
+/// is reached.
+const OWN_CALLS: usize = 8;
+
+/// Maximum number of open calls on a node, not counting the first `OWN_CALLS` of each connection.
+pub(super) const SHARED_CALLS_MAX: usize = 50_000;
+
+/// Time that the open calls of a closing connection have to finish.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// What all connections of one gRPC listener share.
+pub(super) struct Shared {
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) tls: GrpcAcceptor,
+    pub(super) settings: ConnectionSettings,
+    /// The node's permits for open calls. A call needs one if its connection already has
+    /// `OWN_CALLS` open calls.
+    pub(super) calls: Arc<Semaphore>,
+    /// Whether the listener is `grpc.external_listen`.
+    pub(super) is_external: bool,
+}
+
+/// Runs a connection until it closes.
+pub(super) async fn run(shared: Arc<Shared>, socket: TcpStream, connection: Arc<Connection>, place: Place) {
+    let _counted = Counted::new(&shared.metrics.connections);
+    let greeting_due = Instant::now() + shared.settings.first_frame;
+    // Box the handshake's future, so that its large state is freed once the handshake is done.
+    match Box::pin(handshake(&shared, socket, &connection, greeting_due)).await {
+        Ok(socket) => {
+            let (session, outbox) = (SharedSession::default(), Outbox::new(Arc::clone(&connection)));
+            let mut wire = Wire::new(socket, &session, &outbox);
+            let (open, active_at) = (OpenCalls::default(), Instant::now());
+            let mut calls = Calls { shared: &shared, session: &session, outbox: &outbox, place, open, active_at };
+            connection.close(calls.serve(&mut wire, greeting_due).await);
+            if matches!(connection.close_reason(), Some(CloseReason::Idle | CloseReason::Stopping)) {
+                // Serve the calls that the client began before it saw GOAWAY.
+                session.lock().go_away();
+                let finishing = poll_fn(|context| calls.poll_turn(&mut wire, context));
+                let _ = Box::pin(tokio::time::timeout(LINGER, finishing)).await;
+            }
+        }
+        Err(reason) => connection.close(reason),
+    }
+    logged_reason(&connection);
+}
+
+/// Finds out whether the client uses TLS, and if so does the handshake.
+async fn handshake(
+    shared: &Shared,
+    socket: TcpStream,
+    connection: &Connection,
+    due: Instant,
+) -> Result<StreamIo, CloseReason> {
+    // A socket that refuses these options still works.
+    let _ = socket.set_nodelay(true);
+    let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let stream = tokio::select! {
+        accepted = shared.tls.accept(socket) => accepted.map_err(|_| CloseReason::Peer)?,
+        () = sleep_until(due) => return Err(CloseReason::SlowFrame),
+        // The connection was closed elsewhere and keeps the reason recorded then, so the reason
+        // returned here has no effect.
+        () = connection.closed() => return Err(CloseReason::Peer),
+    };
+    connection.set_origin(stream.origin().clone());
+    Ok(stream.into_io())
+}
+
+/// The calls of one connection.
+struct Calls<'a> {
+    shared: &'a Shared,
+    session: &'a SharedSession,
+    outbox: &'a Arc<Outbox>,
+    place: Place,
+    open: OpenCalls<'a>,
+    /// When the client last began a call, or was last pinged.
+    active_at: Instant,
+}
+
+impl<'a> Calls<'a> {
+    /// Serves calls until the connection must close, and returns the reason.
+    async fn serve(&mut self, wire: &mut Wire<'_>, greeting_due: Instant) -> CloseReason {
+        let (outbox, idle) = (self.outbox, self.shared.settings.idle);
+        let mut stall: Option<StallWatch> = None;
+        let mut idle_check = pin!(sleep_until(greeting_due.min(self.active_at + idle)));
+        let mut stall_check = pin!(sleep_until(self.active_at));
+        let mut closed = pin!(outbox.connection.closed());
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut closed => return CloseReason::Stopping,
+                () = &mut idle_check => {
+                    if let Some(reason) = self.check_idle() {
+                        return reason;
+                    }
+                    idle_check.as_mut().reset(self.active_at + idle);
+                }
+                () = &mut stall_check, if stall.is_some() => {
+                    stall.take_if(|_| outbox.is_empty());
+                    if stall.as_mut().is_some_and(|stall| stall.has_stalled(outbox)) {
+                        return CloseReason::NotReading;
+                    }
+                    stall_check.as_mut().reset(Instant::now() + STALL_CHECK_INTERVAL);
+                }
+                reason = poll_fn(|context| self.poll_turn(wire, context)) => return reason,
+                // This branch needs no waker, because only a turn fills the outbox.
+                () = poll_fn(|_| if outbox.is_empty() { Poll::Pending } else { Poll::Ready(()) }),
+                    if stall.is_none() =>
+                {
+                    stall = Some(StallWatch::new(outbox));
+                    stall_check.as_mut().reset(Instant::now() + STALL_CHECK_INTERVAL);
+                }
+            }
+        }
+    }
+
+    /// Returns the reason to close a silent connection. Pings a silent client that has open calls.
+    fn check_idle(&mut self) -> Option<CloseReason> {
+        let mut session = self.session.lock();
+        if session.awaits_greeting() {
+            return Some(CloseReason::SlowFrame);
+        }
+        if self.active_at.elapsed() >= self.shared.settings.idle {
+            if (self.open.len() == 0 && self.outbox.is_empty()) || !session.ping() {
+                return Some(CloseReason::Idle);
+            }
+            self.active_at = Instant::now();
+        }
+        None
+    }
+
+    /// Reads, polls the calls and writes. Is ready when the connection must close.
+    fn poll_turn(&mut self, wire: &mut Wire<'_>, context: &mut Context<'_>) -> Poll<CloseReason> {
+        let session = self.session;
+        let read = wire.read(context, |event, head, now| match event {
+            Event::Opened(id) => {
+                self.active_at = now;
+                self.begin(id, head);
+            }
+            Event::Readable(id) => self.open.mark(id),
+            Event::Reset(id) => self.open.cancel(id),
+        });
+        if read.is_ok() {
+            let on_panic = |id| reply::end(session, id, &Status::internal("the node has failed to serve the call"));
+            self.open.poll(context, on_panic);
+        }
+        // After a protocol error, this write tells the client the reason.
+        let written = wire.write(context);
+        read.and(written).err().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Refuses a new call, or adds it to the open calls.
+    fn begin(&mut self, id: u32, head: &Head) {
+        let Some(rpc) = head.get(":path").and_then(Rpc::of_path) else {
+            let unknown = Status::unimplemented("this port serves only apache.rocketmq.v2.MessagingService");
+            return reply::end(self.session, id, &unknown);
+        };
+        if rpc.kind == Kind::Telemetry {
+            // A reset of its telemetry stream sends the Rust client 5.0.0 into an endless busy
+            // loop.
+            self.session.lock().spare_from_reset(id);
+        }
+        let shared = self.shared;
+        let mut reply = Reply::new(rpc, self.session, id, self.outbox, &shared.metrics);
+        let (call, permit) = match self.admit(rpc, head) {
+            Ok(admitted) => admitted,
+            Err(failure) => return reply.refuse(failure),
+        };
+        let intake = CallIntake::new(Arc::clone(&call.connection), &shared.settings.requests);
+        let upload = Upload::new(Arc::clone(self.session), id, rpc.kind, intake);
+        let held = (permit, Counted::new(&shared.metrics.open_calls));
+        self.open.add(id, exchange::serve(&shared.gateway, rpc, call, upload, reply, held));
+    }
+
+    /// Checks the node's limits on connections and calls, and identifies the sender of a call.
+    fn admit(&mut self, rpc: &Rpc, head: &Head) -> Result<(Call, Option<SemaphorePermit<'a>>), Failure> {
+        let shared = self.shared;
+        self.place.admit(|| Rank::Client).map_err(|problem| Failure::new(Code::TooManyRequests, problem))?;
+        let permit = (self.open.len() >= OWN_CALLS).then(|| shared.calls.try_acquire());
+        let permit = permit.transpose().map_err(|_| {
+            Failure::new(Code::TooManyRequests, "too many calls are open on this node, try again later")
+        })?;
+        let call = sign_in(shared.gateway.guard(), rpc, head, &self.outbox.connection)?;
+        Ok((Call { is_external: shared.is_external, ..call }, permit))
+    }
+}

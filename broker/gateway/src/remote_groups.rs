@@ -1,0 +1,135 @@
+//! Finds the Raft groups of which this node has no replica, and sends requests to their members.
+//! The name servers tell where the members are.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ledgermq_broker::members::link::{Link, LinkError};
+use ledgermq_broker::replica::Replica;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::route::BrokerData;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Age at which the list of Raft groups is fetched from the name servers again, in the background.
+const LIST_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The reason why a request to a Raft group of other nodes got no response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RemoteError {
+    /// The cluster has no Raft group with the requested name.
+    NoGroup,
+    /// No member of the remote Raft group has served the request.
+    Unreachable,
+    /// The response was lost. A member of the remote Raft group may have served the request.
+    Lost,
+}
+
+/// A member's Remoting address, with the connection to that address.
+type Member = (String, Arc<Link>);
+
+/// The members of the cluster's Raft groups, as the name servers list them.
+pub(crate) struct RemoteGroups {
+    /// One of this node's replicas, kept for its connections to the name servers.
+    replica: Arc<Replica>,
+    /// The members of each group, leader first, by broker name.
+    members: Mutex<HashMap<String, Vec<Member>>>,
+    /// The last fetch of the list of groups. The lock allows one fetch at a time.
+    fetched: Arc<tokio::sync::Mutex<Option<Fetch>>>,
+}
+
+#[derive(Clone, Copy)]
+struct Fetch {
+    began: Instant,
+    has_succeeded: bool,
+}
+
+impl RemoteGroups {
+    pub(super) fn new(replica: Arc<Replica>) -> Self {
+        Self { replica, members: Mutex::default(), fetched: Arc::default() }
+    }
+
+    /// Sends a request to a Raft group's leader, or to another member if the leader is unreachable.
+    /// The request runs with the node's full rights, so it must never be a client's request.
+    pub(crate) async fn ask(
+        self: &Arc<Self>,
+        group: &str,
+        request: RemotingCommand,
+    ) -> Result<RemotingCommand, RemoteError> {
+        self.ask_noting(group, request, |_| {}).await
+    }
+
+    /// Like [`Self::ask`], but calls `note` before each attempt with the connection that the
+    /// attempt uses.
+    pub(super) async fn ask_noting(
+        self: &Arc<Self>,
+        group: &str,
+        request: RemotingCommand,
+        mut note: impl FnMut(&Arc<Link>),
+    ) -> Result<RemotingCommand, RemoteError> {
+        if self.replica.is_cut_off() {
+            return Err(RemoteError::Unreachable);
+        }
+        for link in self.links(group).await? {
+            note(&link);
+            match link.ask(request.clone()).await {
+                Ok(answer) if answer.code != ResponseCode::SERVICE_NOT_AVAILABLE => return Ok(answer),
+                Ok(_) | Err(LinkError::NotSent | LinkError::NotNode) => {}
+                Err(LinkError::Lost) => return Err(RemoteError::Lost),
+            }
+        }
+        Err(RemoteError::Unreachable)
+    }
+
+    /// Records a Raft group's members as a name server lists them. Open connections to members that
+    /// are still listed are kept.
+    pub(super) fn note_members(&self, group: &BrokerData) {
+        let mut members = self.members.lock();
+        let former = members.remove(&group.broker_name).unwrap_or_default();
+        let with_link = |address: &String| {
+            let kept = former.iter().find(|(known, _)| known == address).cloned();
+            kept.unwrap_or_else(|| (address.clone(), Arc::new(Link::new(address.clone(), self.replica.dialer.clone()))))
+        };
+        // The leader has the lowest broker id.
+        members.insert(group.broker_name.clone(), group.broker_addrs.values().map(with_link).collect());
+    }
+
+    /// Returns the connections to a group's members, leader first.
+    async fn links(self: &Arc<Self>, group: &str) -> Result<Vec<Arc<Link>>, RemoteError> {
+        let known = || Some(self.members.lock().get(group)?.iter().map(|(_, link)| Arc::clone(link)).collect());
+        if let Some(links) = known() {
+            if let Ok(mut fetched) = Arc::clone(&self.fetched).try_lock_owned()
+                && fetched.is_none_or(|fetch| fetch.began.elapsed() >= LIST_AGE_MAX)
+            {
+                let groups = Arc::clone(self);
+                tokio::spawn(async move { *fetched = Some(groups.fetch().await) });
+            }
+            return Ok(links);
+        }
+        let arrived = Instant::now();
+        let mut fetched = self.fetched.lock().await;
+        // All waiting calls share one fetch of the group list, so calls with made-up broker names
+        // cannot flood the name servers.
+        let fetch = match fetched.filter(|fetch| fetch.began >= arrived) {
+            Some(fetch) => fetch,
+            None => *fetched.insert(self.fetch().await),
+        };
+        known().ok_or(if fetch.has_succeeded { RemoteError::NoGroup } else { RemoteError::Unreachable })
+    }
+
+    /// Fetches the list of groups. A group stays known after it has left the list, because a
+    /// restarted name server lists only some groups at first.
+    async fn fetch(&self) -> Fetch {
+        let (began, namesrvs) = (Instant::now(), self.replica.routes.namesrvs());
+        let mut has_succeeded = namesrvs.is_empty();
+        for namesrv in namesrvs {
+            let Some(info) = namesrv.cluster_info().await else { continue };
+            let own = info.broker_addr_table.values().filter(|group| group.cluster == self.replica.identity().cluster);
+            own.for_each(|group| self.note_members(group));
+            has_succeeded = true;
+        }
+        Fetch { began, has_succeeded }
+    }
+}

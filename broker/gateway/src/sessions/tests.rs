@@ -1,0 +1,123 @@
+//! Tests of the table of sessions, without a node.
+
+use std::net::SocketAddr;
+
+use ledgermq_broker::connection::{CloseReason, Connection};
+use ledgermq_protocol::remoting::command::Language;
+use ledgermq_security::Caller;
+
+use super::*;
+
+fn connection(id: u64) -> Arc<Connection> {
+    Connection::new(id, SocketAddr::from(([127, 0, 0, 1], 1)), 1 << 20)
+}
+
+pub(crate) fn call(connection: &Arc<Connection>, client_id: &str) -> Call {
+    Call {
+        client_id: client_id.into(),
+        language: Language::Java,
+        version: "5.2.1".into(),
+        client: connection.peer(),
+        caller: Caller::Anonymous,
+        deadline: None,
+        connection: Arc::clone(connection),
+        is_passed_on: false,
+        is_external: false,
+        claim: Arc::default(),
+    }
+}
+
+fn producer(topics: &[&str]) -> Role {
+    Role::Producer { topics: topics.iter().map(|topic| (*topic).to_owned()).collect() }
+}
+
+fn enter(sessions: &Sessions, call: &Call, stream: Option<StreamId>) -> Option<u64> {
+    sessions.enter(call, producer(&["T"]), ["broker-a".to_owned()].into(), stream)
+}
+
+/// Takes the next report of gRPC sessions that is due for `broker-a`. Returns the ids of the
+/// sessions that it lists as present, and of those that have left.
+fn reported(sessions: &Sessions) -> (Vec<u64>, Vec<u64>) {
+    let report = sessions.changes()[0].take(1, false);
+    (report.present.iter().map(|client| client.session).collect(), report.left)
+}
+
+fn assert_empty(sessions: &Sessions) {
+    let inner = sessions.inner.lock();
+    let counts = [inner.sessions.len(), inner.ids.len(), inner.connection_bytes.len(), inner.bytes, inner.check_bytes];
+    assert_eq!(counts, [0; 5]);
+    assert!(inner.changes.values().all(|changes| !changes.has_clients()));
+}
+
+/// A client that has opened a new stream must not vanish when its old stream ends.
+#[test]
+fn only_the_newest_stream_ends_a_session() {
+    let (sessions, call) = (Sessions::default(), call(&connection(1), "c"));
+    let (old, new) = (StreamId::new(), StreamId::new());
+    let id = enter(&sessions, &call, Some(old)).unwrap();
+    assert_eq!(enter(&sessions, &call, Some(new)), Some(id));
+    sessions.end_stream(id, old);
+    assert_eq!(reported(&sessions), (vec![id], vec![]));
+    assert!(sessions.hear(&call));
+    assert_eq!(reported(&sessions), (vec![], vec![]), "a heartbeat soon after a report needs no report");
+    sessions.end_stream(id, new);
+    assert_eq!(reported(&sessions), (vec![], vec![id]));
+    assert!(!sessions.hear(&call));
+    assert_empty(&sessions);
+}
+
+/// A producer must still get the checks of its open transactions after it has resent its settings
+/// without their topics.
+#[test]
+fn a_producer_keeps_the_topics_of_its_half_messages() {
+    let (sessions, call, stream) = (Sessions::default(), call(&connection(1), "c"), Some(StreamId::new()));
+    enter(&sessions, &call, stream);
+    sessions.note_half_message(&call, "U", "broker-a");
+    enter(&sessions, &call, stream);
+    assert_eq!(sessions.changes()[0].take(1, false).present[0].role, producer(&["T", "U"]));
+    sessions.terminate(&call);
+    assert_empty(&sessions);
+}
+
+/// Sessions with made-up client ids must stay within their connection's memory limit, and must end
+/// with the connection. Each departure must be reported after the client's arrival, even across
+/// several reports.
+#[test]
+fn a_connection_gets_only_its_share() {
+    let (sessions, greedy) = (Sessions::default(), connection(1));
+    let count = (0..10_000).map_while(|n| enter(&sessions, &call(&greedy, &format!("c{n}")), None)).count();
+    assert!((2_000..3_000).contains(&count), "{count}");
+    assert!(enter(&sessions, &call(&connection(2), "other"), None).is_some());
+    greedy.close(CloseReason::Peer);
+    sessions.sweep(Instant::now());
+    assert_eq!(sessions.inner.lock().sessions.len(), 1);
+
+    let mut at_leader = BTreeSet::new();
+    while sessions.changes()[0].is_pending() {
+        let (present, left) = reported(&sessions);
+        assert!(present.len() < count / 2);
+        at_leader.extend(present);
+        assert!(left.iter().all(|session| at_leader.remove(session)));
+    }
+    assert_eq!(at_leader.len(), 1);
+    sessions.sweep(Instant::now() + MEMBER_EXPIRY * 2);
+    assert_empty(&sessions);
+}
+
+/// The transaction checks queued for a producer that does not read must use little memory, and must
+/// expire soon.
+#[test]
+fn unread_checks_are_bounded_and_dropped() {
+    let (sessions, stream) = (Sessions::default(), StreamId::new());
+    let session = enter(&sessions, &call(&connection(1), "c"), Some(stream)).unwrap();
+    for _ in 0..100 {
+        sessions.queue_check(TransactionCheck { session, record: vec![0; 1 << 20], ..TransactionCheck::default() });
+    }
+    assert_eq!(sessions.inner.lock().sessions[&session].checks.len(), 4);
+    let poll = |stream| sessions.poll_check(session, stream, &Context::from_waker(Waker::noop()));
+    assert!(poll(StreamId::new()).is_pending() && poll(stream).is_ready());
+    sessions.sweep(Instant::now() + CHECK_AGE_MAX * 2);
+    assert!(poll(stream).is_pending());
+    sessions.end_stream(session, stream);
+    assert_empty(&sessions);
+}

@@ -1,0 +1,114 @@
+//! A node's gRPC ports, and the tasks that serve gRPC clients in the background.
+//!
+//! The ports are bound at startup, but listen only once all Raft groups of the node have reached
+//! the data format level that gRPC needs. Until then clients are refused, and try another node.
+
+use std::sync::Arc;
+
+use ledgermq_bootstrap::config::{BrokerConfig, ConfigError};
+use ledgermq_broker::connection::accept::ServerSettings;
+use ledgermq_broker::server::dispatch::Dispatch;
+use ledgermq_gateway::{Gateway, Metrics, Server};
+use ledgermq_security::tls::{Acceptor, GrpcAcceptor};
+use ledgermq_state::command::GRPC_LEVEL;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::StartError;
+use super::port::Port;
+
+/// The gRPC ports of a node, bound but not yet listening.
+pub(super) struct GrpcPorts {
+    main: Port,
+    external: Option<Port>,
+    /// The `host:port` under which routes list this node. The gateway replaces a wildcard host.
+    advertised: String,
+    tls: GrpcAcceptor,
+}
+
+impl GrpcPorts {
+    /// Binds the ports. Returns `None` if gRPC is turned off, or if the default port is in use.
+    ///
+    /// # Errors
+    /// Fails if a port that the config names is in use, or if no TLS certificate can be created.
+    pub(super) fn take(config: &BrokerConfig, acceptor: &Acceptor) -> Result<Option<Self>, StartError> {
+        let Some(address) = config.grpc_listen() else { return Ok(None) };
+        let main = match Port::take("grpc.listen", address) {
+            Err(error) if config.grpc.listen.is_none() => {
+                warn_of(&error);
+                return Ok(None);
+            }
+            taken => taken?,
+        };
+        let external = config.grpc.external_listen.map(|address| Port::take("grpc.external_listen", address));
+        let external = external.transpose()?;
+        let advertised = config.grpc.advertise.clone().unwrap_or_else(|| main.address().to_string());
+        Ok(Some(Self { main, external, advertised, tls: acceptor.for_grpc().map_err(ConfigError::from)? }))
+    }
+
+    /// Starts listening, and returns the future that serves the clients until `stop` becomes true.
+    /// Returns `None` if another process has begun to listen on a port since it was bound.
+    fn open(self, server: Server, stop: watch::Receiver<bool>) -> Option<impl Future<Output = ()>> {
+        let Self { main, external, advertised, tls } = self;
+        let address = main.address();
+        let listen = || -> Result<(TcpListener, Option<TcpListener>), StartError> {
+            Ok((main.open()?, external.map(Port::open).transpose()?))
+        };
+        let listeners = listen().inspect_err(warn_of).ok();
+        server.gateway.advertise(listeners.is_some().then(|| advertised.clone()));
+        let (main, external) = listeners?;
+        tracing::info!(%address, advertised = server.gateway.advertised(), "the gRPC port is open");
+        Some(server.serve(main, external, tls, stop))
+    }
+}
+
+fn warn_of(error: &StartError) {
+    tracing::warn!("this node serves no gRPC clients: {error}");
+}
+
+/// Spawns the gRPC background tasks into the task set `timers`, and the gRPC server into `clients`.
+/// A node without a gRPC port needs the background tasks too, because other nodes forward calls to
+/// it.
+pub(super) fn start(
+    ports: Option<GrpcPorts>,
+    dispatches: Vec<Arc<Dispatch>>,
+    settings: ServerSettings,
+    stop: watch::Receiver<bool>,
+    timers: &mut JoinSet<()>,
+    clients: &mut JoinSet<()>,
+) -> Arc<Metrics> {
+    let (gateway, metrics) = (Gateway::new(dispatches), Arc::new(Metrics::default()));
+    let server = Server { gateway: Arc::clone(&gateway), metrics: Arc::clone(&metrics), settings };
+    match ports {
+        // If all Raft groups have the data format level for gRPC, open the port before startup
+        // returns, so that a restarted node refuses no client.
+        Some(ports) if gateway.local_groups().all(|group| group.replica().tables().level() >= GRPC_LEVEL) => {
+            if let Some(serving) = ports.open(server, stop) {
+                clients.spawn(serving);
+            }
+        }
+        Some(ports) => drop(clients.spawn(open_later(ports, server, stop))),
+        None => gateway.advertise(None),
+    }
+    ledgermq_gateway::spawn_tasks(&gateway, timers);
+    metrics
+}
+
+/// Waits until all Raft groups of the node have reached the data format level that gRPC needs, and
+/// then serves the gRPC ports.
+async fn open_later(ports: GrpcPorts, server: Server, mut stop: watch::Receiver<bool>) {
+    tracing::info!("the gRPC port opens once all groups of this node have reached format level {GRPC_LEVEL}");
+    for group in server.gateway.local_groups() {
+        let (mut applied, tables) = (group.replica().applied.index.clone(), group.replica().tables());
+        tokio::select! {
+            raised = applied.wait_for(|_| tables.level() >= GRPC_LEVEL) => if raised.is_err() {
+                return;
+            },
+            _ = stop.wait_for(|stop| *stop) => return,
+        }
+    }
+    if let Some(serving) = ports.open(server, stop) {
+        serving.await;
+    }
+}

@@ -1,0 +1,76 @@
+//! A node's readiness report.
+
+use std::sync::Arc;
+
+use ledgermq_broker::access::lockout;
+use ledgermq_broker::handler::raft_status::role_name;
+use ledgermq_broker::replica::Replica;
+use ledgermq_dledger::{Role, Unfit};
+use ledgermq_net::http::{Readiness, ReadyReport};
+use ledgermq_net::metrics::Metrics;
+
+use super::metrics::Sources;
+
+/// Maximum number of committed but unapplied entries on a node that counts as ready. Applying that
+/// many takes only a moment.
+const READY_LAG_MAX: u64 = 10_000;
+
+/// The source of a node's readiness report and metrics.
+pub(super) struct Health(pub(super) Arc<Sources>);
+
+impl Readiness for Health {
+    async fn report(&self) -> ReadyReport {
+        let (mut ready, mut text) = (true, String::new());
+        for report in self.0.replicas.iter().map(|replica| report_of(replica)) {
+            ready &= report.ready;
+            text.push_str(&report.text);
+        }
+        if let Some(reason) = self.0.replicas.first().and_then(|replica| lockout(&replica.guard)) {
+            ready = false;
+            text.push_str(&format!("{reason}\n"));
+        }
+        ReadyReport { ready, text }
+    }
+
+    async fn metrics(&self) -> Option<Metrics> {
+        Arc::clone(&self.0).collect().await
+    }
+}
+
+/// Returns whether a replica does its part in its group, with one line about it.
+fn report_of(replica: &Replica) -> ReadyReport {
+    let (role, handle, applied_index) = (replica.role(), &replica.log.handle, replica.tables().applied_index());
+    // A follower's commit index never exceeds its own log, so a pending snapshot and the leader's
+    // commit index must count as lag too.
+    let snapshot_index = handle.snapshots().index;
+    let goal = if role.role == Role::Follower { handle.catch_up_index() } else { Some(0) };
+    let lag = handle.commit_index().max(snapshot_index).max(goal.unwrap_or(0)).saturating_sub(applied_index);
+    let trouble = if handle.lineage().replaced_by().is_some() {
+        ", stopped, because `unsafe-recover` has replaced its group"
+    } else if applied_index < snapshot_index {
+        ", waits for a snapshot"
+    } else if handle.unfit() == Some(Unfit::InDoubt) {
+        ", abstains"
+    } else if role.leader.is_some() && goal.is_none_or(|goal| applied_index < goal) {
+        ", catches up"
+    } else {
+        ""
+    };
+    let serves = match role.role {
+        Role::Leader { ready } => ready,
+        Role::Follower => role.leader.is_some(),
+        Role::Candidate => false,
+    };
+    // A replica is not ready before it has applied the command that creates its Raft group, because
+    // until then it has no topics at all.
+    let is_current = lag <= READY_LAG_MAX && trouble.is_empty() && replica.tables().genesis().is_some();
+    let (name, term) = (&replica.identity().broker_name, role.term);
+    let leader = role.leader.map_or("none".to_owned(), |leader| leader.to_string());
+    ReadyReport {
+        ready: serves && is_current && !replica.is_draining(),
+        text: format!(
+            "{name}: {}, leader {leader}, term {term}, {lag} entries to apply{trouble}\n",
+            role_name(role.role)
+        ),
+    }
+}

@@ -1,0 +1,67 @@
+//! The task in which a leader polls its voters' disks, and lets [`Majority`] judge the answers.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ledgermq_broker::members::MemberLinks;
+use ledgermq_broker::replica::Replica;
+use ledgermq_dledger::{RaftId, Role};
+use ledgermq_state::retention::{LOOK_INTERVAL, Majority, Verdict, Voter};
+
+/// Interval between two polls while no disk is nearly full. Otherwise it is [`LOOK_INTERVAL`].
+const CALM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Polls the voters while this replica leads. Runs until the task is aborted. `groups` is the
+/// number of groups on this node.
+pub(super) async fn watch(replica: Arc<Replica>, links: Arc<MemberLinks>, groups: usize) {
+    loop {
+        let role = replica.role();
+        if matches!(role.role, Role::Leader { .. }) {
+            lead(&replica, &links, role.term, groups as u64).await;
+            replica.disk.majority_room.note(Verdict::default());
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Polls the voters until this replica's `term` as leader ends.
+async fn lead(replica: &Replica, links: &MemberLinks, term: u64, groups: u64) {
+    let mut majority = Majority::new(Instant::now(), replica.tables().kept().pos);
+    let (mut verdict, mut next_poll) = (Verdict::default(), Instant::now());
+    let leads = || Some(replica.role()).is_some_and(|it| matches!(it.role, Role::Leader { .. }) && it.term == term);
+    while leads() {
+        if Instant::now() >= next_poll || replica.disk.room.missing_bytes() > 0 {
+            let called = verdict.calls_for_room();
+            let Some(voters) = poll(replica, links, &verdict, groups).await.filter(|_| leads()) else { return };
+            let (kept, own) = (replica.tables().kept().pos, replica.config().rules().retention);
+            verdict = majority.judge(Instant::now(), &voters, kept, own);
+            replica.disk.majority_room.note(verdict.clone());
+            let is_calm = verdict.nearly_full.is_empty() && !verdict.lacks_room && verdict.retention.is_some();
+            next_poll = Instant::now() + if is_calm { CALM_INTERVAL } else { Duration::ZERO };
+            // The members plan only once they hear the call, and the disks keep filling.
+            if verdict.calls_for_room() && !called {
+                continue;
+            }
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Asks all voters. Returns `None` if the log has stopped.
+async fn poll(replica: &Replica, links: &MemberLinks, verdict: &Verdict, groups: u64) -> Option<Vec<Voter>> {
+    let own = replica.identity().raft_id;
+    let mut reports = links.rooms(&replica.log.handle.membership().voters, verdict, groups).await;
+    reports.insert(own, replica.disk.report(verdict.calls(own), replica.config().rules().retention));
+    let status = replica.log.handle.status().await?;
+    let voter = |&id: &RaftId| {
+        let peer = status.peers.iter().find(|peer| peer.raft_id == id);
+        let behind_at = peer.map(|peer| peer.matched).filter(|matched| *matched < status.last.index);
+        Voter {
+            id,
+            is_active: id == own || peer.is_some_and(|peer| peer.active),
+            behind_at,
+            report: reports.remove(&id),
+        }
+    };
+    Some(status.membership.voters.iter().map(voter).collect())
+}

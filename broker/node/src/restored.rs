@@ -1,0 +1,90 @@
+//! Pauses deletion by age in a group that continues from a backup. Otherwise the first start would
+//! delete all messages that have expired while they lay in the backup.
+//!
+//! A mark in the group's folder tells the node of the restore. The leader writes the pause into the
+//! log, so that it holds for later leaders too, and the mark is then removed.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use ledgermq_broker::replica::{Replica, wall_clock_ms};
+use ledgermq_dledger::Outcome;
+use ledgermq_protocol::names;
+use ledgermq_state::command::Command;
+use ledgermq_state::stamp::Answer;
+
+/// Name of the mark in the group's folder. Its content does not matter.
+const FILE: &str = "restored";
+
+/// Shortest pause, in which an operator can change the retention.
+const PAUSE_MIN_MS: u64 = 3_600_000;
+
+/// Durably marks the replica in `group_dir` as restored.
+pub(super) fn mark(group_dir: &Path) -> io::Result<()> {
+    File::create(group_dir.join(FILE))?.sync_all()?;
+    File::open(group_dir)?.sync_all()
+}
+
+/// A restore whose pause is not yet in the log.
+pub(super) struct Restored {
+    mark: PathBuf,
+    /// When the mark was made, in ms since 1970.
+    marked_ms: u64,
+    /// Store time of the backup's last message. A message that is stored before the pause, such as
+    /// a delayed one that has come due, must not shorten the pause.
+    last_store_ms: u64,
+}
+
+impl Restored {
+    /// Reads the mark in `group_dir`, if there is one.
+    pub(super) fn find(group_dir: &Path, last_store_ms: u64) -> Option<Restored> {
+        let mark = group_dir.join(FILE);
+        let modified = std::fs::metadata(&mark).ok()?.modified().ok();
+        let marked_ms =
+            modified.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).map_or(u128::MAX, |it| it.as_millis());
+        Some(Restored { mark, marked_ms: marked_ms.min(wall_clock_ms().unsigned_abs().into()) as u64, last_store_ms })
+    }
+
+    /// Proposes the pause if this replica leads. Returns whether the pause is in the log.
+    pub(super) async fn settle(&self, replica: &Replica) -> bool {
+        let is_paused = || replica.config().rules().paused_until_ms >= self.marked_ms + PAUSE_MIN_MS;
+        if !is_paused() && replica.serves() {
+            let _change = replica.topic_locks.lock(&[names::AUTO_CREATE_TOPIC]).await;
+            let now_ms = replica.log.time_ms().max(self.marked_ms);
+            let pause_ms = pause_ms(now_ms, self.last_store_ms, replica.config().rules().retention.ms);
+            if let Some(put) = replica.config().pause_retention(now_ms + pause_ms)
+                && let Outcome::Answered(Answer::Done { index }) = replica.log.call(Command::PutTopic(put)).await
+            {
+                let (broker_name, minutes) = (&replica.identity().broker_name, pause_ms / 60_000);
+                tracing::warn!(%broker_name, minutes, "the group is restored, so deletion by age is paused");
+                replica.applied.reach(index).await;
+            }
+        }
+        if !is_paused() {
+            return false;
+        }
+        if let Err(error) = std::fs::remove_file(&self.mark) {
+            tracing::warn!(file = %self.mark.display(), %error, "cannot remove the mark of a restore: delete the file");
+        }
+        true
+    }
+}
+
+/// Returns the length of the pause: the time that the group has stood still. So a short outage
+/// needs little more disk space, and an old backup gets a whole retention period.
+fn pause_ms(now_ms: u64, last_store_ms: u64, retention_ms: u64) -> u64 {
+    now_ms.saturating_sub(last_store_ms).min(retention_ms).max(PAUSE_MIN_MS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_gives_back_the_time_in_the_backup() {
+        let hours = |idle: u64| pause_ms(1_000 * PAUSE_MIN_MS, (1_000 - idle) * PAUSE_MIN_MS, 72 * PAUSE_MIN_MS);
+        assert_eq!([0, 5, 500].map(|idle| hours(idle) / PAUSE_MIN_MS), [1, 5, 72]);
+    }
+}

@@ -1,0 +1,133 @@
+//! The task that runs a group's retention [`Planner`] and proposes the deletions and copies that it
+//! plans.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ledgermq_broker::replica::Replica;
+use ledgermq_dledger::Outcome;
+use ledgermq_state::retention::{Backlog, Conditions, LOOK_INTERVAL, Planner, Retention, Step};
+use ledgermq_state::stamp::Answer;
+use ledgermq_state::store::KvError;
+use parking_lot::Mutex;
+
+use super::restored::Restored;
+
+/// Minimum time between two warnings that retention cannot free space.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs retention for one group until the task is aborted. `group_dir` is the replica's folder.
+pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
+    let mut looks = tokio::time::interval(LOOK_INTERVAL);
+    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let planner = Arc::new(Mutex::new(Planner::new(replica.applied.waiting.clone())));
+    let mut warned: Option<Instant> = None;
+    let mut restored = Restored::find(&group_dir, replica.tables().last_store_ms());
+    loop {
+        looks.tick().await;
+        if let Some(restore) = &restored
+            && restore.settle(&replica).await
+        {
+            restored = None;
+        }
+        replica.disk.awaits_pause.store(restored.is_some(), Ordering::Release);
+        let conditions = conditions(&replica);
+        if !replica.serves() {
+            planner.lock().follow(&conditions);
+            continue;
+        }
+        let first_step = move |planner: &mut Planner| planner.look(&conditions).and_then(|()| planner.step());
+        let mut next = plan(&replica, &planner, first_step).await;
+        while let Some(step) = next {
+            let early = planner.lock().early_part(&step);
+            let committed = propose(&replica, step, early).await;
+            planner.lock().ended(committed);
+            next = plan(&replica, &planner, Planner::step).await;
+        }
+        if planner.lock().is_stuck() && warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            warned = Some(Instant::now());
+            let broker_name = &replica.identity().broker_name;
+            tracing::warn!(%broker_name, "retention cannot free space: the oldest segments hold mostly pending \
+                delayed or half messages, which would have to be copied forward");
+        }
+    }
+}
+
+/// Returns the inputs of a retention pass.
+fn conditions(replica: &Replica) -> Conditions {
+    let (verdict, rules) = (replica.disk.majority_room.verdict(), replica.config().rules());
+    // The verdict may be a second old. An operator's change must not wait for the next one.
+    let mut retention = verdict.retention.map_or(Retention::OFF, |agreed| agreed.relaxed_to(rules.retention));
+    let reached_ms = replica.log.clock.reached_ms();
+    if replica.disk.awaits_pause.load(Ordering::Acquire) || reached_ms < Some(rules.paused_until_ms) {
+        retention.ms = 0;
+    }
+    Conditions {
+        retention,
+        now: Instant::now(),
+        reached_ms,
+        lacks_room: verdict.lacks_room || !verdict.stalled.is_empty() || replica.disk.room.missing_bytes() > 0,
+        disk_start: verdict.disk_start,
+    }
+}
+
+/// Calls the retention planner on a blocking thread. A store error ends the current retention pass.
+async fn plan(
+    replica: &Replica,
+    planner: &Arc<Mutex<Planner>>,
+    ask: impl FnOnce(&mut Planner) -> Result<Option<Step>, KvError> + Send + 'static,
+) -> Option<Step> {
+    let planner = Arc::clone(planner);
+    let step = tokio::task::spawn_blocking(move || ask(&mut planner.lock())).await.ok()?;
+    step.unwrap_or_else(|error| {
+        tracing::error!(%error, "delayed messages cannot be read");
+        replica.end_if_damaged(&error);
+        None
+    })
+}
+
+/// Proposes one step of retention, and returns the index of its entry once that is applied; `None`
+/// if the proposal failed. `early` has the log positions that the step deletes before their time.
+async fn propose(replica: &Arc<Replica>, step: Step, early: Option<Range<u64>>) -> Option<u64> {
+    let (carried_bytes, given_up) = match &step {
+        Step::Carry(item) => (item.size() as u64, None),
+        Step::GiveUp(first, why) => (0, Some((*first, why.text()))),
+    };
+    let loss = match early {
+        Some(positions) => Some(announce(replica, positions).await?),
+        None => None,
+    };
+    let outcome = replica.log.call_item(step.into()).await;
+    // The next leader may still commit a proposal whose outcome is unknown.
+    if let (Some((bytes, unconsumed)), Outcome::Answered(Answer::Done { .. }) | Outcome::Unknown) = (loss, &outcome) {
+        replica.disk.early_deletions.add(Instant::now(), bytes, unconsumed);
+    }
+    let Outcome::Answered(Answer::Done { index }) = outcome else {
+        // The proposal to delete old segments failed: a member may still need them, or the
+        // leadership has ended. The next retention pass tries again.
+        tracing::debug!(?outcome, "deletion of old messages is postponed");
+        return None;
+    };
+    replica.timer.carried_bytes.fetch_add(carried_bytes, Ordering::Relaxed);
+    if let Some((first, why)) = given_up {
+        let broker_name = &replica.identity().broker_name;
+        tracing::info!(%broker_name, index = first.index, pos = first.pos.0, why, "retention deleted old messages");
+    }
+    replica.applied.reach(index).await;
+    Some(index)
+}
+
+/// Warns of an early deletion before it is proposed, so that no crash can leave it unreported.
+/// Returns its bytes and its unconsumed messages.
+async fn announce(replica: &Arc<Replica>, positions: Range<u64>) -> Option<(u64, u64)> {
+    let (reader, bytes) = (Arc::clone(replica), positions.end - positions.start);
+    let count = move || Backlog::of(reader.tables(), &reader.applied.queues).count(&positions);
+    let unconsumed_messages = tokio::task::spawn_blocking(count).await.ok()?;
+    let broker_name = &replica.identity().broker_name;
+    tracing::warn!(%broker_name, bytes, unconsumed_messages, "deleting messages early, because the disks of a \
+        majority are nearly full: free some space, or set retention_forced = false to refuse sends instead");
+    Some((bytes, unconsumed_messages))
+}

@@ -1,0 +1,41 @@
+//! The replicated state machine of a group: applies committed entries.
+//!
+//! ```text
+//! committed frame --> BrokerMachine::apply --> effects of a round --> ConsumeQueue files, one batch to the store,
+//!                                                              Tables, then ApplyObserver (long polls, registration)
+//! ```
+//! Runs on the apply thread of every replica. The result depends only on the log's bytes and the
+//! earlier state. It must not depend on a clock, randomness, per-node config or hash map order.
+
+mod consume_queue;
+mod digest;
+mod effects;
+mod flush;
+mod group_use;
+mod halves;
+mod index_writer;
+mod key_index;
+mod level;
+mod live;
+mod machine;
+mod member_filters;
+mod open_files;
+mod pops;
+mod recovery;
+mod retention;
+mod round;
+mod snapshot;
+mod timers;
+
+#[cfg(feature = "testing")]
+pub mod harness;
+#[cfg(test)]
+mod tests;
+
+pub use consume_queue::{Boundary, ConsumeQueues, QueueError, UNIT_LEN, UNITS_PER_READ_MAX, Unit};
+pub use key_index::KeyIndex;
+pub use machine::{BrokerMachine, MachineConfig};
+pub use recovery::OpenError;
+pub use round::{ApplyObserver, QueueAdvance, Round};
+pub use snapshot::Reopen;
+pub use timers::TimerRows;

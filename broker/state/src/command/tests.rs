@@ -1,0 +1,279 @@
+//! Tests of the commands' encoding and validation.
+
+use std::collections::BTreeMap;
+
+use super::*;
+
+/// The encoding of commands must never change, because old logs must stay readable.
+#[test]
+fn golden_bytes() {
+    let put = Command::PutTopic(PutTopic {
+        topic: "T".to_owned(),
+        settings: TopicSettings {
+            attributes: BTreeMap::from([("message.type".to_owned(), "FIFO".to_owned())]),
+            ..TopicSettings::plain(4)
+        },
+        replace: true,
+    });
+    let mut expected = vec![2, 0, 1, 0];
+    expected.extend(b"\x0a\x01T\x12\x1c\x08\x04\x10\x04\x18\x06\x3a\x14\x0a\x0cmessage.type\x12\x04FIFO\x18\x01");
+    assert_eq!(put.encode(), expected);
+
+    let commit = Command::CommitOffsets(CommitOffsets {
+        offsets: vec![OffsetCommit { group: "g".into(), topic: "T".into(), incarnation: 7, queue: 3, offset: 300 }],
+    });
+    assert_eq!(commit.encode(), &b"\x06\0\x01\0\x0a\x0d\x0a\x01g\x12\x01T\x18\x07\x20\x03\x28\xac\x02"[..]);
+
+    let lock = Command::LockQueues(LockQueues {
+        group: "g".into(),
+        client_id: "c".into(),
+        at_ms: 300,
+        lease_ms: 60_000,
+        queues: vec![QueueOfTopic { topic: "T".into(), incarnation: 7, queue: 3 }],
+    });
+    let mut expected = vec![7, 0, 1, 0];
+    expected.extend(b"\x0a\x01g\x12\x01c\x18\xac\x02\x20\xe0\xd4\x03\x2a\x07\x0a\x01T\x10\x07\x18\x03");
+    assert_eq!(lock.encode(), expected);
+
+    // The documentation (docs/internals/formats.md) shows the same encoded commands.
+    let formats = include_str!("../../../../docs/internals/formats.md");
+    let shown = formats.split("```hex commands\n").nth(1).unwrap().split("```").next().unwrap();
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
+    assert_eq!(shown.lines().collect::<Vec<_>>(), [put, commit, lock].map(|command| hex(&command.encode())));
+
+    let delete = Command::DeleteTopic(DeleteTopic { topic: "T".into() });
+    assert_eq!(delete.encode(), &b"\x03\0\x01\0\x0a\x01T"[..]);
+
+    let truncate = Command::TruncatePrefix(TruncatePrefix { index: 300, pos: 1 << 26 });
+    assert_eq!(truncate.encode(), &b"\x09\0\x01\0\x08\xac\x02\x10\x80\x80\x80\x20"[..]);
+
+    let timer = |due_ms| TimerRef { due_ms, first_pos: 300 };
+    let timers = MoveTimers { delivered: vec![timer(1)], carried: vec![timer(2)], dropped: vec![timer(3)] };
+    let expected = b"\x0a\0\x01\0\x0a\x05\x08\x01\x10\xac\x02\x12\x05\x08\x02\x10\xac\x02\x1a\x05\x08\x03\x10\xac\x02";
+    assert_eq!(Command::MoveTimers(timers).encode(), &expected[..]);
+
+    let put = PutTopic { topic: "T".into(), settings: TopicSettings::plain(1), replace: false };
+    assert_eq!(Command::PutHalfTopic(put).encode(), &b"\x0b\0\x01\0\x0a\x01T\x12\x06\x08\x01\x10\x01\x18\x06"[..]);
+    let checks = CheckHalves { checks: vec![HalfCheck { first_pos: 300, due_ms: 1, count: 2, next_ms: 3 }] };
+    let expected = b"\x0c\0\x01\0\x0a\x09\x08\xac\x02\x10\x01\x18\x02\x20\x03";
+    assert_eq!(Command::CheckHalves(checks).encode(), &expected[..]);
+
+    let offset = OffsetCommit { group: "g".into(), topic: "T".into(), incarnation: 7, queue: 3, offset: 300 };
+    let offsets = CommitOffsets { offsets: vec![offset] };
+    let reset = Command::ResetOffsets(offsets.clone());
+    assert_eq!(reset.encode(), &b"\x10\0\x01\0\x0a\x0d\x0a\x01g\x12\x01T\x18\x07\x20\x03\x28\xac\x02"[..]);
+    let taken = Command::TakeUpResets(offsets);
+    assert_eq!(taken.encode(), &b"\x11\0\x01\0\x0a\x0d\x0a\x01g\x12\x01T\x18\x07\x20\x03\x28\xac\x02"[..]);
+}
+
+/// The encoding of the command that stores the access control table must never change, because old
+/// logs must stay readable.
+#[test]
+fn golden_bytes_of_access_tables() {
+    let set = SetAccess { epoch: 1, number: 300, ordering_group: "a".into(), table: "t".into() };
+    assert_eq!(Command::SetAccess(set).encode(), &b"\x19\0\x01\0\x08\x01\x10\xac\x02\x1a\x01a\x22\x01t"[..]);
+}
+
+/// The encoding of `SetGrpc` must never change, and its debug output must not show the secret key.
+#[test]
+fn golden_bytes_of_grpc_addresses() {
+    let members = vec![GrpcMember { raft_id: 2, address: "a:1".into() }];
+    let command = Command::SetGrpc(SetGrpc { key: vec![77; GRPC_KEY_BYTES], members });
+    assert_eq!(command.encode(), [&b"\x1a\0\x01\0\x0a\x20"[..], &[77; 32], b"\x12\x07\x08\x02\x12\x03a:1"].concat());
+    assert!(!format!("{command:?}").contains("77"));
+    assert!(Command::SetGrpc(SetGrpc::default()).check().is_err(), "anybody could sign with an empty key");
+}
+
+/// The encoding of POP commands must never change, because old logs must stay readable.
+#[test]
+fn golden_bytes_of_pops() {
+    let queue = PoppedQueue { queue: 3, again: vec![5], from: 300, to: 302, fresh: vec![301] };
+    let pop = PopMessages {
+        group: "g".into(),
+        topic: "T".into(),
+        incarnation: 7,
+        at_ms: 300,
+        invisible_ms: 9,
+        ordered: true,
+        attempt: 1,
+        queues: vec![queue],
+    };
+    let mut expected = b"\x12\0\x01\0\x0a\x01g\x12\x01T\x18\x07\x20\xac\x02\x28\x09\x30\x01".to_vec();
+    expected.extend(b"\x39\x01\0\0\0\0\0\0\0\x42\x0f\x08\x03\x12\x01\x05\x18\xac\x02\x20\xae\x02\x2a\x02\xad\x02");
+    assert_eq!(Command::PopMessages(pop).encode(), expected);
+    let hand_out =
+        HandOut { group: "g".into(), topic: "T".into(), incarnation: 7, queue: 3, offset: 300, popped_ms: 5 };
+    let named = b"\x0a\x0f\x0a\x01g\x12\x01T\x18\x07\x20\x03\x28\xac\x02\x30\x05";
+    let ack = Command::AckMessages(AckMessages { acks: vec![hand_out.clone()] });
+    assert_eq!(ack.encode(), [&b"\x13\0\x01\0"[..], named].concat());
+    let change =
+        Command::ChangeInvisibleTime(ChangeInvisibleTime { hand_out: hand_out.clone(), at_ms: 300, invisible_ms: 9 });
+    assert_eq!(change.encode(), [&b"\x14\0\x01\0"[..], named, b"\x10\xac\x02\x18\x09"].concat());
+    let renewal = Command::RenewPops(RenewPops { hand_outs: vec![hand_out], at_ms: 300, invisible_ms: 9 });
+    assert_eq!(renewal.encode(), [&b"\x1e\0\x01\0"[..], named, b"\x10\xac\x02\x18\x09"].concat());
+    let set = SetRequestMode { group: "g".into(), topic: "T".into(), incarnation: 7, pops: true, shared_by: 2 };
+    let expected = b"\x15\0\x01\0\x0a\x01g\x12\x01T\x18\x07\x20\x01\x28\x02";
+    assert_eq!(Command::SetRequestMode(set).encode(), &expected[..]);
+}
+
+/// The encoding of `SetMemberFilters` must never change, because old logs must stay readable.
+#[test]
+fn golden_bytes_of_member_filters() {
+    let filters = vec![MemberFilter { is_sql: true, expression: "a>1".into() }];
+    let set = SetMemberFilters { group: "g".into(), topic: "T".into(), incarnation: 7, filters };
+    let bytes = Bytes::from_static(b"\x25\0\x01\0\x0a\x01g\x12\x01T\x18\x07\x22\x07\x08\x01\x12\x03a>1");
+    assert_eq!(Command::SetMemberFilters(set.clone()).encode(), bytes);
+    assert_eq!(Command::decode(1, bytes).unwrap(), Command::SetMemberFilters(set));
+}
+
+/// A command of a newer program must stop an older one, instead of being partly applied.
+#[test]
+fn unknown_kinds_and_versions_stop() {
+    let kind_of = |bytes: &'static [u8]| match Command::decode(9, Bytes::from_static(bytes)) {
+        Err(ApplyError::UnknownCommand { index: 9, kind }) => kind,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(kind_of(b"\xff\0\x01\0"), 0x1_00ff);
+    assert_eq!(kind_of(b"\0\0\x01\0"), 0x1_0000);
+    assert_eq!(kind_of(b"\x03\0\x02\0\x0a\x01T"), 0x2_0003);
+    for bad in [&b""[..], b"\x03\0\x01", b"\x03\0\x01\0\x0a\x09T", b"\x03\0\x01\0", b"\x03\0\x01\0\x0a\x03a/b"] {
+        assert!(matches!(Command::decode(9, Bytes::from_static(bad)), Err(ApplyError::Malformed { index: 9, .. })));
+    }
+}
+
+/// Commands decode to the value that was encoded.
+#[test]
+fn round_trip() {
+    let uuid = Bytes::from_static(&[7; 16]);
+    let commands = [
+        Command::Genesis(Genesis {
+            group_id: uuid.clone(),
+            cluster: "c".into(),
+            broker_name: "room-1@broker-a".into(),
+            segment_size: 1 << 26,
+            log_format: 1,
+            members: vec![Member {
+                raft_id: 1,
+                replica_id: uuid,
+                raft_address: "127.0.0.1:10912".into(),
+                broker_address: "127.0.0.1:10911".into(),
+            }],
+            topics: vec![PutTopic { topic: "TBW102".into(), settings: TopicSettings::plain(8), replace: false }],
+            groups: vec![],
+        }),
+        Command::PutSubscriptionGroup(PutSubscriptionGroup {
+            group: "g".into(),
+            settings: GroupSettings::standard(),
+            replace: false,
+        }),
+        Command::DeleteSubscriptionGroup(DeleteSubscriptionGroup { group: "g".into(), clean_offsets: true }),
+        Command::CommitOffsets(CommitOffsets { offsets: Vec::new() }),
+        Command::ResetOffsets(CommitOffsets { offsets: Vec::new() }),
+        Command::TakeUpResets(CommitOffsets { offsets: Vec::new() }),
+        Command::TruncatePrefix(TruncatePrefix { index: 2, pos: 1 << 30 }),
+        Command::PopMessages(PopMessages { group: "g".into(), topic: "T".into(), ..PopMessages::default() }),
+        Command::AckMessages(AckMessages::default()),
+        Command::ChangeInvisibleTime(ChangeInvisibleTime {
+            hand_out: HandOut { group: "g".into(), topic: "T".into(), ..HandOut::default() },
+            at_ms: 1,
+            invisible_ms: INVISIBLE_MS_MAX,
+        }),
+        Command::SetRequestMode(SetRequestMode { group: "g".into(), topic: "T".into(), ..SetRequestMode::default() }),
+        Command::UnlockQueues(UnlockQueues {
+            group: "g".into(),
+            client_id: "c".into(),
+            queues: vec![QueueOfTopic { topic: "T".into(), incarnation: 7, queue: 3 }],
+        }),
+    ];
+    for command in commands {
+        command.check().unwrap();
+        assert_eq!(Command::decode(1, command.encode()).unwrap(), command);
+    }
+}
+
+/// A command's limits are checked before it is proposed, because its names become folder names and
+/// store keys, and its counts cost memory.
+#[test]
+fn limits() {
+    let put = |topic: &str, settings| {
+        Command::PutTopic(PutTopic { topic: topic.to_owned(), settings, replace: false }).check()
+    };
+    assert_eq!(put("T", TopicSettings::plain(settings::QUEUES_PER_TOPIC_MAX)), Ok(()));
+    for queues in [0, settings::QUEUES_PER_TOPIC_MAX + 1] {
+        assert!(matches!(put("T", TopicSettings::plain(queues)), Err(CommandError::Settings(_))));
+    }
+    assert!(put("T", TopicSettings { perm: 16, ..TopicSettings::plain(1) }).is_err());
+    assert!(matches!(put("a/../b", TopicSettings::plain(1)), Err(CommandError::Name(_))));
+    let commit = OffsetCommit { group: "g".into(), topic: "T".into(), incarnation: 1, queue: 0, offset: 0 };
+    let commits = |count| Command::CommitOffsets(CommitOffsets { offsets: vec![commit.clone(); count] });
+    assert_eq!(commits(OFFSETS_PER_COMMAND_MAX).check(), Ok(()));
+    assert!(commits(OFFSETS_PER_COMMAND_MAX + 1).check().is_err());
+
+    let longest = OffsetCommit {
+        group: "g".repeat(120),
+        topic: format!("%RETRY%{}", "t".repeat(248)),
+        incarnation: u64::MAX,
+        queue: u32::MAX,
+        offset: i64::MAX as u64,
+    };
+    let locked = QueueOfTopic { topic: longest.topic.clone(), incarnation: u64::MAX, queue: u32::MAX };
+    let lock = |count: usize, client: usize, lease_ms| {
+        Command::LockQueues(LockQueues {
+            group: "g".repeat(120),
+            client_id: "c".repeat(client),
+            at_ms: u64::MAX,
+            lease_ms,
+            queues: vec![locked.clone(); count],
+        })
+    };
+    let most = lock(LOCKS_PER_COMMAND_MAX, LOCK_CLIENT_LEN_MAX, LEASE_MS_MAX);
+    most.check().unwrap();
+    assert!(most.encode().len() <= COMMAND_LEN_MAX);
+    assert!(lock(LOCKS_PER_COMMAND_MAX + 1, 1, 1).check().is_err());
+    assert!(lock(1, LOCK_CLIENT_LEN_MAX + 1, 1).check().is_err() && lock(1, 0, 1).check().is_err());
+    assert!(lock(1, 1, 0).check().is_err() && lock(1, 1, LEASE_MS_MAX + 1).check().is_err());
+
+    let timer = |n| TimerRef { due_ms: u64::MAX, first_pos: u64::MAX - n };
+    let drop = |dropped| Command::MoveTimers(MoveTimers { dropped, ..MoveTimers::default() });
+    let most = drop((0..TIMERS_PER_COMMAND_MAX as u64).map(timer).collect());
+    most.check().unwrap();
+    assert!(most.encode().len() <= COMMAND_LEN_MAX);
+    assert!(drop((0..=TIMERS_PER_COMMAND_MAX as u64).map(timer).collect()).check().is_err());
+    assert!(drop(vec![timer(0), timer(1), timer(0)]).check().is_err(), "one message cannot be ended twice");
+
+    let check = |n| HalfCheck { first_pos: u64::MAX - n, due_ms: u64::MAX, count: u32::MAX, next_ms: u64::MAX };
+    let checks = |checks| Command::CheckHalves(CheckHalves { checks });
+    let most = checks((0..CHECKS_PER_COMMAND_MAX as u64).map(check).collect());
+    most.check().unwrap();
+    assert!(most.encode().len() <= COMMAND_LEN_MAX);
+    assert!(checks((0..=CHECKS_PER_COMMAND_MAX as u64).map(check).collect()).check().is_err());
+    assert!(checks(vec![check(0), check(0)]).check().is_err());
+    let acked = HandOut {
+        group: longest.group.clone(),
+        topic: longest.topic.clone(),
+        incarnation: u64::MAX,
+        queue: u32::MAX,
+        offset: u64::MAX,
+        popped_ms: u64::MAX,
+    };
+    let ack = |count| Command::AckMessages(AckMessages { acks: vec![acked.clone(); count] });
+    ack(ACKS_PER_COMMAND_MAX).check().unwrap();
+    assert!(ack(ACKS_PER_COMMAND_MAX).encode().len() <= COMMAND_LEN_MAX);
+    assert!(ack(ACKS_PER_COMMAND_MAX + 1).check().is_err());
+    let pop = |of: PoppedQueue, invisible_ms| {
+        let queues = vec![of];
+        let pop = PopMessages { group: "g".into(), topic: "T".into(), invisible_ms, queues, ..PopMessages::default() };
+        Command::PopMessages(pop).check()
+    };
+    let of = |fresh: &[u64]| PoppedQueue { from: 5, to: 9, fresh: fresh.to_vec(), ..PoppedQueue::default() };
+    assert_eq!(pop(of(&[5, 8]), INVISIBLE_MS_MAX), Ok(()));
+    assert!(pop(of(&[5]), INVISIBLE_MS_MAX + 1).is_err());
+    for bad in [&[5, 5][..], &[6, 5], &[4], &[9]] {
+        assert!(pop(of(bad), 0).is_err(), "{bad:?}");
+    }
+    assert!(pop(PoppedQueue { again: vec![1; POPPED_MESSAGES_MAX + 1], ..PoppedQueue::default() }, 0).is_err());
+
+    let full = Command::CommitOffsets(CommitOffsets { offsets: vec![longest; OFFSETS_PER_COMMAND_MAX] });
+    full.check().unwrap();
+    assert!(full.encode().len() <= COMMAND_LEN_MAX);
+}

@@ -1,0 +1,77 @@
+//! `ledgermq dev add-node`: adds a node to a running local cluster. Its replicas are created as in
+//! production, from the group definitions that the leaders report.
+//!
+//! The supervisor, which is the `ledgermq dev` process that runs the cluster, assigns the new
+//! node's id and starts the node once its folder exists. The user then adds the node's replicas to
+//! their Raft groups with `ledgermq admin raft`.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use ledgermq_bootstrap::config::GrpcConfig;
+use ledgermq_client::Client;
+use ledgermq_tools::admin::join::{invitation, write_config};
+use ledgermq_tools::identity;
+
+use super::certificates;
+use super::cluster_file::ClusterFile;
+use super::control::{self, Reply, Request};
+use super::plan::{Plan, config_path, data_dir};
+
+/// Adds a node with a replica of each of `groups`, or of all groups if that is empty. Returns its
+/// id, its pid, and each replica's broker name, Raft id and client address.
+pub(crate) async fn add(dir: &Path, groups: &[String]) -> Result<(u64, u32, Vec<(String, u64, SocketAddr)>)> {
+    let file = ClusterFile::read(dir)?;
+    let dir = &std::fs::canonicalize(dir).with_context(|| format!("cannot use the folder {}", dir.display()))?;
+    identity::adopt_local(dir)?;
+    let id = match control::ask(dir, &Request::PlanNode).await? {
+        Reply::Planned { id } => id,
+        Reply::Refused(reason) => bail!("no node was added: {reason}"),
+        _ => bail!("the `ledgermq dev` process that runs the cluster has an incompatible version"),
+    };
+    let started = start(dir, &file, id, groups).await;
+    // If the new node's process never ran (pid 0 in `cluster.json`), remove the node from the
+    // cluster again. A node that is merely slow to start has a pid and is kept.
+    let is_down = |now: ClusterFile| now.nodes.iter().any(|node| node.id == id && node.pid == 0);
+    if started.is_err() && ClusterFile::read(dir).is_ok_and(is_down) {
+        // Ignore a failure of this cleanup: the error from starting the node is the one to report.
+        let _ = control::ask(dir, &Request::RemoveNode { id }).await;
+    }
+    started.map(|(pid, joined)| (id, pid, joined))
+}
+
+/// Creates the config and the replicas of the new node `id`, and starts the node.
+async fn start(
+    dir: &Path,
+    file: &ClusterFile,
+    id: u64,
+    groups: &[String],
+) -> Result<(u32, Vec<(String, u64, SocketAddr)>)> {
+    let plan = Plan::read(dir)?.context("the cluster's folder has no dev.json, the file that describes the cluster")?;
+    let namesrvs: Vec<String> = file.namesrv.split(';').map(str::to_owned).collect();
+    let admin = Client::new(identity::client_config(namesrvs))?.admin();
+    // Start from node 1's config: settings such as retention must not depend on which node leads.
+    let mut config = ledgermq_tools::config::listed(&config_path(dir, 1))?;
+    config.node_id = id;
+    config.data_dir = data_dir(dir, id);
+    (config.raft_listen, config.http_listen) = (plan.raft(id), plan.http(id));
+    // The config is a copy of node 1's, and the new node cannot use node 1's gRPC addresses.
+    config.grpc = GrpcConfig { enabled: config.grpc.enabled, ..GrpcConfig::default() };
+    config.peer_tls = config.peer_tls.is_some().then(|| certificates::issue(dir, &plan, id)).transpose()?;
+    config.groups.clear();
+    std::fs::create_dir_all(&config.data_dir).with_context(|| format!("cannot create the folder of node {id}"))?;
+    let mut joined = Vec::new();
+    for (n, group) in plan.groups.iter().enumerate() {
+        if !groups.is_empty() && !groups.contains(&group.name) {
+            continue;
+        }
+        let invited = invitation(&admin, &group.name).await?;
+        let raft_id = invited.accept(&mut config, plan.client(id, n), None, plan.raft(id).to_string())?;
+        joined.push((group.name.clone(), raft_id, plan.client(id, n)));
+    }
+    plan.reserve_vip_ports(id, &config.data_dir)?;
+    write_config(&config_path(dir, id), &config)?;
+    let pid = super::restart_node(dir, id).await?;
+    Ok((pid, joined))
+}

@@ -1,0 +1,313 @@
+//! Writes the configs of a local cluster's nodes.
+//!
+//! ```text
+//! write_seeded   each broker.toml names the seeds; dev.json has no ids
+//! the nodes      found the cluster by themselves, as on real machines
+//! write_listed   each broker.toml lists the ids and groups; dev.json gets the ids last
+//! ```
+//! A node behaves the same under both forms of its config. The listed form stays in the folder,
+//! because scripts edit its `[[groups]]` tables and earlier releases can read it. If `ledgermq dev`
+//! is interrupted between the steps, its next start continues with the configs that it finds.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use ledgermq_bootstrap::config::{BrokerConfig, NodeIdentity, NodeSettings};
+use ledgermq_security::Mode;
+use ledgermq_security::tls::TlsMode;
+use ledgermq_tools::admin::join::write_config;
+use ledgermq_tools::config::{Sources, broker_shape};
+use ledgermq_tools::secrets::{Secrets, authority};
+use serde_json::json;
+
+use super::certificates;
+use super::plan::{Plan, config_path, data_dir};
+
+/// Maximum segment size in MiB, which is the production default. A local cluster defaults to less,
+/// because its nodes share a disk.
+const SEGMENT_MIB_MAX: u64 = 1024;
+
+/// The protection that a new local cluster gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protection {
+    None,
+    /// The new local cluster uses TLS between its nodes. Clients have full access.
+    PeerTls,
+    /// The cluster has users and rights, and TLS between the nodes. The value is the TLS mode for
+    /// client connections.
+    Users(TlsMode),
+}
+
+/// Options for a new local cluster.
+pub(crate) struct CreateOptions {
+    /// Size of a log segment in MiB.
+    pub(crate) segment_mib: u64,
+    pub(crate) protection: Protection,
+    /// Settings for broker.toml, each as `key=value`.
+    pub(crate) settings: Vec<String>,
+}
+
+/// Prepares a new cluster in `dir`: secrets, folders and seeded configs. The plan file (`dev.json`)
+/// is written last, so that the leftovers of an interrupted run are never used.
+pub(crate) fn write_seeded(dir: &Path, plan: &Plan, options: &CreateOptions) -> Result<()> {
+    let in_range = (1..=SEGMENT_MIB_MAX).contains(&options.segment_mib);
+    ensure!(in_range, "--segment-mib is {}: 1 to {SEGMENT_MIB_MAX} are allowed", options.segment_mib);
+    for node in plan.node_ids() {
+        refuse_foreign_data(&data_dir(dir, node))?;
+    }
+    let secrets = Secrets(dir);
+    match options.protection {
+        Protection::Users(_) => secrets.draw().and_then(|()| secrets.certify(plan.hosts.all()))?,
+        // Refuse a folder that still holds another cluster's secrets. `ledgermq dev` would mistake
+        // them for the new cluster's, and make its name servers require authentication.
+        _ if secrets.exist() => {
+            bail!("{} holds the secrets of another cluster: choose another folder with --dir", dir.display())
+        }
+        Protection::PeerTls => authority::create_authority(dir)?,
+        Protection::None => {}
+    }
+    for node in plan.node_ids() {
+        let (path, data) = (config_path(dir, node), data_dir(dir, node));
+        std::fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
+        let text = toml::to_string(&seeded_keys(dir, plan, node, options)?).context("cannot encode the config")?;
+        // Only the owner may read the file, because `--set` can put a secret into it.
+        authority::write_private(&path, &text)?;
+        let blame = if options.settings.is_empty() {
+            "the generated config is not valid"
+        } else {
+            "invalid key or value given with --set"
+        };
+        let settings = read_settings(&path).context(blame)?;
+        if node == 1 && secrets.exist() {
+            secrets.write_namesrv_config(None, settings.shared().tls.as_ref())?;
+        }
+        plan.reserve_vip_ports(node, &data)?;
+    }
+    plan.write(dir)
+}
+
+/// Returns a node's seeded config.
+///
+/// The gRPC address stays out of the config, because older releases refuse that key. The supervisor
+/// passes the address at each start instead.
+fn seeded_keys(dir: &Path, plan: &Plan, node: u64, options: &CreateOptions) -> Result<toml::Table> {
+    let table = |keys: serde_json::Value| toml::Table::try_from(keys).context("cannot encode the config");
+    let mut keys = table(json!({
+        "name": format!("node-{node}"),
+        "seeds": Vec::from_iter(plan.node_ids().map(|seed| plan.raft(seed))),
+        "data_dir": data_dir(dir, node),
+        "segment_bytes": options.segment_mib << 20,
+        "group_count": plan.groups.len(),
+        "group_listen": Vec::from_iter((0..plan.groups.len()).map(|group| plan.client(node, group))),
+        "raft_listen": plan.raft(node),
+        "http_listen": plan.http(node),
+        "namesrv": Vec::from_iter(plan.namesrv_ids().map(|n| plan.namesrv(n))),
+        "insecure": plan.hosts.exposed(),
+        "drills": true,
+        // A cluster secret in the environment would otherwise turn the access control on.
+        "acl": { "initial_mode": Mode::Off },
+    }))?;
+    match options.protection {
+        Protection::None => {}
+        Protection::PeerTls => keys.extend(table(json!({ "peer_tls": certificates::issue(dir, plan, node)? }))?),
+        Protection::Users(mode) => keys.extend(table(Secrets(dir).node_keys(mode))?),
+    }
+    for setting in &options.settings {
+        let (key, value) =
+            setting.split_once('=').with_context(|| format!("--set: expected KEY=VALUE, got {setting}"))?;
+        // A value that is not TOML, such as 72h, counts as a string.
+        let parsed = format!("value = {value}").parse::<toml::Table>().ok().and_then(|mut it| it.remove("value"));
+        keys.insert(key.trim().to_owned(), parsed.unwrap_or_else(|| value.into()));
+    }
+    Ok(keys)
+}
+
+/// Reads a node's config without the environment, whose values must not end up in a file.
+fn read_settings(path: &Path) -> Result<NodeSettings> {
+    Sources::file(path, broker_shape())?.node_settings()
+}
+
+/// Returns the path of each node's identity file, which the node writes as the last step of its
+/// birth.
+pub(super) fn identity_files(dir: &Path, plan: &Plan) -> Result<Vec<PathBuf>> {
+    let file = |node| Ok(read_settings(&config_path(dir, node))?.shared().data_dir.join(NodeIdentity::FILE));
+    plan.node_ids().map(file).collect()
+}
+
+/// Writes the ids into the nodes' configs and into the plan. All nodes must have their identity.
+pub(super) fn write_listed(dir: &Path, plan: &mut Plan) -> Result<()> {
+    let list = |node| -> Result<BrokerConfig> {
+        let path = config_path(dir, node);
+        let mut config = read_settings(&path)?.into_config()?;
+        for group in &mut config.groups {
+            // Without this key, the advertised address follows a later edit of `listen`.
+            group.advertise.take_if(|advertised| *advertised == group.listen.to_string());
+        }
+        write_config(&path, &config)?;
+        Ok(config)
+    };
+    let configs: Vec<BrokerConfig> = plan.node_ids().map(list).collect::<Result<_>>()?;
+    let first = configs.first().context("dev.json lists no node")?;
+    if Secrets(dir).exist() {
+        Secrets(dir).configure_namesrvs(first)?;
+    }
+    plan.cluster_id = Some(first.cluster_id);
+    for (planned, group) in plan.groups.iter_mut().zip(&first.groups) {
+        planned.id = Some(group.id);
+        planned.replicas = group.members.iter().map(|member| member.replica).collect();
+    }
+    plan.write(dir)
+}
+
+/// Fails if a data folder is not empty. Without a plan file (`dev.json`), its data belongs to
+/// another cluster or to an interrupted creation, and only the user can tell which.
+fn refuse_foreign_data(data: &Path) -> Result<()> {
+    let entries = match std::fs::read_dir(data) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error).with_context(|| format!("cannot read {}", data.display())),
+    };
+    for entry in entries {
+        let entry = entry.with_context(|| format!("cannot read {}", data.display()))?;
+        // The root of a new file system contains `lost+found`.
+        if entry.file_name() != "lost+found" {
+            bail!(
+                "{} already holds data, but no dev.json says which cluster it belongs to: choose another folder \
+                 with --dir, or remove this folder",
+                data.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use ledgermq_bootstrap::config::{GroupIdentity, MemberConfig};
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn options(protection: Protection) -> CreateOptions {
+        CreateOptions { segment_mib: 1, protection, settings: Vec::new() }
+    }
+
+    /// Writes the configs of a cluster, and the identity files that its nodes would write.
+    fn create(dir: &Path, plan: &mut Plan, protection: Protection) {
+        write_seeded(dir, plan, &options(protection)).unwrap();
+        let member = |node: u64| MemberConfig {
+            raft_id: node,
+            replica: Uuid::from_u64_pair(3, node),
+            raft: plan.raft(node).to_string(),
+            broker: plan.client(node, 0).to_string(),
+        };
+        for node in plan.node_ids() {
+            let group = GroupIdentity {
+                name: plan.groups[0].name.clone(),
+                id: Uuid::from_u128(2),
+                raft_id: node,
+                slot: 0,
+                preferred_leader: Some(1),
+                members: plan.node_ids().map(member).collect(),
+                listen: None,
+                advertise: None,
+            };
+            let identity = NodeIdentity {
+                cluster: "DefaultCluster".to_owned(),
+                cluster_id: Uuid::from_u128(1),
+                node_id: node,
+                name: format!("node-{node}"),
+                raft: plan.raft(node).to_string(),
+                groups: vec![group],
+            };
+            identity.write(&data_dir(dir, node)).unwrap();
+        }
+        write_listed(dir, plan).unwrap();
+    }
+
+    /// The largest cluster must get valid configs, also with addresses that other machines reach.
+    #[test]
+    fn the_largest_cluster_gets_valid_configs() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut plan = Plan::new(8, 9, 8, 20_000).unwrap();
+        plan.hosts.node = Some("192.0.2.{node}".to_owned());
+        write_seeded(dir.path(), &plan, &options(Protection::None)).unwrap();
+        assert!(read_settings(&config_path(dir.path(), 9)).unwrap().shared().insecure);
+    }
+
+    /// A wrong `--set` must create no cluster. The corrected command would otherwise be ignored.
+    #[test]
+    fn a_wrong_setting_creates_no_cluster() {
+        let (dir, plan) = (tempfile::tempdir().unwrap(), Plan::new(1, 1, 1, 20_000).unwrap());
+        for setting in ["retention_ms=5", "no_such_key=1", "retention_ms"] {
+            let wrong = CreateOptions { settings: vec![setting.to_owned()], ..options(Protection::None) };
+            let error = write_seeded(dir.path(), &plan, &wrong).unwrap_err();
+            assert!(error.to_string().contains("--set"), "{error:#}");
+            assert_eq!(Plan::read(dir.path()).unwrap(), None);
+        }
+        let right = CreateOptions { settings: vec!["retention_ms=2h".to_owned()], ..options(Protection::None) };
+        write_seeded(dir.path(), &plan, &right).unwrap();
+        assert_eq!(read_settings(&config_path(dir.path(), 1)).unwrap().shared().retention_ms, 7_200_000);
+    }
+
+    /// A secure cluster must keep its secrets from other users of the machine, and must find them
+    /// after its folder has moved.
+    #[test]
+    fn the_secrets_are_private_and_move_with_the_folder() {
+        let root = tempfile::tempdir().unwrap();
+        let (old, new) = (root.path().join("old"), root.path().join("new"));
+        let mut plan = Plan::new(1, 1, 1, 20_000).unwrap();
+        plan.hosts.node = Some("192.0.2.{node}".to_owned());
+        create(&old, &mut plan, Protection::Users(TlsMode::Required));
+        std::fs::rename(&old, &new).unwrap();
+        plan.settle(&new).unwrap();
+
+        let config = ledgermq_tools::config::listed(&config_path(&new, 1)).unwrap();
+        assert!(!config.insecure, "a reachable address must not make a secure cluster open");
+        let key = config.tls.unwrap().key;
+        for file in [config.cluster_secret_file, config.acl.first_password_file, key].map(Option::unwrap) {
+            assert!(file.starts_with(&new), "{}", file.display());
+            assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        }
+        let namesrv = std::fs::read_to_string(Secrets(&new).namesrv_config()).unwrap();
+        assert!(namesrv.contains("required") && !namesrv.contains("/old/"), "{namesrv}");
+    }
+
+    /// The nodes of a copied or moved cluster folder must use the data in that folder, not the
+    /// original's.
+    #[test]
+    fn the_nodes_of_a_copied_folder_work_in_it() {
+        let root = tempfile::tempdir().unwrap();
+        let (old, new) = (root.path().join("old"), root.path().join("new"));
+        std::fs::create_dir(&old).unwrap();
+        let mut plan = Plan::new(1, 2, 1, 20_000).unwrap();
+        create(&old, &mut plan, Protection::PeerTls);
+        let mut elsewhere = ledgermq_tools::config::listed(&config_path(&old, 2)).unwrap();
+        elsewhere.data_dir = "/mnt/large/data".into();
+        write_config(&config_path(&old, 2), &elsewhere).unwrap();
+
+        std::fs::rename(&old, &new).unwrap();
+        plan.settle(&new).unwrap();
+        let config = ledgermq_tools::config::listed(&config_path(&new, 1)).unwrap();
+        assert_eq!(config.data_dir, data_dir(&new, 1));
+        let tls = config.peer_tls.unwrap();
+        for file in [tls.cert, tls.key, tls.ca] {
+            assert!(file.starts_with(&new) && file.is_file(), "{}", file.display());
+        }
+        assert_eq!(ledgermq_tools::config::listed(&config_path(&new, 2)).unwrap(), elsewhere);
+    }
+
+    /// Creating a local cluster must fail if a data folder holds another cluster's data. A folder
+    /// with only `lost+found` must be accepted.
+    #[test]
+    fn a_data_folder_with_something_in_it_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        refuse_foreign_data(&dir.path().join("absent")).unwrap();
+        std::fs::create_dir(dir.path().join("lost+found")).unwrap();
+        refuse_foreign_data(dir.path()).unwrap();
+        std::fs::create_dir(dir.path().join("broker-a")).unwrap();
+        assert!(refuse_foreign_data(dir.path()).unwrap_err().to_string().contains("--dir"));
+    }
+}

@@ -1,0 +1,181 @@
+//! Sends requests with the keys of a node, instead of a user's password.
+//!
+//! A node has all rights. An operator who can read a node's files can therefore replace the lost
+//! password of the last Super user, and a joining node can make itself a member.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use bytes::{Bytes, BytesMut};
+use ledgermq_bootstrap::config::BrokerConfig;
+use ledgermq_client::{CallError, Cause, RequestError};
+use ledgermq_protocol::acl::UserInfo;
+use ledgermq_protocol::extension::code;
+use ledgermq_protocol::json::Body;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::frame::{self, FrameLimits};
+use ledgermq_protocol::remoting::headers::acl::UserName;
+use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::route::ClusterInfo;
+use ledgermq_security::secret;
+use ledgermq_security::tls::{Dialer, Fallback, NodeKeys, Stream};
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+
+use super::members::Asker;
+
+/// Timeout for connecting to the node.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Timeout for a node's status, which the node has at hand.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for the node's response. It exceeds the node's own wait for the leader of the Raft group
+/// that orders changes of users.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A connection on which this program authenticates to a node as if it were another node.
+pub(super) struct AsNode {
+    address: String,
+    stream: Stream,
+}
+
+impl AsNode {
+    /// Connects to the running node that has this config file, with that node's own keys.
+    pub(super) async fn connect(path: &Path) -> Result<AsNode> {
+        // This command opens no ports, so it accepts a config that needs `broker --insecure`.
+        let config = crate::config::load(path, true)?;
+        let group = config.groups.first().with_context(|| format!("{} has no group", path.display()))?;
+        let address = reachable(group.listen).to_string();
+        let stream = dialer(&config)?.connect(&address, Fallback::Never, CONNECT_TIMEOUT).await;
+        let stream = stream.with_context(|| {
+            format!("cannot connect to the node of {} at {address}: it must run on this machine", path.display())
+        })?;
+        Ok(AsNode { address, stream })
+    }
+
+    /// Sends AUTH_CREATE_USER or AUTH_UPDATE_USER once.
+    pub(super) async fn save_user(self, code: i32, user: &UserInfo) -> Result<(), CallError> {
+        let header = UserName { username: Some(user.username.clone()) };
+        let request = RemotingCommand::request(code, 1).with_header(&header).with_body(user.to_json());
+        self.request(&request, RESPONSE_TIMEOUT).await.map(drop)
+    }
+
+    async fn request(mut self, request: &RemotingCommand, limit: Duration) -> Result<RemotingCommand, CallError> {
+        let started = Instant::now();
+        let asked = timeout(limit, self.ask(request)).await.unwrap_or_else(|late| Err(late.into()));
+        let addr = self.address;
+        match asked {
+            Ok(response) if response.code == ResponseCode::SUCCESS => Ok(response),
+            Ok(RemotingCommand { code, remark, .. }) => {
+                // SERVICE_NOT_AVAILABLE leaves the outcome unknown: a node also sends it if the
+                // leader died while making the change.
+                let outcome_unknown = code == ResponseCode::SERVICE_NOT_AVAILABLE;
+                Err(CallError::Refused { addr, code, remark: remark.unwrap_or_default(), outcome_unknown })
+            }
+            Err(error) => Err(lost(addr, &error, started, true)),
+        }
+    }
+
+    async fn ask(&mut self, request: &RemotingCommand) -> io::Result<RemotingCommand> {
+        let mut bytes = BytesMut::new();
+        frame::encode(request, &mut bytes).map_err(io::Error::other)?;
+        self.stream.write_all(&bytes.split()).await?;
+        loop {
+            if let Some(response) = frame::decode(&mut bytes, &FrameLimits::for_answers()).map_err(io::Error::other)? {
+                return Ok(response);
+            }
+            if self.stream.read_buf(&mut bytes).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+}
+
+/// Returns a dialer with the keys of the node that has this config.
+pub(super) fn dialer(config: &BrokerConfig) -> Result<Dialer> {
+    let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
+    let keys = NodeKeys::new(config.peer_tls.as_ref(), secret.as_ref().map(|it| it.expose().as_bytes()))?;
+    Ok(Dialer::new(keys, Arc::default()))
+}
+
+fn lost(addr: String, error: &io::Error, started: Instant, outcome_unknown: bool) -> CallError {
+    let cause = Cause::Request(RequestError::Lost { addr, why: error.to_string().into() });
+    CallError::GaveUp { cause, attempts: 1, elapsed_ms: started.elapsed().as_millis() as u64, outcome_unknown }
+}
+
+/// Returns an error's text without its durations, so that a repeated failure reads the same.
+pub(crate) fn without_timing(error: CallError) -> String {
+    match error {
+        CallError::GaveUp { cause, .. } => cause.to_string(),
+        other => other.to_string(),
+    }
+}
+
+/// Asks other nodes as a node. It needs no name server, and connects anew for each request.
+pub struct NodeClient {
+    dialer: Dialer,
+    contacts: Vec<String>,
+}
+
+impl NodeClient {
+    /// Creates a client that looks for members at the client addresses `contacts`.
+    pub fn new(dialer: &Dialer, contacts: Vec<String>) -> NodeClient {
+        NodeClient { dialer: dialer.clone(), contacts }
+    }
+
+    pub(crate) fn contacts(&self) -> &[String] {
+        &self.contacts
+    }
+
+    /// Returns the address that the name server `namesrv` lists as the leader of `group`, if the
+    /// name server answers.
+    pub(super) async fn listed_leader(&self, namesrv: &str, group: &str) -> Option<String> {
+        let request = RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO, 1);
+        let info = ClusterInfo::from_json(&self.body(namesrv, request, STATUS_TIMEOUT).await.ok()?).ok()?;
+        info.broker_addr_table.get(group)?.leader_addr().map(str::to_owned)
+    }
+
+    async fn ask(&self, address: &str, request: RemotingCommand, limit: Duration) -> Result<Value, CallError> {
+        let body = self.body(address, request, limit).await?;
+        serde_json::from_slice(&body)
+            .map_err(|error| CallError::Malformed { addr: address.to_owned(), why: error.to_string() })
+    }
+
+    async fn body(&self, address: &str, request: RemotingCommand, limit: Duration) -> Result<Bytes, CallError> {
+        let (addr, started) = (address.to_owned(), Instant::now());
+        let stream = self.dialer.connect(address, Fallback::UnlessEnforced, CONNECT_TIMEOUT).await;
+        let stream = stream.map_err(|error| lost(addr.clone(), &error, started, false))?;
+        Ok(Box::pin(AsNode { address: addr, stream }.request(&request, limit)).await?.body)
+    }
+}
+
+impl Asker for NodeClient {
+    async fn members_of(&self, _: &str) -> Result<Vec<String>, CallError> {
+        Ok(self.contacts.clone())
+    }
+
+    async fn raft_status(&self, address: &str) -> Result<Value, CallError> {
+        self.ask(address, RemotingCommand::request(code::LEDGER_RAFT_STATUS, 1), STATUS_TIMEOUT).await
+    }
+
+    async fn change_members(&self, address: &str, change: &Value) -> Result<Value, CallError> {
+        let request =
+            RemotingCommand::request(code::LEDGER_CHANGE_MEMBERS, 1).with_body(change.to_string().into_bytes());
+        self.ask(address, request, RESPONSE_TIMEOUT).await
+    }
+}
+
+/// Returns the address at which a listener is reached from its own machine.
+fn reachable(listen: SocketAddr) -> SocketAddr {
+    match listen {
+        _ if !listen.ip().is_unspecified() => listen,
+        SocketAddr::V4(_) => (Ipv4Addr::LOCALHOST, listen.port()).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::LOCALHOST, listen.port()).into(),
+    }
+}

@@ -1,0 +1,373 @@
+//! `ledgermq admin group join`: creates a replica that joins an existing Raft group.
+//!
+//! Run it on the new node before starting its broker. It fetches the group's definition from the
+//! leader and creates the replica's folder with a new identity, an empty log and the next free Raft
+//! id. It then adds the group to the node's config. The replica stays idle until
+//! `ledgermq admin raft add-learner` (or `replace`) makes it a member.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use clap::Args;
+use ledgermq_bootstrap::config::{
+    BrokerConfig, ConfigError, GroupConfig, LIVE_KEYS, MemberConfig, NodeIdentity, NodeSettings, SeededConfig,
+};
+use ledgermq_client::{Admin, CallError};
+use ledgermq_dledger::fs::{Fs, OsFs};
+use ledgermq_dledger::log::{GroupFormat, Identity, Member};
+use ledgermq_dledger::{GroupId, replica};
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::settings_text::Settings;
+use ledgermq_security::whole_file::{self, Readers};
+use ledgermq_security::{AclConfig, Mode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::config::OWN;
+use super::members::leader;
+use super::vip_clashes::Listeners;
+use crate::terminal::say;
+
+/// Arguments of `admin group join`.
+#[derive(Debug, Clone, Args)]
+pub(super) struct JoinArgs {
+    /// Raft group to join
+    #[arg(short, long, value_name = "BROKER_NAME")]
+    group: String,
+    /// Config file (TOML) of this node. The group is added to it; a missing file is created
+    #[arg(short, long, value_name = "FILE")]
+    config: PathBuf,
+    /// Address to listen on for the group's clients. The port two below it must be free too: old
+    /// clients use it as the VIP port
+    #[arg(long)]
+    listen: SocketAddr,
+    /// Address (host:port) that clients are told to connect to. Defaults to --listen
+    #[arg(long)]
+    advertise: Option<String>,
+    /// Address (host:port) that other nodes connect to for Raft traffic. Defaults to the address on
+    /// which this node listens for that traffic (raft_listen)
+    #[arg(long)]
+    raft_advertise: Option<String>,
+    #[command(flatten)]
+    new: NewNode,
+}
+
+/// Node settings that are needed when the config file does not exist yet.
+#[derive(Debug, Clone, Args)]
+pub(super) struct NewNode {
+    /// Number of this node (used only if the config file does not exist yet). Defaults to the new
+    /// replica's Raft id
+    #[arg(long)]
+    pub(super) node_id: Option<u64>,
+    /// Data folder of this node (used only if the config file does not exist yet)
+    #[arg(long)]
+    pub(super) data_dir: Option<PathBuf>,
+    /// Address to listen on for Raft traffic from other nodes (used only if the config file does
+    /// not exist yet)
+    #[arg(long)]
+    pub(super) raft_listen: Option<SocketAddr>,
+    /// Address to listen on for health checks and metrics (used only if the config file does not
+    /// exist yet)
+    #[arg(long)]
+    pub(super) http_listen: Option<SocketAddr>,
+    /// File with the secret that all servers of the cluster share (only for a new config file)
+    #[arg(long, value_name = "FILE")]
+    pub(super) cluster_secret_file: Option<PathBuf>,
+    /// Allow listening on addresses that other machines can reach, even if the cluster does not
+    /// enforce access rights
+    #[arg(long)]
+    pub(super) insecure: bool,
+}
+
+impl NewNode {
+    /// Gives a new config, which has no group yet, the number of its node.
+    pub(super) fn number(&self, config: &mut BrokerConfig, raft_id: u64) {
+        if config.groups.is_empty() {
+            config.node_id = self.node_id.unwrap_or(raft_id);
+        }
+    }
+}
+
+/// The part of a leader's status that a new replica needs in order to join the group.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Invitation {
+    pub(crate) group: Uuid,
+    pub(crate) broker_name: String,
+    highest_raft_id: u64,
+    pub(crate) members: Vec<ReportedMember>,
+    /// The Raft ids of the members without a vote.
+    #[serde(default)]
+    pub(crate) learners: Vec<u64>,
+    /// The Raft address of the preferred leader. Older releases do not report it.
+    pub(crate) preferred_peer: Option<String>,
+    birth: Birth,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Birth {
+    cluster: String,
+    cluster_id: Uuid,
+    segment_size: u64,
+    log_format: u32,
+    members: Vec<ReportedMember>,
+}
+
+/// A member of a Raft group, as a status reports it.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReportedMember {
+    pub(crate) raft_id: u64,
+    pub(crate) replica: Uuid,
+    pub(crate) peer: String,
+    pub(crate) client: String,
+}
+
+/// Fetches from the leader of `group` what a new replica needs in order to join.
+pub async fn invitation(admin: &Admin, group: &str) -> Result<Invitation> {
+    let (address, status) = leader(admin, group).await?;
+    ensure!(!status["birth"].is_null(), "the leader at {address} is not serving yet: try again");
+    serde_json::from_value(status).with_context(|| {
+        format!("cannot parse the status of the leader at {address}: it probably runs a different release")
+    })
+}
+
+impl Invitation {
+    /// Returns the id and name of the cluster.
+    pub(crate) fn cluster(&self) -> (Uuid, &str) {
+        (self.birth.cluster_id, &self.birth.cluster)
+    }
+
+    /// Returns the size of the group's log segments, in bytes.
+    pub(super) fn segment_size(&self) -> u64 {
+        self.birth.segment_size
+    }
+
+    /// Creates the replica in the config's data folder and adds the group to the config. Returns
+    /// the new replica's Raft id.
+    pub fn accept(
+        &self,
+        config: &mut BrokerConfig,
+        listen: SocketAddr,
+        advertise: Option<String>,
+        peer: String,
+    ) -> Result<u64> {
+        let name = &self.broker_name;
+        ensure!(
+            config.cluster_id == self.birth.cluster_id,
+            "the config belongs to another cluster, not to the cluster of group {name}: the cluster ids differ"
+        );
+        ensure!(config.groups.iter().all(|group| group.name != *name), "the config already contains group {name}");
+        let raft_id = self.highest_raft_id + 1;
+        let replica = Uuid::new_v4();
+        let own = MemberConfig {
+            raft_id,
+            replica,
+            raft: peer,
+            broker: advertise.clone().unwrap_or_else(|| listen.to_string()),
+        };
+        let group = GroupConfig {
+            name: name.clone(),
+            id: self.group,
+            raft_id,
+            listen,
+            advertise,
+            preferred_leader: None,
+            flush: None,
+            listeners: BTreeMap::new(),
+            members: self.member_configs().into_iter().chain([own]).collect(),
+        };
+        config.groups.push(group);
+        validate_with_new_group(config)?;
+        self.create_replica(&config.data_dir.join(name), raft_id, replica)?;
+        Ok(raft_id)
+    }
+
+    /// Returns the group's members as a config lists them.
+    pub(crate) fn member_configs(&self) -> Vec<MemberConfig> {
+        let of_config = |it: &ReportedMember| MemberConfig {
+            raft_id: it.raft_id,
+            replica: it.replica,
+            raft: it.peer.clone(),
+            broker: it.client.clone(),
+        };
+        self.members.iter().map(of_config).collect()
+    }
+
+    /// Creates the folder of a joining replica, which votes only once the group has promoted it.
+    pub(crate) fn create_replica(&self, dir: &Path, raft_id: u64, replica: Uuid) -> Result<()> {
+        let fs: Arc<dyn Fs> = Arc::new(OsFs);
+        let identity = Identity { cluster_id: self.birth.cluster_id, group: GroupId(self.group), replica, raft_id };
+        let format = GroupFormat { segment_size: self.birth.segment_size, level: self.birth.log_format };
+        let born = |it: &ReportedMember| Member { raft_id: it.raft_id, replica: it.replica };
+        let birth_members = self.birth.members.iter().map(born).collect();
+        Ok(replica::join(&fs, dir, identity, format, birth_members)?)
+    }
+}
+
+/// Validates a node's config after a Raft group was added to it. If the config would expose an
+/// unprotected address to other machines, the error also names the command-line options that secure
+/// a new cluster.
+pub(super) fn validate_with_new_group(config: &BrokerConfig) -> Result<()> {
+    config.validate().map_err(|error| {
+        let is_exposed = matches!(&error, ConfigError::Conflict { second, .. } if second == "insecure");
+        let options = "For a new cluster, --cluster-secret-file and --first-password-file write those lines";
+        let error = if is_exposed { anyhow!("{error}. {options}") } else { error.into() };
+        error.context("adding the group would make the config invalid")
+    })
+}
+
+/// Stores the groups of `config` for the node whose config file is `path`: in the identity file of
+/// a seeded node, or else in the config file.
+pub(super) fn save_groups(path: &Path, config: &BrokerConfig) -> Result<()> {
+    let is_there = path.try_exists().context("cannot check whether the config file exists")?;
+    match is_there.then(|| crate::config::load_settings(Some(path), true)).transpose()? {
+        Some(NodeSettings::Seeded(seeded)) => save_identity(&seeded, config),
+        _ => write_config(path, config),
+    }
+}
+
+/// Stores the groups of `config` in the identity file of a seeded node.
+fn save_identity(seeded: &SeededConfig, config: &BrokerConfig) -> Result<()> {
+    let identity = seeded.identity_of(config, NodeIdentity::read(&config.data_dir)?.as_ref())?;
+    seeded.resolve(&identity)?;
+    Ok(identity.write(&config.data_dir)?)
+}
+
+/// Writes a config atomically: a crash leaves either the old file or the new one. Only the owner
+/// can read a config that holds a secret.
+pub fn write_config(path: &Path, config: &BrokerConfig) -> Result<()> {
+    write_config_text(path, config, &toml::to_string(config).context("cannot encode the config")?)
+}
+
+/// Like [`write_config`], but writes `text`, so that the operator's comments are kept. `text` must
+/// have the same secrets as `config`.
+pub(super) fn write_config_text(path: &Path, config: &BrokerConfig, text: &str) -> Result<()> {
+    let readers = if *config == config.without_secrets() { Readers::Anybody } else { Readers::Owner };
+    whole_file::replace(path, text, readers).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Runs the subcommand.
+pub(super) async fn join(admin: &Admin, namesrv: &[String], args: JoinArgs, as_json: bool) -> Result<()> {
+    let invitation = invitation(admin, &args.group).await?;
+    let inherited = Inherited::from_group(admin, &args.group).await?;
+    let mut config = load_or_make(&args.config, &args.new, invitation.cluster(), namesrv, &inherited)?;
+    // No peer can connect to a wildcard address, so the node's other groups supply the address.
+    let known = config.groups.first().and_then(|group| group.member(group.raft_id)).map(|own| own.raft.clone());
+    let known = known.filter(|_| config.raft_listen.ip().is_unspecified());
+    let peer = args.raft_advertise.clone().or(known).unwrap_or_else(|| config.raft_listen.to_string());
+    args.new.number(&mut config, invitation.highest_raft_id + 1);
+    let raft_id = invitation.accept(&mut config, args.listen, args.advertise.clone(), peer)?;
+    save_groups(&args.config, &config)?;
+    Listeners::of_configs([&config]).warn();
+    if as_json {
+        say(json!({ "group": args.group, "raftId": raft_id, "config": args.config }));
+    } else {
+        let own = Value::from(args.advertise.unwrap_or_else(|| args.listen.to_string()));
+        say(format_args!(
+            "replica {raft_id} of {0} is created. Start the node with `ledgermq broker -c {1}`, then add the replica \
+             to the group with `ledgermq admin raft add-learner {2} --group {3}` and `promote {2}`, or with \
+             `replace`",
+            args.group,
+            args.config.display(),
+            own.as_str().unwrap_or_default(),
+            args.group
+        ));
+    }
+    Ok(())
+}
+
+/// The settings that a new node's config copies from the running cluster.
+#[derive(Debug, Default)]
+pub(super) struct Inherited {
+    /// The cluster's runtime settings, such as retention. They are copied so that they do not
+    /// change when the new node becomes the leader.
+    pub(super) settings: Settings,
+    /// The `[acl]` table with the cluster's ACL mode. If the cluster enforces rights, the new node
+    /// can then listen on a public address without the `insecure` setting.
+    pub(super) acl: AclConfig,
+}
+
+impl Inherited {
+    /// Fetches the settings that a new node inherits from the leader of the running Raft group
+    /// `group`.
+    pub(super) async fn from_group(admin: &Admin, group: &str) -> Result<Inherited> {
+        let settings = admin.settings(group).await?;
+        let initial_mode = mode_or_off(admin.acl_mode().await)?;
+        Ok(Inherited { settings, acl: AclConfig { initial_mode, ..AclConfig::default() } })
+    }
+}
+
+/// Returns the cluster's access control mode, or `off` for a release without users. Any other
+/// failure stays an error, because a wrong `off` would give the new node of a secure cluster a
+/// config without access control.
+fn mode_or_off(asked: Result<Mode, CallError>) -> Result<Mode> {
+    match asked {
+        Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Ok(Mode::Off),
+        asked => asked.context("cannot find out whether the cluster enforces rights"),
+    }
+}
+
+/// Loads the node's config. If the file does not exist, builds a new config from `args`, the
+/// settings inherited from the cluster, and the defaults. [`NewNode::number`] completes it.
+pub(super) fn load_or_make(
+    path: &Path,
+    args: &NewNode,
+    (cluster_id, cluster): (Uuid, &str),
+    namesrv: &[String],
+    inherited: &Inherited,
+) -> Result<BrokerConfig> {
+    if path.try_exists().context("cannot check whether the config file exists")? {
+        if let NodeSettings::Seeded(_) = crate::config::load_settings(Some(path), true)? {
+            return crate::config::load(path, args.insecure);
+        }
+        // A listed config is written back, so values from the environment must stay out of it.
+        let mut config: BrokerConfig = crate::config::read(path)?;
+        config.insecure |= args.insecure;
+        config.validate()?;
+        return Ok(config);
+    }
+    let missing = |flag: &str| format!("{} does not exist: pass {flag} to create it", path.display());
+    let mut said = json!({
+        "cluster": cluster,
+        "cluster_id": cluster_id,
+        "node_id": 0,
+        "data_dir": args.data_dir.clone().with_context(|| missing("--data-dir"))?,
+        "raft_listen": args.raft_listen.with_context(|| missing("--raft-listen"))?,
+        "http_listen": args.http_listen.with_context(|| missing("--http-listen"))?,
+        "namesrv": namesrv,
+        "insecure": args.insecure,
+        "cluster_secret_file": args.cluster_secret_file.as_deref().map(std::path::absolute).transpose()?,
+        "acl": inherited.acl,
+        "groups": [],
+    });
+    for key in LIVE_KEYS {
+        if let Some(value) = inherited.settings.get(&format!("{OWN}{key}")) {
+            // All other live settings are numbers or switches.
+            let parsed = if key == "delay_levels" { Ok(value.as_str().into()) } else { serde_json::from_str(value) };
+            said[key] = parsed.with_context(|| format!("cannot parse the cluster's value {value:?} for {key}"))?;
+        }
+    }
+    serde_json::from_value(said).context("cannot build the new config")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_release_without_users_counts_as_the_mode_off() {
+        let refused =
+            |code| Err(CallError::Refused { addr: String::new(), code, remark: String::new(), outcome_unknown: false });
+        assert_eq!(mode_or_off(Ok(Mode::Enforce)).unwrap(), Mode::Enforce);
+        assert_eq!(mode_or_off(refused(ResponseCode::REQUEST_CODE_NOT_SUPPORTED)).unwrap(), Mode::Off);
+        for code in [ResponseCode::NO_PERMISSION, ResponseCode::SERVICE_NOT_AVAILABLE, ResponseCode::SYSTEM_BUSY] {
+            assert!(mode_or_off(refused(code)).is_err(), "{code}");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Carries out a seeded node's plan to join a running cluster.
+//!
+//! ```text
+//! 1. the plan is synced               new replica ids, and the members that they replace
+//! 2. each leader adds a learner       the group's log hands out the Raft id, so no two are equal
+//! 3. the replicas are created, then the identity file; the node starts
+//! 4. each learner catches up          one membership change promotes it and removes the lost member
+//! 5. the plan is deleted
+//! ```
+//! After a crash the node repeats the steps from 2 or from 4. A replica is created only before the
+//! identity file exists, so it has never voted.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use ledgermq_bootstrap::config::{BrokerConfig, GroupIdentity, NodeIdentity, SeededConfig};
+use ledgermq_dledger::fs::{Fs, OsFs};
+use ledgermq_dledger::log::meta::MetaFile;
+use ledgermq_security::tls::Dialer;
+use ledgermq_security::whole_file::{self, Readers};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+use super::as_node::NodeClient;
+use super::join::Invitation;
+use super::members;
+use super::order::{read_if_there, remove_if_there};
+use super::survey::canonical;
+
+/// Name of the plan's file in the data folder.
+pub(crate) const FILE: &str = "joining.toml";
+
+/// Time after which the node logs why a learner has not caught up, and goes on waiting.
+const CATCH_UP_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Pause after a failed attempt to make a learner a voter.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A join that the operator has permitted.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Plan {
+    pub(crate) cluster_id: Uuid,
+    #[serde(default)]
+    pub founded_by_seeds: bool,
+    /// The Raft address of this node.
+    pub(crate) raft: String,
+    /// The Raft address of the node that leaves.
+    pub(crate) replaces: Option<String>,
+    pub(crate) replicas: Vec<PlannedReplica>,
+}
+
+/// One new replica of a joining node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PlannedReplica {
+    pub(crate) group: String,
+    pub(crate) slot: usize,
+    pub(crate) replica: Uuid,
+    /// The Raft ids of the members that leave.
+    pub(crate) replaces: Vec<u64>,
+    /// The client addresses of the group's members.
+    pub(crate) contacts: Vec<String>,
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let groups: Vec<&str> = self.replicas.iter().map(|replica| replica.group.as_str()).collect();
+        match &self.replaces {
+            Some(node) => write!(f, "{} in the place of the member at {node}", groups.join(", ")),
+            None => write!(f, "{} as a further member", groups.join(", ")),
+        }
+    }
+}
+
+impl Plan {
+    pub fn read(data_dir: &Path) -> Result<Option<Plan>> {
+        let path = data_dir.join(FILE);
+        let plan = read_if_there(&path)?.map(|text| toml::from_str(&text)).transpose();
+        plan.with_context(|| format!("{} is damaged: empty the data folder, and join again", path.display()))
+    }
+
+    pub fn write(&self, data_dir: &Path) -> Result<()> {
+        let (path, text) = (data_dir.join(FILE), toml::to_string(self).context("cannot encode the plan to join")?);
+        whole_file::replace(&path, text, Readers::Anybody).with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Makes each planned replica a learner, and creates its folder. May be repeated.
+    pub async fn create_replicas(&self, seeded: &SeededConfig, dialer: &Dialer) -> Result<NodeIdentity> {
+        let mut groups = Vec::new();
+        for planned in &self.replicas {
+            let created = self.create_replica(planned, seeded, dialer).await;
+            groups.push(created.with_context(|| format!("cannot become a learner of {}", planned.group))?);
+        }
+        Ok(NodeIdentity {
+            cluster: seeded.shared.cluster.clone(),
+            cluster_id: self.cluster_id,
+            node_id: groups.first().context("the plan has no group")?.raft_id,
+            name: seeded.name.clone(),
+            raft: self.raft.clone(),
+            groups,
+        })
+    }
+
+    async fn create_replica(
+        &self,
+        planned: &PlannedReplica,
+        seeded: &SeededConfig,
+        dialer: &Dialer,
+    ) -> Result<GroupIdentity> {
+        let PlannedReplica { group: name, slot, replica, .. } = planned;
+        let client = NodeClient::new(dialer, planned.contacts.clone());
+        let invitation_of = |status| serde_json::from_value::<Invitation>(status).context("the leader is not serving");
+        let before = invitation_of(members::leader(&client, name).await?.1)?;
+        ensure!(before.cluster().0 == self.cluster_id, "its address leads to another cluster");
+        let advertised = seeded.client_address(&self.raft, *slot);
+        let (raft_id, status) = members::add_new_learner(&client, name, *replica, &self.raft, &advertised).await?;
+        let invitation = invitation_of(status)?;
+        let (dir, fs): (_, Arc<dyn Fs>) = (seeded.shared.data_dir.join(name), Arc::new(OsFs));
+        match MetaFile::peek(&fs, &dir) {
+            Ok(meta) => ensure!(
+                (meta.identity.replica, meta.identity.raft_id) == (*replica, raft_id),
+                "{} holds another replica: empty the data folder, and join again",
+                dir.display()
+            ),
+            Err(_) => invitation.create_replica(&dir, raft_id, *replica)?,
+        }
+        // The newest member at the preferred address may be this replica.
+        let preferred = invitation.preferred_peer.as_deref().map(canonical);
+        let there = invitation.members.iter().filter(|member| Some(canonical(&member.peer)) == preferred);
+        Ok(GroupIdentity {
+            name: name.clone(),
+            id: invitation.group,
+            raft_id,
+            slot: *slot,
+            preferred_leader: there.map(|member| member.raft_id).max(),
+            listen: None,
+            advertise: None,
+            members: invitation.member_configs(),
+        })
+    }
+}
+
+/// The part of a join that needs the running node.
+pub struct Joining {
+    data_dir: PathBuf,
+    /// The node's name server, if it has only one.
+    only_namesrv: Option<String>,
+    /// Each planned replica that the node still has, with its Raft id and a client for its group.
+    learners: Vec<(PlannedReplica, u64, NodeClient)>,
+}
+
+impl Joining {
+    pub fn new(plan: Plan, dialer: &Dialer, config: &BrokerConfig) -> Joining {
+        let learners = plan.replicas.into_iter().filter_map(|planned| {
+            let group = config.groups.iter().find(|group| group.name == planned.group)?;
+            let client =
+                NodeClient::new(dialer, planned.contacts.iter().cloned().chain([group.advertised()]).collect());
+            (group.member(group.raft_id)?.replica == planned.replica).then_some((planned, group.raft_id, client))
+        });
+        let only_namesrv = config.namesrv.first().filter(|_| config.namesrv.len() == 1).cloned();
+        Joining { data_dir: config.data_dir.clone(), only_namesrv, learners: learners.collect() }
+    }
+
+    /// Makes each learner a voter, however long that takes. Then deletes the plan.
+    pub async fn finish(self) {
+        let seats = self.learners.into_iter().map(|(planned, raft_id, client)| seat(planned, raft_id, client));
+        JoinSet::from_iter(seats).join_all().await;
+        if let Some(namesrv) = self.only_namesrv {
+            tracing::warn!(
+                "new clients find this cluster only while the name server {namesrv} runs: run a name server on three \
+                 machines, as \"Grow from one seed\" in the manual says"
+            );
+        }
+        match remove_if_there(&self.data_dir.join(FILE)) {
+            Ok(()) => tracing::info!("this node has joined, and votes in all its groups"),
+            Err(error) => tracing::warn!("this node has joined, but {error:#}"),
+        }
+    }
+}
+
+async fn seat(planned: PlannedReplica, raft_id: u64, client: NodeClient) {
+    let (group, mut logged) = (&planned.group, String::new());
+    loop {
+        let seated = members::seat(&client, group, raft_id, &planned.replaces, CATCH_UP_REPORT_INTERVAL).await;
+        match seated.map_err(|error| format!("{error:#}")) {
+            Ok(status) if status["voters"].as_array().is_some_and(|voters| voters.len() == 2) => {
+                return tracing::warn!(group, "the group has two voters, and stops if either fails: add a third node");
+            }
+            Ok(_) => return,
+            Err(reason) if reason != logged => {
+                tracing::warn!(group, raft_id, reason, "this node's replica does not vote yet");
+                logged = reason;
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}

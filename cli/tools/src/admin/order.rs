@@ -1,0 +1,177 @@
+//! `ledgermq admin join`: tells the empty node that waits on this machine to join its cluster.
+//!
+//! The command and the node talk through two files in the data folder. The right to write there is
+//! the permission, so the command needs neither a password nor a restart of the node.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use ledgermq_bootstrap::config::{HostPort, JoinWord, NodeIdentity, NodeSettings, RAFT_PORT};
+use ledgermq_security::whole_file::{self, Readers};
+use serde_json::json;
+
+use super::joining;
+use crate::terminal::{note, say};
+
+/// The file with the operator's order. The node deletes it once it has answered.
+const ORDER_FILE: &str = "join-order";
+
+/// The file with the node's reason for refusing the last order.
+const REFUSAL_FILE: &str = "join-refusal";
+
+/// Bounds of the time that a waiting node gets to take an order. The node looks for one twice a
+/// second, but each silent member costs it some seconds.
+const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(15);
+const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(40);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Arguments of `admin join`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct OrderArgs {
+    /// `add` makes the node a further member. `replace` puts it in the place of the lost member at
+    /// its own address, and `replace:HOST[:RAFT_PORT]` in the place of the member at that address.
+    /// A token from the node's log works too
+    #[arg(value_name = "HOW", value_parser = parse_order)]
+    order: String,
+    /// Config file of the waiting node. May be omitted if the environment holds its settings
+    #[arg(short, long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Maximum seconds to wait until the node votes. The node goes on joining after that time,
+    /// if it has taken the order. It gets at least 15 s for that
+    #[arg(long, default_value_t = 600)]
+    timeout: u64,
+}
+
+/// An operator's permission to join.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Order {
+    /// A word that the config key `join` may hold too.
+    Word(JoinWord),
+    /// Replace the member at the node's own Raft address.
+    ReplaceSelf,
+    /// Replace the member at this Raft address.
+    ReplaceAt(String),
+}
+
+impl FromStr for Order {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let order = match text.strip_prefix("replace:") {
+            Some(address) => HostPort::parse(address).map(|address| Order::ReplaceAt(address.or_port(RAFT_PORT))),
+            None if text == "replace" => Some(Order::ReplaceSelf),
+            None => text.parse().ok().map(Order::Word),
+        };
+        order.ok_or("expected add, replace, replace:HOST[:RAFT_PORT], or a token such as replace-1a2b3c4d")
+    }
+}
+
+fn parse_order(text: &str) -> Result<String, &'static str> {
+    text.parse::<Order>().map(|_| text.to_owned())
+}
+
+/// Runs the subcommand.
+pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
+    // This command opens no ports, so it accepts a config that needs `broker --insecure`.
+    let NodeSettings::Seeded(seeded) = crate::config::load_settings(args.config.as_deref(), true)? else {
+        bail!("this config lists its groups, and has no seeds: use `ledgermq admin group join`");
+    };
+    let (dir, began, timeout) = (&seeded.shared.data_dir, Instant::now(), Duration::from_secs(args.timeout));
+    let is_joining = || read_if_there(&dir.join(joining::FILE)).map(|plan| plan.is_some());
+    if is_joining()? {
+        note("this node is joining already");
+    } else {
+        ensure!(
+            NodeIdentity::read(dir)?.is_none(),
+            "this node is in a cluster already: {} has its data",
+            dir.display()
+        );
+        place(dir, &args.order, timeout.clamp(ANSWER_TIMEOUT_MIN, ANSWER_TIMEOUT_MAX))?;
+    }
+    ensure!(
+        holds_within(timeout.saturating_sub(began.elapsed()), || is_joining().map(|is| !is))?,
+        "the node does not vote yet after {} s, and goes on joining: its log says what it waits for",
+        args.timeout
+    );
+    let identity = NodeIdentity::read(dir)?.context("the node has not joined: read its log")?;
+    let groups = identity.groups.iter();
+    if as_json {
+        let groups: Vec<_> = groups.map(|group| json!({ "group": group.name, "raftId": group.raft_id })).collect();
+        say(json!({ "node": identity.name, "groups": groups }));
+    } else {
+        let groups: Vec<_> = groups.map(|group| format!("{} (Raft id {})", group.name, group.raft_id)).collect();
+        say(format_args!("{} has joined, and votes in {}", identity.name, groups.join(", ")));
+    }
+    Ok(())
+}
+
+/// Hands an order to the node, and waits until the node has accepted it.
+fn place(dir: &Path, order: &str, timeout: Duration) -> Result<()> {
+    let path = dir.join(ORDER_FILE);
+    remove_if_there(&dir.join(REFUSAL_FILE))?;
+    whole_file::replace(&path, order, Readers::Anybody)
+        .with_context(|| format!("cannot write {}: start the node, and run this as its user", path.display()))?;
+    if !holds_within(timeout, || Ok(read_if_there(&path)?.is_none()))? {
+        remove_if_there(&path)?;
+        bail!(
+            "no node has taken the order, which is withdrawn: the node must run and see its cluster. Its log says what it waits for"
+        );
+    }
+    match read_if_there(&dir.join(REFUSAL_FILE))? {
+        Some(reason) => bail!("the node does not join: {reason}"),
+        None => Ok(()),
+    }
+}
+
+fn holds_within(timeout: Duration, condition: impl Fn() -> Result<bool>) -> Result<bool> {
+    let began = Instant::now();
+    while !condition()? {
+        if began.elapsed() >= timeout {
+            return Ok(false);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(true)
+}
+
+/// Returns the order that waits in the data folder.
+pub fn peek(data_dir: &Path) -> Result<Option<Order>> {
+    Ok(read_if_there(&data_dir.join(ORDER_FILE))?.and_then(|text| text.trim().parse().ok()))
+}
+
+/// Tells the waiting command that its order is accepted, or why it is refused.
+pub fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result<()> {
+    if let Some(refusal) = refusal {
+        let path = data_dir.join(REFUSAL_FILE);
+        whole_file::replace(&path, format!("{refusal:#}"), Readers::Anybody)
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    remove_if_there(&data_dir.join(ORDER_FILE))
+}
+
+/// Refuses an order from before the node's start. Its reason may be long gone.
+pub fn discard(data_dir: &Path) -> Result<()> {
+    match read_if_there(&data_dir.join(ORDER_FILE))? {
+        Some(_) => answer(data_dir, Some(&anyhow::anyhow!("it has only just started: repeat the command"))),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn read_if_there(path: &Path) -> Result<Option<String>> {
+    match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+pub(crate) fn remove_if_there(path: &Path) -> Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot delete {}", path.display())),
+    }
+}

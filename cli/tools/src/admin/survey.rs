@@ -1,0 +1,274 @@
+//! A running cluster as an empty node sees it, and the ways of joining that are safe.
+//!
+//! A member's Raft address names its node in all groups. A *token* is the fingerprint of the
+//! replicas at one address. Every join at that address changes the replicas, so a token works once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result, bail, ensure};
+use ledgermq_bootstrap::config::{GROUPS_MAX, HostPort, JoinWord, RAFT_PORT, slots_of};
+use uuid::Uuid;
+
+use super::as_node::{NodeClient, without_timing};
+use super::join::{Invitation, ReportedMember};
+use super::joining::{Plan, PlannedReplica};
+use super::members::Asker;
+use super::order::Order;
+
+/// Maximum number of addresses that one survey asks.
+const ASKED_MAX: usize = 256;
+
+/// The groups of a cluster, as their leaders report them.
+pub struct Survey {
+    /// The Raft address of the empty node.
+    own: String,
+    groups: BTreeMap<String, Invitation>,
+    /// The replicas that have answered, each with its present client address.
+    answered: BTreeMap<Uuid, String>,
+}
+
+/// Returns the fingerprint of a node's replicas, which does not depend on their order.
+pub fn fingerprint(replicas: impl Iterator<Item = Uuid>) -> u32 {
+    replicas.fold(0, |sum, replica| sum ^ replica.as_fields().0)
+}
+
+/// Returns an address in the form in which it can be compared.
+pub fn canonical(address: &str) -> String {
+    HostPort::parse(address).map_or_else(|| address.to_owned(), |address| address.or_port(RAFT_PORT))
+}
+
+impl Survey {
+    /// Asks the client's contacts, and then every member that an answer names. Fails unless every
+    /// group has a serving leader.
+    pub async fn take(client: &NodeClient, cluster_id: Uuid, own: String) -> Result<Survey> {
+        let mut survey = Survey { own: canonical(&own), groups: BTreeMap::new(), answered: BTreeMap::new() };
+        let (mut names, mut nodes) = (BTreeSet::new(), BTreeSet::from([survey.own.clone()]));
+        let (mut addresses, mut failure) = (client.contacts().to_vec(), None);
+        for n in 0..ASKED_MAX {
+            let Some(address) = addresses.get(n) else { break };
+            let node = match client.raft_status(address).await {
+                Ok(node) => node,
+                Err(error) => {
+                    failure.get_or_insert_with(|| without_timing(error));
+                    continue;
+                }
+            };
+            for status in node["groups"].as_array().into_iter().flatten() {
+                names.extend(status["brokerName"].as_str().map(str::to_owned));
+                let Ok(group) = serde_json::from_value::<Invitation>(status.clone()) else { continue };
+                ensure!(group.cluster().0 == cluster_id, "a member's address leads to another cluster");
+                let client_address = status["clientAddress"].as_str().unwrap_or_default();
+                let replica = status["replica"].as_str().and_then(|id| id.parse::<Uuid>().ok());
+                survey.answered.extend(replica.map(|replica| (replica, client_address.to_owned())));
+                let new = group.members.iter().filter(|member| nodes.insert(canonical(&member.peer)));
+                addresses.extend(new.map(|member| member.client.clone()));
+                if status["role"] == "leader" {
+                    survey.groups.insert(group.broker_name.clone(), group);
+                }
+            }
+        }
+        if names.is_empty() {
+            bail!("no member answers on its client port{}", failure.map(|it| format!(" ({it})")).unwrap_or_default());
+        }
+        if let Some(name) = names.iter().find(|name| !survey.groups.contains_key(*name)) {
+            bail!("{name} has no leader: start its other members, or see \"A lost majority\" in the manual");
+        }
+        Ok(survey)
+    }
+
+    fn members(&self) -> impl Iterator<Item = &ReportedMember> {
+        self.groups.values().flat_map(|group| &group.members)
+    }
+
+    fn nodes(&self) -> BTreeSet<String> {
+        self.members().map(|member| canonical(&member.peer)).collect()
+    }
+
+    /// Returns the Raft addresses of the nodes that have answered, as the groups record them. The
+    /// address that a node reports itself can differ while the node moves.
+    fn running(&self) -> BTreeSet<String> {
+        self.members().filter(|it| self.answered.contains_key(&it.replica)).map(|it| canonical(&it.peer)).collect()
+    }
+
+    /// Returns the names of the groups in which a member at the address `node` votes.
+    fn votes_of(&self, node: &str) -> BTreeSet<&str> {
+        let votes = |group: &Invitation| {
+            group.members.iter().any(|it| canonical(&it.peer) == node && !group.learners.contains(&it.raft_id))
+        };
+        self.groups.iter().filter(|(_, group)| votes(group)).map(|(name, _)| name.as_str()).collect()
+    }
+
+    fn token(&self, node: &str) -> JoinWord {
+        let there = self.members().filter(|member| canonical(&member.peer) == node);
+        JoinWord::Replace(fingerprint(there.map(|member| member.replica)))
+    }
+
+    /// Says how the empty node can join.
+    pub fn advice(&self) -> String {
+        let nodes = self.nodes();
+        let is_learner = |group: &Invitation| {
+            group.members.iter().any(|it| canonical(&it.peer) == self.own && group.learners.contains(&it.raft_id))
+        };
+        let is_unfinished = self.groups.values().any(is_learner);
+        if is_unfinished && self.votes_of(&self.own).is_empty() {
+            return "An earlier join at this address has not finished. If its data is lost for good, run \
+                    `ledgermq admin join add -c CONFIG` beside this node, or `replace:HOST` as in that join"
+                .to_owned();
+        }
+        if nodes.contains(&self.own) {
+            let again = if is_unfinished { ". To repeat an unfinished `replace:HOST`, use that word" } else { "" };
+            return format!(
+                "If the data is lost for good, run `ledgermq admin join replace -c CONFIG` beside this node, or \
+                 restart it with join = \"{}\" (variable LEDGERMQ_JOIN){again}",
+                self.token(&self.own)
+            );
+        }
+        let instead = |node: &String| format!(". To replace the silent node {node}, use {} for add", self.token(node));
+        let others: String = nodes.difference(&self.running()).map(instead).collect();
+        format!(
+            "To add this node, run `ledgermq admin join add -c CONFIG` beside it, or restart it with join = \"add\" \
+             (variable LEDGERMQ_JOIN){others}"
+        )
+    }
+
+    /// Returns the Raft address of the node that `order` replaces, if it replaces one.
+    fn lost_node(&self, order: &Order, is_command: bool) -> Result<Option<String>> {
+        let (nodes, running, own) = (self.nodes(), self.running(), &self.own);
+        let lost = match order {
+            Order::Word(JoinWord::Add) => None,
+            Order::Word(token) => {
+                let node = nodes.iter().find(|node| self.token(node) == *token);
+                let node = node.with_context(|| format!("the token {token} has been used, or is mistyped"))?;
+                ensure!(!running.contains(node), "the token {token} names the node {node}, which is running");
+                Some(node.clone())
+            }
+            Order::ReplaceSelf => Some(own.clone()),
+            Order::ReplaceAt(address) => Some(address.clone()),
+        };
+        ensure!(!running.contains(own), "a running member has this node's address {own}");
+        if let Some(lost) = &lost {
+            let known = Vec::from_iter(nodes.iter().map(String::as_str)).join(", ");
+            ensure!(nodes.contains(lost), "no member has the Raft address {lost}: the members are at {known}");
+        }
+        // A command may repeat a join that has lost its disk, unless that costs a group a further
+        // voter. A config key may not, because the disk of that join may only be late.
+        let own_votes = self.votes_of(own);
+        let repeats = lost.as_ref().map_or(own_votes.is_empty(), |lost| own_votes.is_disjoint(&self.votes_of(lost)));
+        ensure!(
+            !nodes.contains(own) || lost.as_ref() == Some(own) || (is_command && repeats),
+            "a member has this node's address {own}, so this node can only replace that member"
+        );
+        Ok(lost)
+    }
+
+    /// Draws new replicas for `order`: one for each group, or for each group of the lost node.
+    /// Members at this node's own address leave in any case. `is_command` is false for the config
+    /// key `join`.
+    pub fn plan(&self, order: &Order, is_command: bool, founded_by_seeds: bool) -> Result<Plan> {
+        let lost = self.lost_node(order, is_command)?;
+        let is_lost = |member: &&ReportedMember| {
+            let node = canonical(&member.peer);
+            node == self.own || Some(node) == lost
+        };
+        let groups = self.groups.values().filter(|group| lost.is_none() || group.members.iter().any(|it| is_lost(&it)));
+        let groups: Vec<&Invitation> = groups.collect();
+        let names: Vec<&str> = groups.iter().map(|group| group.broker_name.as_str()).collect();
+        let slots = slots_of(&names).with_context(|| {
+            format!("a node holds at most {GROUPS_MAX} groups: choose them with `ledgermq admin group join`")
+        })?;
+        let replicas = groups.iter().zip(slots).map(|(group, slot)| {
+            // Silent members come last, because each costs a timeout.
+            let mut members: Vec<&ReportedMember> = group.members.iter().collect();
+            members.sort_by_key(|member| !self.answered.contains_key(&member.replica));
+            let contact =
+                |member: &&ReportedMember| self.answered.get(&member.replica).unwrap_or(&member.client).clone();
+            PlannedReplica {
+                group: group.broker_name.clone(),
+                slot,
+                replica: Uuid::new_v4(),
+                replaces: group.members.iter().filter(is_lost).map(|member| member.raft_id).collect(),
+                contacts: members.iter().map(contact).collect(),
+            }
+        });
+        let cluster_id = groups.first().context("the cluster has no group")?.cluster().0;
+        Ok(Plan {
+            cluster_id,
+            founded_by_seeds,
+            raft: self.own.clone(),
+            replaces: lost.clone(),
+            replicas: replicas.collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// A cluster of one group with members on the hosts `a`, `b` and `c`, of which `c` is silent.
+    fn survey(own: &str, replica_at_c: Uuid) -> Survey {
+        let replicas = [Uuid::from_u128(1 << 100), Uuid::from_u128(2 << 100), replica_at_c];
+        let member = |((id, host), replica)| json!({ "raftId": id, "replica": replica, "peer": format!("{host}:10912"), "client": format!("{host}:1") });
+        let members: Vec<Value> = (1..).zip(["a", "b", "C"]).zip(replicas).map(member).collect();
+        let birth =
+            json!({ "cluster": "c", "clusterId": Uuid::nil(), "segmentSize": 1, "logFormat": 1, "members": [] });
+        let group = json!({
+            "group": Uuid::nil(), "brokerName": "broker-a", "highestRaftId": 3, "members": members, "birth": birth,
+        });
+        let groups = [("broker-a".to_owned(), serde_json::from_value(group).unwrap())].into();
+        let answered = [(replicas[0], "a:1".to_owned()), (replicas[1], "moved:1".to_owned())].into();
+        Survey { own: canonical(own), groups, answered }
+    }
+
+    fn replaced(survey: &Survey, order: Order) -> Result<Vec<u64>, String> {
+        survey.plan(&order, true, true).map(|plan| plan.replicas[0].replaces.clone()).map_err(|error| error.to_string())
+    }
+
+    /// A `join` that is left in a config must not replace a member whose disk is only late.
+    #[test]
+    fn a_token_works_once_and_add_never_replaces() {
+        let lost = survey("c", Uuid::from_u128(3 << 100));
+        let token = lost.token("c:10912");
+        assert!(lost.advice().contains(&token.to_string()));
+        assert_eq!(replaced(&lost, Order::Word(token)), Ok(vec![3]));
+        assert_eq!(replaced(&lost, Order::ReplaceSelf), Ok(vec![3]));
+        assert!(replaced(&lost, Order::Word(JoinWord::Add)).unwrap_err().contains("only replace"));
+        assert!(replaced(&lost, Order::ReplaceAt("a:10912".to_owned())).unwrap_err().contains("only replace"));
+        let late = survey("c", Uuid::from_u128(4 << 100));
+        assert!(replaced(&late, Order::Word(token)).unwrap_err().contains("has been used"));
+    }
+
+    /// A node that has lost its disk during a join must be able to repeat that join.
+    #[test]
+    fn a_command_repeats_an_unfinished_join() {
+        let mut wiped = survey("d", Uuid::from_u128(3 << 100));
+        let group = wiped.groups.get_mut("broker-a").unwrap();
+        let (replica, peer) = (Uuid::from_u128(4 << 100), "d:10912".to_owned());
+        let learner = ReportedMember { raft_id: 4, replica, peer, ..group.members[0].clone() };
+        (group.members, group.learners) = ([&group.members[..], &[learner]].concat(), vec![4]);
+        assert!(wiped.advice().contains("has not finished"));
+        assert_eq!(replaced(&wiped, Order::Word(JoinWord::Add)), Ok(vec![4]));
+        assert_eq!(replaced(&wiped, Order::ReplaceAt("c:10912".to_owned())), Ok(vec![3, 4]));
+        assert!(wiped.plan(&Order::Word(JoinWord::Add), false, true).is_err(), "the disk may only be late");
+        wiped.own = canonical("c");
+        wiped.groups.get_mut("broker-a").unwrap().members[3].peer = canonical("c");
+        assert!(wiped.advice().contains(&wiped.token("c:10912").to_string()), "a token must stay available");
+    }
+
+    #[test]
+    fn a_new_address_is_added_or_takes_a_named_place() {
+        let new = survey("d", Uuid::from_u128(3 << 100));
+        let (silent, running) = (new.token("c:10912"), new.token("a:10912"));
+        assert!(new.advice().contains(&silent.to_string()) && !new.advice().contains(&running.to_string()));
+        assert_eq!(replaced(&new, Order::Word(JoinWord::Add)), Ok(vec![]));
+        let plan = new.plan(&Order::Word(JoinWord::Add), true, true).unwrap();
+        assert_eq!(plan.replicas[0].contacts, ["a:1", "moved:1", "C:1"]);
+        assert_eq!(replaced(&new, Order::Word(silent)), Ok(vec![3]));
+        assert_eq!(replaced(&new, Order::ReplaceAt("a:10912".to_owned())), Ok(vec![1]));
+        assert!(replaced(&new, Order::Word(running)).unwrap_err().contains("is running"));
+        assert!(replaced(&new, Order::ReplaceSelf).unwrap_err().contains("no member has"));
+        assert!(replaced(&survey("a", Uuid::nil()), Order::ReplaceSelf).unwrap_err().contains("running member"));
+    }
+}

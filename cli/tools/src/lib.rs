@@ -1,0 +1,32 @@
+//! The commands of `ledgermq` that operators and developers run by hand, and the config loader.
+//!
+//! The crate links neither the broker nor RocksDB.
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! produce, consume          send and read messages
+//! admin, inspect            manage a running cluster; read the logs of stopped replicas
+//! config, secrets, probe    reads configs; writes a cluster's secrets; asks a server's HTTP port
+//! identity, interrupt       the user's credentials; a clean end on a signal
+//! completions               scripts for shells
+//! terminal, signals, spelling  tables and questions; SIGINT and SIGTERM; suggestions
+//! ```
+
+#![forbid(unsafe_code)]
+
+pub mod admin;
+pub mod completions;
+pub mod config;
+pub mod consume;
+pub mod identity;
+pub mod inspect;
+pub mod interrupt;
+pub mod probe;
+pub mod produce;
+pub mod secrets;
+pub mod signals;
+pub mod spelling;
+pub mod terminal;
