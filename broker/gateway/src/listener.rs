@@ -13,7 +13,9 @@ use super::metrics::Metrics;
 
 /// The parts of a node that serve gRPC clients.
 pub struct Server {
+    /// Serves the calls.
     pub gateway: Arc<Gateway>,
+    /// Counts the calls.
     pub metrics: Arc<Metrics>,
     /// The limits and budgets, which gRPC clients share with Remoting clients.
     pub settings: ServerSettings,

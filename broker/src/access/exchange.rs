@@ -63,6 +63,7 @@ impl Round {
 }
 
 impl Exchange {
+    /// Creates the exchange of a node, which has not asked any peer yet.
     pub fn new(in_force: InForce, peers: Peers, faults: Arc<Faults>) -> Arc<Self> {
         Arc::new(Self { in_force, peers, secured_namesrvs: Mutex::default(), faults })
     }

@@ -56,6 +56,7 @@ impl InForce {
         Self { guard, cluster_id: cluster_id.to_string(), saved }
     }
 
+    /// Returns the guard that checks requests against the table in force.
     pub fn guard(&self) -> &Arc<Guard> {
         &self.guard
     }

@@ -41,6 +41,7 @@ pub struct Keeper {
 }
 
 impl Keeper {
+    /// Creates the keeper for the replicas of a node.
     pub fn new(exchange: Arc<Exchange>, replicas: Vec<Arc<Replica>>, config: AclConfig) -> Arc<Self> {
         Arc::new(Self { exchange, replicas, config, turn: tokio::sync::Mutex::default() })
     }

@@ -48,6 +48,7 @@ pub(crate) struct Group {
 }
 
 impl Peers {
+    /// Creates the list of peers from the node's own replicas and its name servers.
     pub fn new(own: Vec<Arc<Identity>>, namesrvs: &[String], dialer: Dialer) -> Self {
         let namesrv = |address: &String| Arc::new(NameServer::new(address.clone(), dialer.clone()));
         let namesrvs: Vec<_> = namesrvs.iter().map(namesrv).collect();

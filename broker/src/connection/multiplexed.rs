@@ -32,6 +32,7 @@ pub struct CallIntake {
 }
 
 impl CallIntake {
+    /// Creates an empty intake that draws on the node's budget.
     pub fn new(connection: Arc<Connection>, node: &Arc<RequestBudget>) -> Self {
         Self { connection, node: Arc::clone(node), intake: Intake::new(Arc::clone(node)) }
     }
@@ -101,6 +102,7 @@ impl Drop for Share {
 
 /// The responses of one connection that are encoded and not yet written to the socket.
 pub struct Outbox {
+    /// The connection that the responses go to.
     pub connection: Arc<Connection>,
     chunks: AtomicUsize,
     /// Total bytes of responses that were written. The count wraps around.
@@ -108,10 +110,12 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    /// Creates an empty outbox.
     pub fn new(connection: Arc<Connection>) -> Arc<Self> {
         Arc::new(Self { connection, chunks: AtomicUsize::new(0), written_bytes: AtomicUsize::new(0) })
     }
 
+    /// Whether all responses have been written.
     pub fn is_empty(&self) -> bool {
         self.chunks.load(Relaxed) == 0
     }
@@ -190,6 +194,7 @@ pub struct StallWatch {
 }
 
 impl StallWatch {
+    /// Starts to watch `outbox` from its present progress.
     pub fn new(outbox: &Outbox) -> Self {
         Self { written_bytes: outbox.written_bytes.load(Relaxed), stalled: Duration::ZERO }
     }

@@ -24,7 +24,9 @@ pub struct ReportedClient {
     /// The id of the client's session. The reporting node never uses this id for another client or
     /// connection.
     pub session: u64,
+    /// The id that the client has chosen.
     pub client_id: String,
+    /// The client's address, as the reporting node sees it.
     pub address: std::net::SocketAddr,
     /// The client's user, as [`ledgermq_security::Caller::credential`] gives it.
     pub credential: Option<String>,
@@ -32,6 +34,7 @@ pub struct ReportedClient {
     pub language: u8,
     /// The client library's version, as one of RocketMQ's ordinal numbers.
     pub version: i32,
+    /// Whether the client produces or consumes.
     pub role: Role,
 }
 
@@ -47,10 +50,20 @@ impl std::fmt::Debug for ReportedClient {
 pub enum Role {
     /// The gRPC client is a producer. As in RocketMQ, each of its topics is also the name of a
     /// producer group.
-    Producer { topics: Vec<String> },
+    Producer {
+        /// The topics that it sends to.
+        topics: Vec<String>,
+    },
     /// The gRPC client is a consumer. The list of subscriptions is empty if the client has not sent
     /// any.
-    Consumer { group: String, is_push: bool, subscriptions: Vec<TopicFilter> },
+    Consumer {
+        /// Its consumer group.
+        group: String,
+        /// Whether it is a push consumer.
+        is_push: bool,
+        /// Its subscriptions.
+        subscriptions: Vec<TopicFilter>,
+    },
 }
 
 impl Role {
@@ -79,9 +92,11 @@ impl Role {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicFilter {
+    /// The topic's name.
     pub topic: String,
     /// Whether the expression is SQL92. Otherwise the expression lists tags.
     pub is_sql: bool,
+    /// The tags, or the SQL92 expression.
     pub expression: String,
 }
 
@@ -92,6 +107,7 @@ pub struct ReportAnswer {
     /// all of its clients.
     #[prost(bool, tag = "1")]
     pub is_first: bool,
+    /// The transaction checks for the reported producers.
     #[prost(message, repeated, tag = "2")]
     pub checks: Vec<TransactionCheck>,
 }
@@ -102,8 +118,10 @@ pub struct TransactionCheck {
     /// The session id of the producer.
     #[prost(uint64, tag = "1")]
     pub session: u64,
+    /// The signed id with which the producer decides the transaction.
     #[prost(string, tag = "2")]
     pub transaction_id: String,
+    /// The topic of the half message.
     #[prost(string, tag = "3")]
     pub topic: String,
     /// The half message as a stored record. The field is a copy, because a slice would keep the

@@ -131,6 +131,7 @@ impl ParkedPop {
 /// The most urgent messages that a consumer group can pop from a priority topic in one Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Urgent {
+    /// The priority of these messages.
     pub priority: u32,
     /// Number of these messages, up to one full pop. A filter may match fewer.
     pub count: u32,

@@ -39,6 +39,7 @@ const TOPIC_FIELD: &str = "topic";
 /// The body of a request that acknowledges, renews or dead-letters popped messages.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Receipts {
+    /// One receipt for each message.
     #[prost(message, repeated, tag = "1")]
     pub receipts: Vec<PopReceipt>,
     /// The new invisible time in ms. Only LEDGER_RENEW_POPS uses it.
@@ -49,6 +50,7 @@ pub struct Receipts {
 /// Identifies one delivery of a popped message, within a topic and a consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PopReceipt {
+    /// The queue's id.
     #[prost(uint32, tag = "1")]
     pub queue: u32,
     /// Queue offset of the message.
@@ -68,6 +70,7 @@ pub struct PopReceipt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Validity {
+    /// The receipt names the latest delivery of a message that is not acknowledged.
     Valid = 0,
     /// The receipt's popped message was acknowledged earlier, or no longer exists.
     Settled = 1,

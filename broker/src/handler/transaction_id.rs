@@ -9,6 +9,7 @@ pub struct TransactionId<'a> {
     pub physical_offset: i64,
     /// Offset of the half message in the half topic.
     pub queue_offset: i64,
+    /// The unique key of the half message.
     pub unique_key: &'a str,
 }
 

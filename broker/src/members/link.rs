@@ -74,6 +74,7 @@ struct OpenLink {
 }
 
 impl Link {
+    /// Creates a link that connects at its first use.
     pub fn new(address: String, dialer: Dialer) -> Self {
         Self { address, dialer, open: tokio::sync::Mutex::new(None), opaque: AtomicI32::new(0) }
     }

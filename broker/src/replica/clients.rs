@@ -65,6 +65,7 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// Creates the state of a replica without clients.
     pub fn new(pulls: Arc<ParkedRequests<ParkedPull>>, pops: Arc<ParkedRequests<ParkedPop>>) -> Self {
         Self {
             consumers: ConsumerGroups::default(),

@@ -37,6 +37,7 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Creates the view of one replica on the node's disk.
     pub fn new(room: Arc<Room>, identity: Arc<Identity>) -> Self {
         Self {
             room,

@@ -25,8 +25,11 @@ const HANDLE_LEN_MAX: usize = 1_024;
 /// handles that clients hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
+    /// Names one delivery of a popped message.
     Receipt = 1,
+    /// Names a half message.
     Transaction = 2,
+    /// Names a delayed message that its producer may recall.
     Recall = 3,
 }
 
@@ -53,6 +56,7 @@ pub struct Handles {
 }
 
 impl Handles {
+    /// Creates the signer of the Raft group `group`.
     pub fn new(group: &str, key: &[u8]) -> Self {
         Self { group: group.to_owned(), key: hmac::Key::new(hmac::HMAC_SHA256, key) }
     }

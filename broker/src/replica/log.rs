@@ -55,6 +55,7 @@ pub struct Log {
 }
 
 impl Log {
+    /// Wraps a running group and its applied state.
     pub fn new(handle: GroupHandle<BrokerStamper<Ticket>>, tables: Arc<Tables>) -> Self {
         Self {
             clock: handle.clock(),

@@ -74,6 +74,7 @@ pub struct Forwarder {
     /// When a client last sent a leader-only request here, in ms since the replica started. 0 means
     /// never.
     asked_ms: AtomicU64,
+    /// Serves the gRPC calls that other nodes pass on. The gateway sets it as the node starts.
     pub gateway: OnceLock<GatewayHandler>,
     /// Passes a recall on to the other Raft groups. The gateway sets it as the node starts.
     pub other_groups: OnceLock<OtherGroups>,

@@ -25,6 +25,7 @@ const QUIET_MS: u64 = 1_500;
 pub struct LastUses(Mutex<HashMap<Arc<str>, u64>>);
 
 impl LastUses {
+    /// Records a use of `group`, if that consumer group exists.
     pub fn note(&self, tables: &Tables, group: &str, now_ms: u64) {
         let mut uses = self.0.lock();
         if let Some(used_ms) = uses.get_mut(group) {

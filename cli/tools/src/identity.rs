@@ -51,6 +51,7 @@ static IDENTITY: OnceLock<Identity> = OnceLock::new();
 // `--credentials` must override them, and clap's `--help` would print their values. No option takes
 // a password directly, because every user of a machine can see command lines.
 #[derive(Debug, Clone, Default, Args)]
+#[allow(missing_docs, reason = "clap would show the text as the help of each command")]
 pub struct IdentityArgs {
     /// Sign requests as this user [env: LEDGERMQ_USER]
     #[arg(long, global = true, value_name = "NAME", help_heading = HEADING)]

@@ -125,8 +125,11 @@ impl LocalNode {
 /// A group that this node hosts.
 #[derive(Debug, Clone)]
 pub struct LocalGroup {
+    /// The group's id.
     pub group: GroupId,
+    /// This node's Raft id in the group.
     pub raft_id: RaftId,
+    /// The id of this node's replica.
     pub replica: Uuid,
     /// The membership as applied on this node.
     pub membership: Arc<Membership>,

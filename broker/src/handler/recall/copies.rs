@@ -46,6 +46,7 @@ const SEARCHES_MAX: usize = 4;
 /// A recalled message, as all Raft groups can recognise its copies.
 #[derive(Debug, Clone)]
 pub struct Recalled {
+    /// The handle that the producer has sent.
     pub handle: RecallHandle,
     /// Hash of the message's body, tag, keys and requested delay.
     fingerprint: u64,

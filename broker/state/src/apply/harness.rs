@@ -29,6 +29,7 @@ use crate::wait::{self, Delay, Wait};
 /// Largest payload of a frame in tests.
 pub const PAYLOAD_MAX: usize = 1 << 20;
 
+/// Returns the first command of the tests' group.
 pub fn genesis() -> Genesis {
     let template = TopicSettings { perm: perm::ALL & !perm::PRIORITY, ..TopicSettings::plain(8) };
     Genesis {
@@ -130,13 +131,17 @@ pub fn waiting(machine: &BrokerMachine) -> Vec<(TimerRef, TimerPlace)> {
 
 /// A Raft leader's log for tests, kept in memory.
 pub struct Log {
+    /// The entries, in log order.
     pub frames: Vec<Frame>,
+    /// The leader's stamper.
     pub stamper: BrokerStamper<()>,
+    /// The leader's clock, in ms since 1970.
     pub now_ms: u64,
     term: u64,
 }
 
 impl Log {
+    /// Creates a log whose leader stamps against `tables`.
     pub fn new(tables: Arc<Tables>) -> Self {
         Log { frames: Vec::new(), stamper: BrokerStamper::new(tables, genesis(), PAYLOAD_MAX), now_ms: 1000, term: 0 }
     }
@@ -162,6 +167,7 @@ impl Log {
         }
     }
 
+    /// Returns the Raft index of the last entry.
     pub fn last_index(&self) -> u64 {
         self.frames.last().map_or(0, |frame| frame.at.index)
     }
@@ -170,6 +176,7 @@ impl Log {
         self.frames.last().map_or(LogPos(0), |frame| frame.at.end())
     }
 
+    /// Appends one entry without stamping it.
     pub fn append(&mut self, kind: FrameKind, records: u16, payload: Bytes) {
         let len = (FRAME_HEADER_LEN + payload.len()).next_multiple_of(8) as u32;
         let index = self.last_index() + 1;
@@ -258,6 +265,7 @@ impl Log {
         }
     }
 
+    /// Applies all entries that `machine` lacks.
     pub fn apply_all(&self, machine: &mut BrokerMachine) {
         self.apply(machine, self.last_index(), usize::MAX);
     }
@@ -349,10 +357,12 @@ pub fn config() -> MachineConfig {
     }
 }
 
+/// Opens a state machine with the tests' config.
 pub fn open(fs: &SimFs, kv: &Arc<dyn Kv>) -> BrokerMachine {
     open_with(fs, kv, &config())
 }
 
+/// Opens a state machine with `config`.
 pub fn open_with(fs: &SimFs, kv: &Arc<dyn Kv>, config: &MachineConfig) -> BrokerMachine {
     let fs: Arc<dyn Fs> = Arc::new(fs.clone());
     BrokerMachine::open(fs, kv.clone(), config).unwrap()

@@ -540,6 +540,7 @@ impl PutSubscriptionGroup {
 }
 
 impl SetMemberFilters {
+    /// Checks the names and the size of the filters.
     pub fn check(&self) -> Result<(), CommandError> {
         names::check_group(&self.group)?;
         names::check_topic(&self.topic)?;

@@ -9,6 +9,7 @@ use super::bell::TimerBell;
 /// Statistics of a replica's delivery timer since startup, and the signal that wakes it.
 #[derive(Debug)]
 pub struct Timer {
+    /// Wakes the timer for a message that is due earlier than expected.
     pub bell: Arc<TimerBell>,
     /// Bytes of pending delayed and half messages that retention has copied to the log's end.
     pub carried_bytes: AtomicU64,
@@ -42,6 +43,7 @@ impl Timer {
         self.latest_ms.load(Ordering::Relaxed)
     }
 
+    /// Counts messages with these due times as delivered at `now_ms`.
     pub fn count(&self, dues_ms: &[u64], now_ms: u64) {
         for due_ms in dues_ms {
             let late_ms = now_ms.saturating_sub(*due_ms);

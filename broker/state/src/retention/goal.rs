@@ -14,6 +14,7 @@ pub enum DeletionReason {
 }
 
 impl DeletionReason {
+    /// Returns the reason in words, for the log.
     pub fn text(self) -> &'static str {
         match self {
             DeletionReason::Bytes => "the log is longer than retention_bytes",

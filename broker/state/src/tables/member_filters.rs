@@ -6,6 +6,7 @@ use super::{GroupTopic, Tables, TopicKey};
 use crate::command::SetMemberFilters;
 
 impl GroupTopic {
+    /// Returns the consumer group and the topic that the filters belong to.
     pub fn of_filters(set: &SetMemberFilters) -> Self {
         let topic = TopicKey { name: set.topic.as_str().into(), incarnation: set.incarnation };
         GroupTopic { group: set.group.as_str().into(), topic }

@@ -53,6 +53,7 @@ pub struct Tables {
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
     /// Number of retry and dead-letter topics.
     group_topics: AtomicUsize,
+    /// The latest changes of topics, for the reports to name servers.
     pub topic_changes: RwLock<topic_changes::TopicChanges>,
     groups: RwLock<BTreeMap<Arc<str>, Arc<GroupSettings>>>,
     marks: RwLock<group_use::GroupMarks>,
@@ -82,52 +83,81 @@ pub struct Tables {
 /// order.
 #[derive(Debug, Clone)]
 pub enum Effect {
+    /// Sets the group's constants.
     Genesis(Arc<Genesis>),
+    /// Raises the data format level.
     LevelRaised(u32),
+    /// Replaces the table of users and rights.
     AccessSet(Arc<SetAccess>),
+    /// Replaces the group's gRPC settings.
     GrpcSet(Arc<SetGrpc>),
+    /// Creates or changes a topic.
     TopicPut(Arc<Topic>),
+    /// Deletes a topic.
     TopicDropped(Arc<Topic>),
+    /// Creates or changes a consumer group.
     GroupPut {
+        /// The consumer group.
         group: Arc<str>,
+        /// Its new settings.
         settings: Arc<GroupSettings>,
     },
+    /// Deletes a consumer group.
     GroupDropped {
+        /// The consumer group.
         group: Arc<str>,
+        /// Whether its offsets are deleted too.
         clean_offsets: bool,
     },
     /// Records since when a consumer group has been unused; `None` clears that record.
     GroupMarked {
+        /// The consumer group.
         group: Arc<str>,
+        /// The start of the disuse, in ms since 1970.
         unused_since_ms: Option<u64>,
     },
+    /// Stores a consumer group's offset in one queue.
     OffsetSet {
+        /// The consumer group.
         group: Arc<str>,
+        /// The topic.
         topic: TopicKey,
+        /// The queue's id.
         queue: u32,
+        /// The new offset.
         committed: CommittedOffset,
     },
+    /// Grants or renews the lock of a queue.
     LockSet {
+        /// The consumer group and the queue.
         key: GroupQueue,
+        /// The holder and its lease.
         lock: QueueLock,
     },
+    /// Releases the lock of a queue.
     LockDropped(GroupQueue),
     /// Deletes the stored message ids of a topic that no longer deduplicates. The number is the
     /// Raft index at which the topic's deduplication was turned on.
     DedupEnded(u64),
     /// Changes a consumer group's popped, unacknowledged messages in one queue.
     PopsChanged {
+        /// The consumer group and the queue.
         key: GroupQueue,
+        /// The changes, in log order.
         changes: Vec<PopChange>,
     },
     /// Sets whether a consumer group pulls or pops a topic; `None` removes the setting.
     ModeSet {
+        /// The consumer group and the topic.
         key: GroupTopic,
+        /// The new mode.
         mode: Option<GroupMode>,
     },
     /// Stores the filters of a consumer group's members for a topic; `None` deletes the filters.
     MemberFiltersSet {
+        /// The consumer group and the topic.
         key: GroupTopic,
+        /// The new filters.
         set: Option<Arc<SetMemberFilters>>,
     },
     /// Deletes the messages before this frame. The state machine sets the queues' minimum offsets

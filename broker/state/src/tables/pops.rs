@@ -47,10 +47,12 @@ pub struct QueuePops {
 }
 
 impl Pops {
+    /// Returns a consumer group's unacknowledged messages in one queue.
     pub fn queue(&self, key: &GroupQueue) -> Option<&QueuePops> {
         self.queues.get(key)
     }
 
+    /// Returns the unacknowledged message at a queue offset.
     pub fn get(&self, key: &GroupQueue, offset: u64) -> Option<&HandedOutMessage> {
         self.queues.get(key)?.by_offset.get(&offset)
     }
@@ -92,16 +94,19 @@ impl Pops {
         self.queues.range(first..).map(|(key, _)| key).take_while(|key| key.group == *group).cloned().collect()
     }
 
+    /// Iterates over the queues that have unacknowledged messages.
     pub fn iter(&self) -> impl Iterator<Item = (&GroupQueue, &QueuePops)> {
         self.queues.iter()
     }
 
+    /// Returns the number of unacknowledged messages in all queues.
     pub fn len(&self) -> usize {
         self.len
     }
 }
 
 impl QueuePops {
+    /// Returns the unacknowledged message at a queue offset.
     pub fn get(&self, offset: u64) -> Option<&HandedOutMessage> {
         self.by_offset.get(&offset)
     }
@@ -121,6 +126,7 @@ impl QueuePops {
         self.by_time.range((at_ms.saturating_add(1), 0)..).map(|(_, offset)| &self.by_offset[offset])
     }
 
+    /// Returns the number of unacknowledged messages.
     pub fn len(&self) -> usize {
         self.by_offset.len()
     }

@@ -48,11 +48,14 @@ impl Process {
 /// match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Likeness {
+    /// Nothing links the producer to the sender.
     Nothing,
     /// The producer runs on the same host as the message's sender, and nothing shows that it is a
     /// different process.
     Host,
+    /// The producer runs in the sender's process.
     Process,
+    /// The producer uses the sender's connection.
     Connection,
 }
 

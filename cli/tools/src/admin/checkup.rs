@@ -218,6 +218,7 @@ pub struct Checkup {
 }
 
 impl Checkup {
+    /// Creates a checkup that asks these name servers.
     pub fn new(namesrvs: &[String]) -> Result<Checkup> {
         let admin = |config: ClientConfig| {
             let config = config.with_deadline(ANSWER_TIMEOUT).with_attempts_max(1).with_route_watch(false);

@@ -44,6 +44,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Plan {
     pub(crate) cluster_id: Uuid,
+    /// Whether seeds have founded the cluster.
     #[serde(default)]
     pub founded_by_seeds: bool,
     /// The Raft address of this node.
@@ -76,12 +77,14 @@ impl fmt::Display for Plan {
 }
 
 impl Plan {
+    /// Reads the plan in a data folder, if there is one.
     pub fn read(data_dir: &Path) -> Result<Option<Plan>> {
         let path = data_dir.join(FILE);
         let plan = read_if_there(&path)?.map(|text| toml::from_str(&text)).transpose();
         plan.with_context(|| format!("{} is damaged: empty the data folder, and join again", path.display()))
     }
 
+    /// Stores the plan durably in a data folder.
     pub fn write(&self, data_dir: &Path) -> Result<()> {
         let (path, text) = (data_dir.join(FILE), toml::to_string(self).context("cannot encode the plan to join")?);
         whole_file::replace(&path, text, Readers::Anybody).with_context(|| format!("cannot write {}", path.display()))
@@ -153,6 +156,7 @@ pub struct Joining {
 }
 
 impl Joining {
+    /// Prepares the rest of the join for a running node.
     pub fn new(plan: Plan, dialer: &Dialer, config: &BrokerConfig) -> Joining {
         let learners = plan.replicas.into_iter().filter_map(|planned| {
             let group = config.groups.iter().find(|group| group.name == planned.group)?;

@@ -37,6 +37,7 @@ const CAUGHT_UP_FOR: Duration = Duration::from_secs(3);
 const INACTIVE_POLLS_MAX: u32 = 4;
 
 /// A way to ask the nodes of a cluster: as a user, or with the keys of a node.
+#[allow(async_fn_in_trait, reason = "every caller knows the implementing type")]
 pub trait Asker {
     /// Returns client addresses at which members of `group` may be found.
     async fn members_of(&self, group: &str) -> Result<Vec<String>, CallError>;

@@ -8,13 +8,17 @@ use anyhow::anyhow;
 /// The source of one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
+    /// No source sets the value.
     Default,
     /// The cluster's birth decided the value.
     Birth,
     /// A name server took the value from the config of its machine's node.
     NodeConfig,
+    /// A config file sets the value.
     File {
+        /// The config file.
         path: PathBuf,
+        /// The line of the key, counted from 1.
         line: usize,
     },
     /// The environment variable with this name.

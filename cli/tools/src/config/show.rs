@@ -31,6 +31,7 @@ pub struct CheckArgs {
 }
 
 impl CheckArgs {
+    /// Whether `--check-config` was given.
     pub fn is_asked(&self) -> bool {
         self.check_config
     }
