@@ -91,7 +91,7 @@ format() {
 # A test file is compiled only if the main.rs in its folder declares it.
 every_test_file_is_a_module() {
     local main file
-    for main in */tests/main.rs */tests/*/main.rs; do
+    for main in {*,*/*}/tests/main.rs */tests/*/main.rs; do
         for file in "${main%main.rs}"*.rs; do
             [ "$file" = "$main" ] || grep -qx "mod $(basename "$file" .rs);" "$main" ||
                 { say "$file is never run: add it to $main"; return 1; }
@@ -102,7 +102,7 @@ every_test_file_is_a_module() {
 # The Python clients' packages have no type information, hence --ignore-missing-imports.
 python_lints() {
     local typed=(tests/python tests/grpc/python scripts/draw-texts.py scripts/clusters.py scripts/grpc-compare.py)
-    typed+=(scripts/alerts-test.py scripts/notices.py)
+    typed+=(scripts/alerts-test.py scripts/notices.py scripts/lib/targets.py)
     setup_python_linters &&
         "$python_linters/bin/ruff" format --no-cache --line-length 120 --check "${typed[@]}" &&
         "$python_linters/bin/ruff" check --no-cache --line-length 120 --extend-select ANN "${typed[@]}" &&
@@ -169,12 +169,15 @@ chosen_tests() {
     elif [ "${#names[@]}" -eq 0 ]; then
         choice=(--profile processes)
     fi
-    build_tests "$LEDGERMQ_BIN" || return
-    if [ "$hunts" -eq 0 ]; then
-        nextest "${choice[@]}" --retries 0 --success-output immediate "${names[@]}"
-    else
-        nextest --profile peers && hunt "${choice[@]}" --success-output never "${names[@]}"
+    if [ "$hunts" -gt 0 ]; then
+        build_tests "$LEDGERMQ_BIN" && nextest --profile peers &&
+            hunt "${choice[@]}" --success-output never "${names[@]}"
+        return
     fi
+    select_tests "${names[@]}" || return
+    # Only the tests of this package start the program.
+    if [[ " ${selected[*]} " == *" --package=ledgermq-tests "* ]]; then build_program "$LEDGERMQ_BIN" || return; fi
+    nextest "${choice[@]}" --retries 0 --success-output immediate "${names[@]}"
 }
 
 make_work_folder

@@ -9,6 +9,18 @@ export CARGO_TERM_COLOR=never
 # tests therefore run with the planted bugs compiled in. A bug does nothing until a test selects it.
 everything=(--locked --workspace --all-features)
 
+# The test executables that `nextest` builds and runs.
+selected=("${everything[@]}")
+
+# select_tests NAME...: selects only the executables that can hold a test with such a name. The
+# package ledgermq turns on the features of the whole workspace, so no dependency is rebuilt.
+select_tests() {
+    local options
+    options=$(python3 scripts/lib/targets.py "$@") || return
+    mapfile -t selected <<<"$options"
+    selected+=(--locked --all-features --package=ledgermq)
+}
+
 # Creates the temporary folder $work, which is deleted when the script exits.
 make_work_folder() {
     work=$(mktemp -d)
@@ -17,13 +29,16 @@ make_work_folder() {
     trap 'exit 143' TERM
 }
 
-# build_tests FILE: builds the tests, and copies the program to FILE. A concurrent build then cannot
-# replace the program under test.
-build_tests() {
-    cargo build "${everything[@]}" --bins --examples --tests && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$1"
+# build_program FILE [OPTION...]: builds the program and the examples, and copies the program to
+# FILE. A concurrent build then cannot replace the program under test.
+build_program() {
+    cargo build "${everything[@]}" --bins --examples "${@:2}" && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$1"
 }
 
-nextest() { cargo nextest run "${everything[@]}" "$@"; }
+# build_tests FILE: builds all tests too.
+build_tests() { build_program "$1" --tests; }
+
+nextest() { cargo nextest run "${selected[@]}" "$@"; }
 
 # results WHAT LOG [ONLY]: see scripts/results.awk.
 results() { awk -v show="$1" -v only="${3:-}" -f scripts/results.awk "$2"; }
