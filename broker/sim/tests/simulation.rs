@@ -5,15 +5,9 @@
 //! build with `planted-bugs`) plants a bug that must then be found; `LEDGERMQ_SIM_PRINT` prints
 //! every event.
 
-use std::ops::Range;
-use std::time::Instant;
-
 use ledgermq_broker_sim::{BrokerHost, disks};
 use ledgermq_dledger_sim as sim;
-use ledgermq_dledger_sim::{Failure, SimConfig, Stats, plant_from_env, seeds_from_env};
-
-/// Number of simulation seeds in a normal test run.
-const SEEDS: u64 = 300;
+use ledgermq_dledger_sim::{Failure, Series, SimConfig, Stats};
 
 /// Number of seeds that are run twice to check determinism.
 const TWICE: u64 = 50;
@@ -83,37 +77,19 @@ pub(crate) fn run(seed: u64) -> Result<Stats, Failure> {
 /// get a leader.
 #[test]
 fn every_seed_holds() {
-    hold(seeds_from_env(SEEDS));
+    hold(Series::SHORT);
 }
 
 /// Runs the simulation with ten times the normal number of seeds, to reach rare schedules.
 #[test]
 #[ignore = "drill: a long series of seeds"]
 fn thousands_of_seeds_hold() {
-    let seeds = seeds_from_env(10 * SEEDS);
-    println!("drill: seeds {seeds:?}");
-    hold(seeds);
+    hold(Series::LONG);
 }
 
-fn hold(seeds: Range<u64>) {
-    let count = seeds.end - seeds.start;
-    if let Some(bug) = plant_from_env(&ledgermq_state::plant::names()) {
-        let failure = seeds.into_iter().find_map(|seed| run(seed).err());
-        let failure = failure.unwrap_or_else(|| panic!("{bug} was not found in {count} seeds"));
-        println!("{bug}: {failure}");
-        return;
-    }
-    let began = Instant::now();
-    let (total, failures) = sim::survey(seeds, run, |failure| println!("{failure}"));
-    println!("{count} seeds in {:.1} s: {total}", began.elapsed().as_secs_f64());
-    assert!(failures.is_empty(), "{} seeds failed, the first: {}", failures.len(), failures[0]);
-    for (least, events) in [(SEEDS, &SOMETIMES[..]), (10 * SEEDS, &RARELY[..])] {
-        let missing = total.missing(events);
-        assert!(
-            count < least || missing.is_empty(),
-            "the events {missing:?} never occurred in {count} seeds, so the run does not cover them"
-        );
-    }
+fn hold(default_count: u64) {
+    Series { run, bugs: &ledgermq_state::plant::names(), sometimes: &SOMETIMES, rarely: &RARELY }
+        .assert_holds(default_count);
 }
 
 /// A seed must be deterministic, so that a failure can be reproduced.

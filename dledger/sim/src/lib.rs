@@ -35,6 +35,7 @@ mod recovery;
 mod report;
 mod rot;
 mod scenarios;
+mod series;
 mod snapshots;
 mod threads;
 mod upgrade;
@@ -49,7 +50,8 @@ use std::thread;
 
 pub use host::{Death, Host, Operation, Place, Violation};
 pub use plan::Plan;
-pub use report::{Failure, SimConfig, Stats, bug_from_env, plant_from_env, seeds_from_env};
+pub use report::{Failure, SimConfig, Stats, bug_from_env, seeds_from_env};
+pub use series::Series;
 pub use world::World;
 
 /// Runs the simulation for one seed to its end.

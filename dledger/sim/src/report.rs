@@ -62,7 +62,7 @@ pub fn bug_from_env(names: &[&'static str]) -> Option<&'static str> {
 
 /// Activates the deliberate bug that [`bug_from_env`] selects in the whole process, and returns its
 /// name.
-pub fn plant_from_env(names: &[&'static str]) -> Option<&'static str> {
+pub(crate) fn plant_from_env(names: &[&'static str]) -> Option<&'static str> {
     let bug = bug_from_env(names)?;
     #[cfg(feature = "planted-bugs")]
     plant::choose(bug);
