@@ -5,7 +5,7 @@
 
 #![no_main]
 
-#[path = "../../protocol/tests/body_law/mod.rs"]
+#[path = "../../protocol/tests/body_law.rs"]
 mod body_law;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| body_law::check(bytes));

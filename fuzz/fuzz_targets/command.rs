@@ -5,7 +5,7 @@
 
 #![no_main]
 
-#[path = "../../broker/state/tests/command_law/mod.rs"]
+#[path = "../../broker/state/tests/command_law.rs"]
 mod command_law;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| command_law::check(bytes));

@@ -7,8 +7,12 @@
 
 // The crate `grpc` as a whole would bring tonic and the schema's compiler.
 #[allow(dead_code, unused_imports)]
-#[path = "../../grpc/src/http2/mod.rs"]
-mod http2;
+#[path = "../../grpc/src"]
+mod grpc {
+    pub mod http2;
+}
+use grpc::http2;
+
 #[path = "../../grpc/tests/http2/law.rs"]
 mod law;
 

@@ -5,7 +5,7 @@
 
 #![no_main]
 
-#[path = "../../dledger/tests/log_frame_law/mod.rs"]
+#[path = "../../dledger/tests/log_frame_law.rs"]
 mod log_frame_law;
 
 libfuzzer_sys::fuzz_target!(|image: &[u8]| log_frame_law::check(image));

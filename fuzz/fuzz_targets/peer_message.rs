@@ -5,7 +5,7 @@
 
 #![no_main]
 
-#[path = "../../dledger/tests/peer_law/mod.rs"]
+#[path = "../../dledger/tests/peer_law.rs"]
 mod peer_law;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| peer_law::check(bytes));

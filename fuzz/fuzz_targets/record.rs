@@ -5,7 +5,7 @@
 
 #![no_main]
 
-#[path = "../../protocol/tests/record_law/mod.rs"]
+#[path = "../../protocol/tests/record_law.rs"]
 mod record_law;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| record_law::check(bytes));

@@ -5,7 +5,7 @@
 
 #![no_main]
 
-#[path = "../../protocol/tests/frame_law/mod.rs"]
+#[path = "../../protocol/tests/frame_law.rs"]
 mod frame_law;
 
 libfuzzer_sys::fuzz_target!(|stream: &[u8]| frame_law::check(stream));

@@ -5,7 +5,7 @@
 
 #![no_main]
 
-#[path = "../../broker/state/tests/filter_law/mod.rs"]
+#[path = "../../broker/state/tests/filter_law.rs"]
 mod filter_law;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| filter_law::check(bytes));

@@ -6,14 +6,13 @@
 #![no_main]
 #![allow(dead_code, unused_imports, reason = "the checks use only a part of the modules")]
 
-#[path = "../../broker/state/src/command/mod.rs"]
-pub mod command;
-
-#[path = "../../broker/state/src/plant.rs"]
-mod plant;
-
-#[path = "../../broker/state/src/tables/mod.rs"]
-pub mod tables;
+#[path = "../../broker/state/src"]
+pub mod state {
+    pub mod command;
+    pub mod plant;
+    pub mod tables;
+}
+use state::{command, plant, tables};
 
 #[path = "../../broker/state/src/store/rows.rs"]
 mod rows;
