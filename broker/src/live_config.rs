@@ -138,8 +138,8 @@ impl LiveConfig {
         now
     }
 
-    /// Builds the command that changes settings named in [`ledgermq_bootstrap::config::LIVE_KEYS`]. An empty value reverts a
-    /// setting to the node's config.
+    /// Builds the command that changes settings named in [`ledgermq_bootstrap::config::LIVE_KEYS`].
+    /// An empty value reverts a setting to the node's config.
     ///
     /// # Errors
     /// An error text that names the invalid value and the allowed ones.

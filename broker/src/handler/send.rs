@@ -1,6 +1,6 @@
 //! SEND_MESSAGE and SEND_MESSAGE_V2: validates a message, encodes it once into its stored form, and
-//! proposes it. A delayed message is stored in the timer topic ([`ledgermq_state::delay`]), and a half
-//! message in the half topic ([`ledgermq_state::transaction`]).
+//! proposes it. A delayed message is stored in the timer topic ([`ledgermq_state::delay`]), and a
+//! half message in the half topic ([`ledgermq_state::transaction`]).
 //!
 //! This module checks only the message itself. The topic's existence, permission and queues are
 //! checked in log order, when the leader assigns the offsets. [`crate::connection::ticket`]

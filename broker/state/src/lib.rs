@@ -1,8 +1,8 @@
 //! The replicated state machine of a Raft group: RocketMQ's topics, offsets, timers and receipts.
 //!
 //! The leader's `stamp` turns a request into a log entry. Once the entry is committed, `apply`
-//! changes the state on every replica. The crate opens no socket, so the simulator runs it as it is.
-//! RocksDB comes with the feature `rocks`.
+//! changes the state on every replica. The crate opens no socket, so the simulator runs it as it
+//! is. RocksDB comes with the feature `rocks`.
 //!
 //! # Layers
 //!

@@ -9,11 +9,12 @@
 //!         every step -> Checks            at the end: all faults stop, everything must converge;
 //!                                         then faults come that stay, and the majority must commit
 //! ```
-//! The simulator runs the production code: [`ledgermq_dledger::group::GroupCore`], [`ledgermq_dledger::replica::open`],
-//! [`ledgermq_dledger::log::LogWriter`], [`ledgermq_dledger::Applier`] and the peer codec. The application layer plugs in
-//! through [`Host`]; [`queues::QueueHost`] is a small one for this crate's tests. A seed determines
-//! a run byte for byte, so a failure can be replayed from the seed that it reports. The schedule
-//! does not depend on which planted bug is enabled.
+//! The simulator runs the production code: [`ledgermq_dledger::group::GroupCore`],
+//! [`ledgermq_dledger::replica::open`], [`ledgermq_dledger::log::LogWriter`],
+//! [`ledgermq_dledger::Applier`] and the peer codec. The application layer plugs in through
+//! [`Host`]; [`queues::QueueHost`] is a small one for this crate's tests. A seed determines a run
+//! byte for byte, so a failure can be replayed from the seed that it reports. The schedule does not
+//! depend on which planted bug is enabled.
 
 #![forbid(unsafe_code)]
 

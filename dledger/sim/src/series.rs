@@ -1,4 +1,4 @@
-//! Runs a series of seeds as a test, and checks that it has met the events that it is meant to cover.
+//! Runs a series of seeds as a test, and checks that the series has covered its events.
 
 use std::ops::Range;
 use std::time::Instant;
