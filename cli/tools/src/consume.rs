@@ -76,7 +76,8 @@ pub struct ConsumeArgs {
     #[arg(long, value_enum, default_value_t = Place::First, conflicts_with_all = ["time", "offset"])]
     from: Place,
     /// Start with the messages stored at or after this time: ms since 1970, a time ago (90s, 10m,
-    /// 2h, 3d), or UTC (2026-12-18T16:00:00)
+    /// 2h, 3d), UTC (2026-12-18T16:00:00), or a time with its UTC offset
+    /// (2026-12-18T18:00:00+02:00)
     #[arg(long, value_parser = time_ms, conflicts_with = "offset")]
     time: Option<i64>,
     /// Start at this offset in the queue given with --queue

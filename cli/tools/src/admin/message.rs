@@ -60,7 +60,8 @@ pub(super) struct FindArgs {
     #[arg(short, long)]
     topic: String,
     /// Find only messages stored at or after this time: ms since 1970, a duration before now (90s,
-    /// 10m, 2h, 3d), or a UTC time (2026-12-18T16:00:00)
+    /// 10m, 2h, 3d), UTC (2026-12-18T16:00:00), or a time with its UTC offset
+    /// (2026-12-18T18:00:00+02:00)
     #[arg(long)]
     from: Option<String>,
     /// Find only messages stored up to this time, in the same formats as --from
@@ -90,8 +91,8 @@ pub(super) struct PrintArgs {
     /// Start at this queue offset
     #[arg(long, requires = "queue", conflicts_with = "time")]
     offset: Option<i64>,
-    /// Start at this store time: ms since 1970, a duration before now (90s, 10m, 2h, 3d), or a UTC
-    /// time (2026-12-18T16:00:00)
+    /// Start at this store time: ms since 1970, a duration before now (90s, 10m, 2h, 3d), UTC
+    /// (2026-12-18T16:00:00), or a time with its UTC offset (2026-12-18T18:00:00+02:00)
     #[arg(long)]
     time: Option<String>,
     /// Maximum number of messages to print

@@ -1,21 +1,16 @@
 //! Parses and formats times for operators. Times are always shown in UTC, as in the brokers' logs.
 
+use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
+use time::{Date, Month, Time, UtcDateTime, UtcOffset};
 
 const DAY_S: i64 = 86_400;
 
-/// Days in the calendar's 400-year cycle. This module starts years on 1 March, so that a leap day
-/// is the last day of its year.
-const CYCLE_DAYS: i64 = 146_097;
-
-/// Days from 1 March 0000 to 1 January 1970.
-const DAYS_TO_1970: i64 = 719_468;
-
 /// Description of the formats that `--time` and similar options accept.
-pub(super) const FORMS: &str =
-    "ms since 1970, a time ago (90s, 10m, 2h, 3d), or a time in UTC (2026-12-18 or 2026-12-18T16:00:00)";
+pub(super) const FORMS: &str = "ms since 1970, a time ago (90s, 10m, 2h, 3d), a time in UTC (2026-12-18 or \
+    2026-12-18T16:00:00), or a time with its UTC offset (2026-12-18T18:00:00+02:00)";
 
 /// Returns this machine's time in ms since 1970.
 pub fn now_ms() -> i64 {
@@ -24,25 +19,24 @@ pub fn now_ms() -> i64 {
 
 /// Parses a time in one of the accepted formats into ms since 1970.
 pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64> {
-    match number(text).or_else(|| ago_ms(text).map(|ago_ms| now_ms - ago_ms)).or_else(|| utc_ms(text)) {
+    match number(text).or_else(|| ago_ms(text).map(|ago_ms| now_ms - ago_ms)).or_else(|| date_ms(text)) {
         Some(ms) => Ok(ms),
         None => bail!("invalid time {text:?}: use {FORMS}"),
     }
 }
 
-/// Formats a time as UTC date and time, or as "-" if it is not set.
+/// Formats a time as UTC date and time, or as "-" if it is not set. A client can claim a time after
+/// the year 9999, where the calendar ends. Such a time is shown in ms.
 pub(super) fn written(ms: i64) -> String {
     if ms <= 0 {
         return "-".to_owned();
     }
-    let seconds = ms.div_euclid(1_000);
-    let (year, month, day) = date(seconds.div_euclid(DAY_S));
-    let second = seconds.rem_euclid(DAY_S);
-    format!("{year}-{month:02}-{day:02} {:02}:{:02}:{:02}", second / 3_600, second / 60 % 60, second % 60)
+    let Ok(at) = UtcDateTime::from_unix_timestamp(ms / 1_000) else { return ms.to_string() };
+    format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second())
 }
 
 /// Parses digits only. Accepting a sign would turn a typo into a time before 1970.
-fn number(text: &str) -> Option<i64> {
+fn number<N: FromStr>(text: &str) -> Option<N> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
@@ -55,47 +49,37 @@ pub(crate) fn ago_ms(text: &str) -> Option<i64> {
         'd' => DAY_S,
         _ => return None,
     };
-    number(&text[..text.len() - 1])?.checked_mul(unit_s * 1_000)
+    number::<i64>(&text[..text.len() - 1])?.checked_mul(unit_s * 1_000)
 }
 
-fn utc_ms(text: &str) -> Option<i64> {
-    let text = text.strip_suffix('Z').unwrap_or(text);
-    let (day, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00"));
-    let [year, month, day] = numbers(day, '-')?[..] else { return None };
-    let (hour, minute, second) = match numbers(time, ':')?[..] {
-        [hour, minute] => (hour, minute, 0),
-        [hour, minute, second] => (hour, minute, second),
-        _ => return None,
-    };
-    if !(1..=9_999).contains(&year) || !(1..=12).contains(&month) || hour > 23 || minute > 59 || second > 59 {
-        return None;
+/// Parses a date with an optional time of day and an optional offset.
+///
+/// The parser of the crate `time` stays off. It takes long to compile, and its standard formats
+/// refuse forms that users may write here, such as `2026-1-5 9:30`.
+fn date_ms(text: &str) -> Option<i64> {
+    let (text, offset) = split_offset(text).unwrap_or((text.strip_suffix('Z').unwrap_or(text), UtcOffset::UTC));
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let [year, month, day] = date.split('-').collect::<Vec<_>>()[..] else { return None };
+    let (year, month) = (number(year).filter(|year| *year > 0)?, Month::try_from(number::<u8>(month)?).ok()?);
+    let date = Date::from_calendar_date(year, month, number(day)?).ok()?;
+    Some(date.with_time(time_of_day(time)?).assume_offset(offset).unix_timestamp() * 1_000)
+}
+
+/// Splits an offset such as `+02:00` from the end of `text`.
+fn split_offset(text: &str) -> Option<(&str, UtcOffset)> {
+    let (text, offset) = text.split_at_checked(text.len().checked_sub("+02:00".len())?)?;
+    let (hours, minutes) = offset.strip_prefix(['+', '-'])?.split_once(':')?;
+    let east = UtcOffset::from_hms(number(hours).filter(|hours| *hours < 24)?, number(minutes)?, 0).ok()?;
+    Some((text, if offset.starts_with('-') { -east } else { east }))
+}
+
+/// Parses `16:00` or `16:00:00`.
+fn time_of_day(text: &str) -> Option<Time> {
+    match text.split(':').map(number).collect::<Option<Vec<u8>>>()?[..] {
+        [hour, minute] => Time::from_hms(hour, minute, 0).ok(),
+        [hour, minute, second] => Time::from_hms(hour, minute, second).ok(),
+        _ => None,
     }
-    let days = days(year, month, day);
-    // Convert the days back to a date and compare, to reject dates such as 30 February.
-    (date(days) == (year, month, day)).then_some(((days * 24 + hour) * 60 + minute) * 60_000 + second * 1_000)
-}
-
-fn numbers(text: &str, between: char) -> Option<Vec<i64>> {
-    text.split(between).map(number).collect()
-}
-
-/// Converts a date to days since 1 January 1970.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (cycle, year) = (year.div_euclid(400), year.rem_euclid(400));
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    cycle * CYCLE_DAYS + year * 365 + year / 4 - year / 100 + day_of_year - DAYS_TO_1970
-}
-
-/// Converts days since 1 January 1970 to year, month and day.
-fn date(days: i64) -> (i64, i64, i64) {
-    let (cycle, day) = ((days + DAYS_TO_1970).div_euclid(CYCLE_DAYS), (days + DAYS_TO_1970).rem_euclid(CYCLE_DAYS));
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day_of_year = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (cycle * 400 + year + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]
@@ -118,12 +102,33 @@ mod tests {
             ("2023-11-14 22:13Z", NOW - 20_000),
             ("2024-02-29", 1_709_164_800_000),
             ("2000-03-01", 951_868_800_000),
+            ("2000-03-01Z", 951_868_800_000),
+            ("2000-3-1 0:0:7", 951_868_807_000),
+            ("1-1-1", -62_135_596_800_000),
+            ("9999-12-31T23:59:59", 253_402_300_799_000),
+            ("2023-11-15T00:13:20+02:00", NOW),
+            ("2023-11-14 18:43:20-03:30", NOW),
+            ("2023-11-14T21:43:20-00:30", NOW),
+            ("2023-11-15T06:13+08:00", NOW - 20_000),
+            ("1970-01-02+08:00", 16 * 3_600_000),
+            ("1970-01-01-05:00", 5 * 3_600_000),
+            ("9999-12-31T23:59:59-01:00", 253_402_304_399_000),
         ] {
             assert_eq!(parse(text, NOW).unwrap(), ms, "{text}");
         }
-        for text in ["", "m", "-5", "yesterday", "2023-02-29", "2023-13-01", "2023-11-14T24:00", "é", "99999999999999d"]
-        {
-            assert!(parse(text, NOW).is_err(), "{text}");
+    }
+
+    #[test]
+    fn the_error_for_a_bad_time_shows_a_right_one() {
+        const RIGHT: &str = "2026-12-18T18:00:00+02:00";
+        assert_eq!(parse(RIGHT, 0).unwrap(), parse("2026-12-18T16:00:00", 0).unwrap());
+        let words = ["", "m", "-5", "yesterday", "é", "二〇二三年a", "99999999999999d", "+02:00", "2h+02:00"];
+        let dates = ["2023-02-29", "2023-13-01", "2023-11-270", "0-01-01", "10000-01-01", "2023-11-14T24:00"];
+        let ends = [":60", "+2", "+0200", "+24:00", "+02:60", "+-2:00", "Z+02:00", "+02:00Z"];
+        let ends = ends.map(|end| format!("2023-11-14T22:13{end}"));
+        for text in words.into_iter().chain(dates).chain(ends.iter().map(String::as_str)) {
+            let error = parse(text, 0).expect_err(text).to_string();
+            assert!(error.contains(text) && error.contains(RIGHT), "{error}");
         }
     }
 
@@ -131,6 +136,7 @@ mod tests {
     fn what_is_written_is_read_back() {
         assert_eq!(written(0), "-");
         assert_eq!(written(1_709_251_199_999), "2024-02-29 23:59:59");
+        assert_eq!(parse(&written(i64::MAX), 0).unwrap(), i64::MAX);
         for day in (0..40_000).step_by(37) {
             let ms = (day * DAY_S + 3_661) * 1_000;
             assert_eq!(parse(&written(ms), 0).unwrap(), ms, "{}", written(ms));

@@ -49,8 +49,9 @@ pub(super) struct ResetArgs {
     #[arg(short, long)]
     topic: String,
     /// Reset to the first message stored at or after this time. Give ms since 1970, a time ago
-    /// (90s, 10m, 2h, 3d), UTC (2026-12-18T16:00:00), "first" for the oldest message, or "now" to
-    /// skip all stored messages
+    /// (90s, 10m, 2h, 3d), UTC (2026-12-18T16:00:00), a time with its UTC offset
+    /// (2026-12-18T18:00:00+02:00), "first" for the oldest message, or "now" to skip all stored
+    /// messages
     #[arg(long)]
     time: Option<String>,
     /// Offset to reset to. Only the queue selected by --queue and --broker is reset
