@@ -3,6 +3,7 @@
 //! Logs go to standard error, through `tracing`. A closed pipe is not an error. Any other failed
 //! write to standard output fails the command, see [`check_output`].
 
+mod cell;
 mod narrow;
 
 use std::fmt::{Display, Write as _};
@@ -11,6 +12,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use anyhow::{Context, Result, bail, ensure};
 
+pub(crate) use self::cell::{padded, width};
 pub use self::narrow::{Spare, show_narrow, stacked_tables, widen_tables};
 
 /// Buffer for the output while a [`Page`] is being built.
@@ -95,7 +97,7 @@ pub fn note(line: impl Display) {
 }
 
 /// Formats a table with a heading. Each column is as wide as its widest cell, and numbers are
-/// right-aligned.
+/// right-aligned. Control characters are escaped.
 pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
     render_table(heading, rows, false)
 }
@@ -127,14 +129,15 @@ fn colour(cell: &str) -> Option<&'static str> {
     }
 }
 
+/// Returns the width of each column, which is the width of its widest cell.
+fn widths(heading: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
+    assert!(rows.iter().all(|row| row.len() == heading.len()), "each row of a table has a cell for each column");
+    let of_column = |at: usize| rows.iter().map(|row| width(&row[at])).fold(width(heading[at]), usize::max);
+    (0..heading.len()).map(of_column).collect()
+}
+
 fn render_table(heading: &[&str], rows: &[Vec<String>], coloured: bool) -> String {
-    let mut widths: Vec<usize> = heading.iter().map(|cell| cell.chars().count()).collect();
-    for row in rows {
-        assert_eq!(row.len(), heading.len(), "each row of a table has a cell for each column");
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
+    let widths = widths(heading, rows);
     let mut lines = vec![line(heading.iter().copied(), &widths, |_| coloured.then_some(BOLD))];
     let of_row = |row: &Vec<String>| {
         line(row.iter().map(String::as_str), &widths, |cell| if coloured { colour(cell) } else { None })
@@ -151,16 +154,16 @@ fn line<'a>(
     let mut text = String::new();
     // Defer the padding until the next cell, so that lines have no trailing spaces.
     let mut blanks = 0;
-    for (cell, &width) in cells.zip(widths) {
-        let missing = width - cell.chars().count();
+    for (cell, column_width) in cells.map(cell::escaped).zip(widths) {
+        let missing = column_width - width(&cell);
         let numeric = !cell.is_empty() && cell.chars().all(|c| c.is_ascii_digit() || c == ',' || c == '.');
         let (before, behind) = if numeric { (missing, 0) } else { (0, missing) };
         if !cell.is_empty() {
             text.extend(std::iter::repeat_n(' ', blanks + before));
             blanks = 0;
-            match colour(cell) {
+            match colour(&cell) {
                 Some(code) => write!(text, "\x1b[{code}m{cell}\x1b[0m").expect("writing to a string cannot fail"),
-                None => text.push_str(cell),
+                None => text.push_str(&cell),
             }
         }
         blanks += behind + 2;
@@ -190,6 +193,14 @@ mod tests {
     fn columns_line_up_and_numbers_stand_to_the_right() {
         let rows = vec![vec!["broker-a".into(), "7".into()], vec!["b".into(), "1,234".into()]];
         assert_eq!(table(&["NAME", "COUNT"], &rows), "NAME      COUNT\nbroker-a      7\nb         1,234");
+    }
+
+    #[test]
+    fn wide_characters_marks_and_control_characters_keep_the_columns() {
+        let keys = ["订单-42", "🚚", "cafe\u{301}", "a\n\t", "\x1b"];
+        let rows = keys.map(|key| vec![key.to_owned(), "x".to_owned()]);
+        let lines = ["KEYS     TAG", "订单-42  x", "🚚       x", "cafe\u{301}     x", "a\\n\\t    x", "\\u{1b}   x"];
+        assert_eq!(table(&["KEYS", "TAG"], &rows), lines.join("\n"));
     }
 
     /// The invisible colour codes must not shift the columns.

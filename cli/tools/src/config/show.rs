@@ -13,7 +13,7 @@ use super::origin::{Origin, lies_in};
 use super::shape::{Shape, join};
 use super::sources::Sources;
 use super::units;
-use crate::terminal::say;
+use crate::terminal::{padded, say, width};
 
 /// The text that replaces a secret.
 const HIDDEN: &str = "<secret>";
@@ -58,8 +58,10 @@ impl Sources {
             // usual table would also move each plain number to that column's far end.
             let mut lines = vec![["KEY", "FROM", "VALUE"].map(str::to_owned)];
             lines.extend(rows.iter().map(|row| [row.key.clone(), row.origin.to_string(), row.text()]));
-            let [keys, origins] = [0, 1].map(|n| lines.iter().map(|line| line[n].chars().count()).max().unwrap_or(0));
-            lines.iter().for_each(|[key, origin, value]| say(format_args!("{key:keys$}  {origin:origins$}  {value}")));
+            let [keys, origins] = [0, 1].map(|n| lines.iter().map(|line| width(&line[n])).max().unwrap_or(0));
+            for [key, origin, value] in &lines {
+                say(format_args!("{}  {}  {value}", padded(key, keys), padded(origin, origins)));
+            }
         }
         Ok(())
     }

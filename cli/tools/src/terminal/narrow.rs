@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{say, show_table, table};
+use super::cell::cut;
+use super::{say, show_table, table, widths};
 
-/// Maximum number of characters in a line.
+/// Maximum width of a line on the terminal.
 const LINE_WIDTH: usize = 80;
 
 /// Number of spaces between two columns.
@@ -60,10 +61,8 @@ fn narrowed<'a>(heading: &[&'a str], rows: &[Vec<String>], spare: Spare<'_>) -> 
     }
     let text_width = widths[last] + LINE_WIDTH.saturating_sub(line_width(&widths, &kept));
     let (heading, mut rows) = chosen(heading, rows, &kept);
-    for text in rows.iter_mut().filter_map(|row| row.last_mut()) {
-        if spare.text && text.chars().count() > text_width {
-            *text = text.chars().take(text_width - 1).chain(['…']).collect();
-        }
+    if spare.text {
+        rows.iter_mut().filter_map(|row| row.last_mut()).for_each(|text| *text = cut(text, text_width));
     }
     (heading, rows)
 }
@@ -82,12 +81,6 @@ pub fn stacked_tables(heading: &[&str], rows: &[Vec<String>], key_columns: usize
     parts.push(part);
     let tables = parts.iter().map(|part| chosen(heading, rows, part)).map(|(heading, rows)| table(&heading, &rows));
     tables.collect::<Vec<_>>().join("\n\n")
-}
-
-fn widths(heading: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
-    let width =
-        |at: usize| rows.iter().map(|row| row[at].chars().count()).fold(heading[at].chars().count(), usize::max);
-    (0..heading.len()).map(width).collect()
 }
 
 fn line_width(widths: &[usize], columns: &[usize]) -> usize {
@@ -122,6 +115,15 @@ mod tests {
         assert_eq!(shown([40, 10, 10, 99]), ("ID B TEXT".to_owned(), vec![40, 10, 26]));
         assert_eq!(shown([45, 10, 0, 99]), ("ID A TEXT".to_owned(), vec![45, 10, 21]));
         assert_eq!(shown([99, 10, 10, 99]), ("ID TEXT".to_owned(), vec![99, 20]));
+    }
+
+    /// Counted in characters, this table would fit.
+    #[test]
+    fn a_table_of_chinese_text_fits_the_line() {
+        let rows = [["订".repeat(20), "🚚".repeat(10), "b".to_owned(), "单".repeat(20)].to_vec()];
+        let (heading, rows) = narrowed(&HEADING, &rows, Spare { columns: &["A", "B"], text: true });
+        assert_eq!(heading, ["ID", "B", "TEXT"]);
+        assert_eq!(rows[0][2], "单".repeat(17) + "…");
     }
 
     /// When a wide table is split into several narrow ones, every column must still appear, and
