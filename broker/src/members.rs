@@ -2,7 +2,6 @@
 //! hand-over that depends on their responses.
 
 pub mod hand_over;
-pub mod link;
 pub(crate) mod room;
 
 use std::collections::HashMap;
@@ -10,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_dledger::RaftId;
+use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::{Forwarded, code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::ext_fields::ExtLimit;
@@ -18,7 +18,6 @@ use ledgermq_state::retention::{RoomReport, Verdict};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use self::link::Link;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
 

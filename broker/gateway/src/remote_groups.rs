@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledgermq_broker::members::link::{Link, LinkError};
 use ledgermq_broker::replica::Replica;
+use ledgermq_net::link::{Link, LinkError};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::BrokerData;

@@ -1,11 +1,11 @@
-//! What the servers and the tools share around their sockets: probes, metrics and traces.
+//! What the servers and the tools share around their sockets: links, probes, metrics and traces.
 //!
 //! # Layers
 //!
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
-//! http                      the port for probes and scrapes
+//! http, link                the port for probes and scrapes; Remoting requests to other servers
 //! metrics, traces           the figures of a scrape, and their text; spans for export
 //! log_gate                  a limit on log lines
 //! ```
@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod http;
+pub mod link;
 pub mod log_gate;
 pub mod metrics;
 pub mod traces;

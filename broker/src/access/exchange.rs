@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ledgermq_dledger::Faults;
+use ledgermq_net::link::LinkError;
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::acl::{AclStatus, NotTableVersion};
 use ledgermq_protocol::extension::{code, field};
@@ -21,7 +22,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::in_force::InForce;
 use super::peers::{Directory, Peers};
-use crate::members::link::LinkError;
 
 /// Maximum wait for other servers to respond about the access table. One change of the table may
 /// wait three times, and its client times out after 3 s.

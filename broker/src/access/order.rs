@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_dledger::Outcome;
+use ledgermq_net::link::LinkError;
 use ledgermq_protocol::acl::AclStatus;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
@@ -20,7 +21,6 @@ use tokio::time::timeout;
 use super::Keeper;
 use super::exchange::WAIT_MAX;
 use super::peers::Directory;
-use crate::members::link::LinkError;
 use crate::replica::Replica;
 
 /// Maximum time for which a change to the access table waits for earlier changes.

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use ledgermq_net::link::Link;
 use ledgermq_protocol::route::ClusterInfo;
 use ledgermq_security::tls::Dialer;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::identity::Identity;
-use crate::members::link::Link;
 use crate::namesrv::routes::NameServer;
 
 /// Finds the other nodes, and keeps one link to each address.

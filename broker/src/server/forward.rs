@@ -21,6 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ledgermq_dledger::{RaftId, RoleView};
+use ledgermq_net::link::LinkError;
 use ledgermq_protocol::extension::{Forwarded, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
@@ -30,7 +31,6 @@ use tokio::time::Instant;
 use super::requests;
 use crate::connection::responder::Responder;
 use crate::handler::recall::OtherGroups;
-use crate::members::link::LinkError;
 use crate::members::{ANSWER_MAX, MemberLinks, header_is_full, on_behalf};
 use crate::replica::Replica;
 

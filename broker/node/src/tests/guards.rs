@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ledgermq_broker::members::link::Link;
+use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::{code, field as ext};
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ledgermq_broker::members::link::Link;
+use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::field as ext;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;

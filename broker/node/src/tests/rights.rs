@@ -6,7 +6,7 @@ mod cases;
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use ledgermq_broker::members::link::Link;
+use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::remoting::command::{RemotingCommand, SerializeType};
 use ledgermq_protocol::remoting::frame::{self, EncodeError};

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ledgermq_dledger::RaftId;
+use ledgermq_net::link::LinkError;
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::message::record::Records;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -26,7 +27,6 @@ use crate::connection::responder::Responder;
 use crate::consumer::parked::HOLD_MAX;
 use crate::handler::pop::GIVEN_BACK_MS;
 use crate::handler::receipts::{PopReceipt, Receipts};
-use crate::members::link::LinkError;
 
 /// The header field with the long-poll timeout of a pop or a notification, in ms.
 const POLL_TIME: &str = "pollTime";

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ledgermq_dledger::host_moved;
-use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameLimits};
@@ -20,6 +19,8 @@ use ledgermq_security::tls::{Dialer, Fallback, Stream};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
+
+use crate::log_gate::LogGate;
 
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
