@@ -1,25 +1,23 @@
-//! A multiplexed connection to another node's client port. It is opened on first use and reopened
-//! after a failure.
+//! Remoting requests to other servers, as a node sends them.
 //!
-//! The connection uses mutual TLS if both nodes have keys, and may otherwise be plain text. A
-//! request forwarded on behalf of an authenticated user is never sent in plain text.
+//! A [`Connection`] is one socket to a node or a name server. A [`Link`] is a connection to another
+//! node's client port that is opened on first use and reopened after a failure.
+//!
+//! A link uses mutual TLS if both nodes have keys, and may otherwise be plain text. The name of a
+//! user on whose behalf a request is forwarded is never sent in plain text.
 
-use std::collections::HashMap;
+mod connection;
+
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use ledgermq_dledger::host_moved;
-use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::frame::{self, FrameLimits};
-use ledgermq_security::tls::{Dialer, Fallback, Stream};
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use ledgermq_protocol::remoting::frame::FrameLimits;
+use ledgermq_security::tls::{Dialer, Fallback};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
+pub use self::connection::{Cause, Connection, Unanswered};
 use crate::log_gate::LogGate;
 
 /// Timeout for connecting.
@@ -28,15 +26,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause after which [`Link::ask_node`] tries mutual TLS again although a plain connection is open.
 /// The first handshake may have failed by accident.
 const TLS_RETRY_PAUSE: Duration = Duration::from_secs(10);
-
-/// Timeout for one write. The connection is closed when it expires.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum number of frames queued for the socket. Further senders wait.
-const FRAMES_MAX: usize = 1_024;
-
-/// Size of the write batch and of the read buffer, in bytes.
-const CHUNK: usize = 64 << 10;
 
 /// Rate limit for log lines about nodes with which mutual TLS fails.
 static NO_TLS: LogGate = LogGate::new();
@@ -53,86 +42,71 @@ pub enum LinkError {
     NotNode,
 }
 
-/// The callers that are waiting for a response, by the opaque (id) of their request.
-type PendingAnswers = Arc<Mutex<HashMap<i32, oneshot::Sender<RemotingCommand>>>>;
+impl From<Unanswered> for LinkError {
+    fn from(unanswered: Unanswered) -> Self {
+        if unanswered.outcome_unknown { Self::Lost } else { Self::NotSent }
+    }
+}
 
 /// The connection to one member.
 pub struct Link {
     address: String,
     dialer: Dialer,
-    /// The open connection, if any. The lock is held while connecting, so that concurrent callers
-    /// share one connection.
-    open: tokio::sync::Mutex<Option<OpenLink>>,
-    opaque: AtomicI32,
-}
-
-#[derive(Clone)]
-struct OpenLink {
-    frames: mpsc::Sender<Bytes>,
-    waiting: PendingAnswers,
-    /// For a plain connection, the time of the last attempt at mutual TLS.
-    plain_since: Option<Instant>,
+    /// The open connection, if any, with the time of the last attempt at mutual TLS. The lock is
+    /// held while connecting, so that concurrent callers share one connection.
+    open: Mutex<Option<(Connection, Instant)>>,
 }
 
 impl Link {
     /// Creates a link that connects at its first use.
     pub fn new(address: String, dialer: Dialer) -> Self {
-        Self { address, dialer, open: tokio::sync::Mutex::new(None), opaque: AtomicI32::new(0) }
+        Self { address, dialer, open: Mutex::new(None) }
     }
 
     /// Sends a request and waits for its response.
     pub async fn ask(&self, request: RemotingCommand) -> Result<RemotingCommand, LinkError> {
-        let open = self.open(false).await.map_err(|_| LinkError::NotSent)?;
-        self.ask_on(&open, request).await
+        let connection = self.open(false).await.map_err(|_| LinkError::NotSent)?;
+        Ok(connection.ask(request).await?)
     }
 
     /// Works like [`Self::ask`], but sends the request only over mutual TLS.
     pub async fn ask_node(&self, request: RemotingCommand) -> Result<RemotingCommand, LinkError> {
-        let open = self.open(true).await?;
-        if open.plain_since.is_some() {
+        let connection = self.open(true).await?;
+        if !connection.is_node() {
             return Err(LinkError::NotNode);
         }
-        self.ask_on(&open, request).await
-    }
-
-    async fn ask_on(&self, open: &OpenLink, mut request: RemotingCommand) -> Result<RemotingCommand, LinkError> {
-        request.opaque = self.opaque.fetch_add(1, Ordering::Relaxed);
-        let frame = open.encode(&mut request)?;
-        let (answer, wait) = oneshot::channel();
-        open.waiting.lock().insert(request.opaque, answer);
-        let _forget = PendingGuard(&open.waiting, request.opaque);
-        // If this fails, the I/O task has ended and no byte of the frame was written.
-        open.frames.send(frame).await.map_err(|_| LinkError::NotSent)?;
-        wait.await.map_err(|_| LinkError::Lost)
+        Ok(connection.ask(request).await?)
     }
 
     /// Sends a one-way request.
-    pub async fn tell(&self, mut request: RemotingCommand) -> Result<(), LinkError> {
-        let open = self.open(false).await.map_err(|_| LinkError::NotSent)?;
-        open.frames.send(open.encode(&mut request)?).await.map_err(|_| LinkError::NotSent)
+    pub async fn tell(&self, request: RemotingCommand) -> Result<(), LinkError> {
+        let connection = self.open(false).await.map_err(|_| LinkError::NotSent)?;
+        Ok(connection.tell(request).await?)
     }
 
     /// Returns the open connection, or opens one. An open plain-text connection is dropped once
     /// access control is enforced. With `prefers_tls`, it is also replaced if mutual TLS now
     /// succeeds.
-    async fn open(&self, prefers_tls: bool) -> Result<OpenLink, LinkError> {
+    async fn open(&self, prefers_tls: bool) -> Result<Connection, LinkError> {
         let mut slot = self.open.lock().await;
         let allows_plain = self.dialer.allows_plain(Fallback::UnlessEnforced);
-        slot.take_if(|open| open.frames.is_closed() || (open.plain_since.is_some() && !allows_plain));
+        slot.take_if(|(open, _)| open.is_closed() || !(open.is_node() || allows_plain));
         // Boxing keeps the large future of a TLS handshake out of every waiting request.
-        let Some(open) = slot.as_mut() else {
-            return Ok(slot.insert(Box::pin(self.connect(Fallback::UnlessEnforced)).await?).clone());
+        let Some((open, tried_tls)) = slot.as_mut() else {
+            let open = Box::pin(self.connect(Fallback::UnlessEnforced)).await?;
+            *slot = Some((open.clone(), Instant::now()));
+            return Ok(open);
         };
-        if prefers_tls && self.dialer.has_keys() && open.plain_since.is_some_and(|at| at.elapsed() >= TLS_RETRY_PAUSE) {
-            open.plain_since = Some(Instant::now());
+        if prefers_tls && self.dialer.has_keys() && !open.is_node() && tried_tls.elapsed() >= TLS_RETRY_PAUSE {
+            *tried_tls = Instant::now();
             *open = Box::pin(self.connect(Fallback::Never)).await?;
         }
         Ok(open.clone())
     }
 
-    /// Connects, and spawns the task that serves the connection.
-    async fn connect(&self, fallback: Fallback) -> Result<OpenLink, LinkError> {
-        let socket = self.dialer.connect(&self.address, fallback, CONNECT_TIMEOUT).await.map_err(|error| {
+    async fn connect(&self, fallback: Fallback) -> Result<Connection, LinkError> {
+        let limits = FrameLimits::for_answers();
+        Connection::open(&self.address, &self.dialer, fallback, CONNECT_TIMEOUT, limits).await.map_err(|error| {
             if error.kind() != io::ErrorKind::PermissionDenied {
                 return LinkError::NotSent;
             }
@@ -140,95 +114,19 @@ impl Link {
                 tracing::warn!(%error, held_back, "cannot pass requests to a node");
             }
             LinkError::NotNode
-        })?;
-        let connected = socket.peer_addr().map_err(|_| LinkError::NotSent)?.ip();
-        let plain_since = (!socket.origin().is_node()).then(Instant::now);
-        let (frames, to_write) = mpsc::channel(FRAMES_MAX);
-        let waiting = PendingAnswers::default();
-        let pumped = Arc::clone(&waiting);
-        let address = self.address.clone();
-        tokio::spawn(async move {
-            let ended = tokio::select! {
-                ended = pump(socket, to_write, &pumped) => ended,
-                () = host_moved(&address, connected) => Ok(()),
-            };
-            tracing::debug!(%address, ?ended, "the connection for forwarded requests ended");
-            // Dropping the senders reports `LinkError::Lost` to all waiting callers.
-            pumped.lock().clear();
-        });
-        Ok(OpenLink { frames, waiting, plain_since })
-    }
-}
-
-impl OpenLink {
-    /// Encodes a request for this connection.
-    fn encode(&self, request: &mut RemotingCommand) -> Result<Bytes, LinkError> {
-        if self.plain_since.is_some() {
-            request.ext.remove(field::FORWARDED_USER);
-        }
-        let mut bytes = BytesMut::new();
-        // A request can become too large for a frame once the forwarding field is added.
-        frame::encode(request, &mut bytes).map_err(|_| LinkError::NotSent)?;
-        Ok(bytes.freeze())
-    }
-}
-
-/// Guard that removes a request from the table of waiting callers when its caller stops waiting.
-struct PendingGuard<'a>(&'a PendingAnswers, i32);
-
-impl Drop for PendingGuard<'_> {
-    fn drop(&mut self) {
-        self.0.lock().remove(&self.1);
-    }
-}
-
-/// Writes request frames to the socket and passes responses to their waiting callers, until reading
-/// or writing ends. Returning drops `frames`, so later senders see a closed channel.
-async fn pump(socket: Stream, mut frames: mpsc::Receiver<Bytes>, waiting: &PendingAnswers) -> io::Result<()> {
-    let (mut reader, mut writer, _) = socket.into_parts();
-    let write = async {
-        let mut gathered = BytesMut::with_capacity(CHUNK);
-        while let Some(first) = frames.recv().await {
-            gathered.extend_from_slice(&first);
-            while gathered.len() < CHUNK
-                && let Ok(next) = frames.try_recv()
-            {
-                gathered.extend_from_slice(&next);
-            }
-            let stalled = |_| io::Error::from(io::ErrorKind::TimedOut);
-            timeout(WRITE_TIMEOUT, writer.write_all(&gathered)).await.map_err(stalled)??;
-            gathered.clear();
-        }
-        Ok::<(), io::Error>(())
-    };
-    let read = async {
-        let mut buffer = BytesMut::with_capacity(CHUNK);
-        loop {
-            let invalid = |error: frame::FrameError| io::Error::new(io::ErrorKind::InvalidData, error);
-            while let Some(answer) = frame::decode(&mut buffer, &FrameLimits::for_answers()).map_err(invalid)? {
-                let waits = waiting.lock().remove(&answer.opaque).filter(|_| answer.is_response());
-                if let Some(waits) = waits {
-                    // Ignore a send error: the caller may have just stopped waiting for this
-                    // response.
-                    let _ = waits.send(answer);
-                }
-            }
-            if reader.read_buf(&mut buffer).await? == 0 {
-                return Err::<(), io::Error>(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-    };
-    tokio::select! {
-        ended = write => ended,
-        ended = read => ended,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
-    use std::sync::atomic::AtomicBool;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
+    use bytes::BytesMut;
+    use ledgermq_protocol::extension::field;
+    use ledgermq_protocol::remoting::frame;
     use ledgermq_security::tls::{Acceptor, NodeKeys, TlsConfig};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpSocket};
@@ -326,7 +224,6 @@ mod tests {
         for (code, ask) in (0..).zip(asks) {
             assert_eq!(ask.await.unwrap().unwrap().code, code);
         }
-        assert!(link.open.lock().await.as_ref().unwrap().waiting.lock().is_empty());
     }
 
     /// A request that may have been executed must not count as unsent, or it would be sent twice. A

@@ -10,20 +10,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ledgermq_bootstrap::config::BrokerConfig;
 use ledgermq_client::{CallError, Cause, RequestError};
+use ledgermq_net::link::Connection;
 use ledgermq_protocol::acl::UserInfo;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::frame::{self, FrameLimits};
+use ledgermq_protocol::remoting::frame::FrameLimits;
 use ledgermq_protocol::remoting::headers::acl::UserName;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::ClusterInfo;
 use ledgermq_security::secret;
-use ledgermq_security::tls::{Dialer, Fallback, NodeKeys, Stream};
+use ledgermq_security::tls::{Dialer, Fallback, NodeKeys};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
@@ -42,7 +43,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection on which this program authenticates to a node as if it were another node.
 pub(super) struct AsNode {
     address: String,
-    stream: Stream,
+    connection: Connection,
 }
 
 impl AsNode {
@@ -52,23 +53,28 @@ impl AsNode {
         let config = crate::config::load(path, true)?;
         let group = config.groups.first().with_context(|| format!("{} has no group", path.display()))?;
         let address = reachable(group.listen).to_string();
-        let stream = dialer(&config)?.connect(&address, Fallback::Never, CONNECT_TIMEOUT).await;
-        let stream = stream.with_context(|| {
+        AsNode::open(&address, &dialer(&config)?, Fallback::Never).await.with_context(|| {
             format!("cannot connect to the node of {} at {address}: it must run on this machine", path.display())
-        })?;
-        Ok(AsNode { address, stream })
+        })
+    }
+
+    async fn open(address: &str, dialer: &Dialer, fallback: Fallback) -> io::Result<AsNode> {
+        let connection =
+            Connection::open(address, dialer, fallback, CONNECT_TIMEOUT, FrameLimits::for_answers()).await?;
+        Ok(AsNode { address: address.to_owned(), connection })
     }
 
     /// Sends AUTH_CREATE_USER or AUTH_UPDATE_USER once.
     pub(super) async fn save_user(self, code: i32, user: &UserInfo) -> Result<(), CallError> {
         let header = UserName { username: Some(user.username.clone()) };
         let request = RemotingCommand::request(code, 1).with_header(&header).with_body(user.to_json());
-        self.request(&request, RESPONSE_TIMEOUT).await.map(drop)
+        self.request(request, RESPONSE_TIMEOUT).await.map(drop)
     }
 
-    async fn request(mut self, request: &RemotingCommand, limit: Duration) -> Result<RemotingCommand, CallError> {
+    async fn request(self, request: RemotingCommand, limit: Duration) -> Result<RemotingCommand, CallError> {
         let started = Instant::now();
-        let asked = timeout(limit, self.ask(request)).await.unwrap_or_else(|late| Err(late.into()));
+        let ask = async { self.connection.ask(request).await.map_err(io::Error::other) };
+        let asked = timeout(limit, ask).await.unwrap_or_else(|late| Err(late.into()));
         let addr = self.address;
         match asked {
             Ok(response) if response.code == ResponseCode::SUCCESS => Ok(response),
@@ -79,20 +85,6 @@ impl AsNode {
                 Err(CallError::Refused { addr, code, remark: remark.unwrap_or_default(), outcome_unknown })
             }
             Err(error) => Err(lost(addr, &error, started, true)),
-        }
-    }
-
-    async fn ask(&mut self, request: &RemotingCommand) -> io::Result<RemotingCommand> {
-        let mut bytes = BytesMut::new();
-        frame::encode(request, &mut bytes).map_err(io::Error::other)?;
-        self.stream.write_all(&bytes.split()).await?;
-        loop {
-            if let Some(response) = frame::decode(&mut bytes, &FrameLimits::for_answers()).map_err(io::Error::other)? {
-                return Ok(response);
-            }
-            if self.stream.read_buf(&mut bytes).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
         }
     }
 }
@@ -148,10 +140,10 @@ impl NodeClient {
     }
 
     async fn body(&self, address: &str, request: RemotingCommand, limit: Duration) -> Result<Bytes, CallError> {
-        let (addr, started) = (address.to_owned(), Instant::now());
-        let stream = self.dialer.connect(address, Fallback::UnlessEnforced, CONNECT_TIMEOUT).await;
-        let stream = stream.map_err(|error| lost(addr.clone(), &error, started, false))?;
-        Ok(Box::pin(AsNode { address: addr, stream }.request(&request, limit)).await?.body)
+        let started = Instant::now();
+        let node = AsNode::open(address, &self.dialer, Fallback::UnlessEnforced).await;
+        let node = node.map_err(|error| lost(address.to_owned(), &error, started, false))?;
+        Ok(Box::pin(node.request(request, limit)).await?.body)
     }
 }
 
