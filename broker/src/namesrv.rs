@@ -1,7 +1,7 @@
 //! The broker as a client of the name servers: connections, routes, and the topics that they list.
 
-pub(crate) mod link;
 pub mod listings;
 pub(crate) mod rivals;
 pub mod routes;
+pub(crate) mod session;
 pub(crate) mod topics;

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use ledgermq_bootstrap::birth;
 use ledgermq_dledger::Role;
+use ledgermq_net::link::Cause;
 use ledgermq_protocol::extension::{SECOND_CLUSTER, field};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 use self::lineage::LedPeriod;
 use self::request::{LIFETIME_MS, Statement, changed, register_request};
 use crate::access::Exchange;
-use crate::namesrv::link::{Link, NameServerError, REQUEST_TIMEOUT};
+use crate::namesrv::session::{NameServerError, REQUEST_TIMEOUT, Session};
 use crate::namesrv::topics::{data_version, topic_table};
 use crate::replica::Replica;
 
@@ -69,7 +70,7 @@ pub async fn report(
         replica: Arc::clone(&replica),
         exchange,
         namesrv,
-        link: None,
+        session: None,
         told: None,
         groups: 0,
         claims_names: birth::is_founded_by_seeds(&replica.config().now().data_dir),
@@ -117,7 +118,7 @@ struct Reporter {
     /// Sends the access table to the name server if its responses show that it needs the table.
     exchange: Arc<Exchange>,
     namesrv: String,
-    link: Option<Link>,
+    session: Option<Session>,
     /// The state that the name server acknowledged on the current connection.
     told: Option<NameServerView>,
     /// Number of broker groups that the name server last reported. It is sent back on registration,
@@ -152,9 +153,9 @@ impl Reporter {
             }
             return Ok(());
         }
-        if self.link.is_none() {
+        if self.session.is_none() {
             self.told = None;
-            self.link = Some(Link::connect(&self.namesrv, &self.replica.dialer).await?);
+            self.session = Some(Session::connect(&self.namesrv, &self.replica.dialer).await?);
         }
         let statement = self.statement();
         if is_replaced {
@@ -261,18 +262,18 @@ impl Reporter {
     }
 
     async fn ask(&mut self, mut request: RemotingCommand) -> Result<RemotingCommand, NameServerError> {
-        let Some(link) = &mut self.link else {
+        let Some(session) = &mut self.session else {
             return Err(NameServerError::Connect(std::io::ErrorKind::NotConnected.into()));
         };
         lineage::describe(&self.replica, self.led_for, &mut request);
-        let answer = link.ask(request).await?;
-        lineage::heed(&self.replica, &self.namesrv, link.is_node(), &answer).await;
+        let answer = session.ask(request).await?;
+        lineage::heed(&self.replica, &self.namesrv, session.is_node(), &answer).await;
         if answer.code != ResponseCode::SUCCESS {
             return Err(NameServerError::Refused { code: answer.code, remark: answer.remark.unwrap_or_default() });
         }
         // Trust the name server's access table version only over mutual TLS, because anybody could
         // forge a plain-text response.
-        let version = answer.ext.get(field::ACL_VERSION).filter(|_| link.is_node());
+        let version = answer.ext.get(field::ACL_VERSION).filter(|_| session.is_node());
         self.exchange.note_namesrv(&self.namesrv, version.and_then(|version| version.parse().ok()));
         Ok(answer)
     }
@@ -283,7 +284,7 @@ impl Reporter {
     fn pause_after(&self, result: &Result<(), NameServerError>) -> Duration {
         let has_ended = match result {
             Err(NameServerError::Connect(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
-            Err(NameServerError::Io(_)) => self.well == Some(true),
+            Err(NameServerError::Ended(Cause::Io(_))) => self.well == Some(true),
             _ => false,
         };
         if has_ended { RECONNECT_INTERVAL } else { HEARTBEAT_INTERVAL }
@@ -307,8 +308,10 @@ impl Reporter {
         self.well = Some(result.is_ok());
         if let Err(error) = result {
             self.told = None;
-            if !matches!(error, NameServerError::Refused { .. }) || self.link.as_ref().is_some_and(Link::is_fallback) {
-                self.link = None;
+            if !matches!(error, NameServerError::Refused { .. })
+                || self.session.as_ref().is_some_and(Session::is_fallback)
+            {
+                self.session = None;
             }
         }
     }

@@ -18,7 +18,7 @@ use ledgermq_protocol::route::{ClusterInfo, TopicRouteData};
 use ledgermq_security::tls::Dialer;
 use tokio::sync::Mutex;
 
-use super::link::Link;
+use super::session::Session;
 
 /// Timeout for querying one name server, including the wait behind other queries. It is short
 /// because the client that waits for the route times out after 3 s.
@@ -36,7 +36,7 @@ pub struct NameServer {
     address: String,
     dialer: Dialer,
     /// The connection to the name server, if open. The lock allows one query at a time.
-    link: Mutex<Option<Link>>,
+    session: Mutex<Option<Session>>,
 }
 
 /// The result of a route query.
@@ -85,7 +85,7 @@ impl Routes {
 impl NameServer {
     /// Creates the client. It connects at its first query.
     pub fn new(address: String, dialer: Dialer) -> Self {
-        Self { address, dialer, link: Mutex::default() }
+        Self { address, dialer, session: Mutex::default() }
     }
 
     /// Returns the name server's `host:port`.
@@ -118,26 +118,26 @@ impl NameServer {
     }
 
     async fn ask(&self, request: RemotingCommand) -> Option<RemotingCommand> {
-        let mut kept = self.link.lock().await;
-        // Take the connection out, so that a cancelled query drops it instead of leaving its
-        // response for the next query.
-        if let Some(mut link) = kept.take()
-            && let Ok(answer) = link.ask(request.clone()).await
+        let mut kept = self.session.lock().await;
+        // Take the connection out, so that a cancelled query drops it. The next query then does
+        // not wait on a connection that may be dead.
+        if let Some(mut session) = kept.take()
+            && let Ok(answer) = session.ask(request.clone()).await
         {
-            *kept = reusable(link, &answer);
+            *kept = reusable(session, &answer);
             return Some(answer);
         }
         // Open a new connection, because there was none or the cached one has broken.
-        let mut link = Link::connect(&self.address, &self.dialer).await.ok()?;
-        let answer = link.ask(request).await.ok()?;
-        *kept = reusable(link, &answer);
+        let mut session = Session::connect(&self.address, &self.dialer).await.ok()?;
+        let answer = session.ask(request).await.ok()?;
+        *kept = reusable(session, &answer);
         Some(answer)
     }
 }
 
 /// Returns the name server connection for reuse. Returns `None` if the connection fell back to
 /// plain text and the query was refused, so that the next query tries mutual TLS again.
-fn reusable(link: Link, answer: &RemotingCommand) -> Option<Link> {
+fn reusable(session: Session, answer: &RemotingCommand) -> Option<Session> {
     let is_served = matches!(answer.code, ResponseCode::SUCCESS | ResponseCode::TOPIC_NOT_EXIST);
-    (is_served || !link.is_fallback()).then_some(link)
+    (is_served || !session.is_fallback()).then_some(session)
 }

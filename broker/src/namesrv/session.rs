@@ -1,16 +1,15 @@
-//! One connection to a name server, and the ways in which it fails.
+//! The rules for a connection to a name server: when plain text is allowed, and what a failure
+//! means.
 
 use std::time::Duration;
 
-use bytes::BytesMut;
-use ledgermq_dledger::host_moved;
+use ledgermq_net::link::{Cause, Connection};
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::frame::{self, FrameLimits};
+use ledgermq_protocol::remoting::frame::{EncodeError, FrameLimits};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_security::tls::{Dialer, Fallback, Stream};
+use ledgermq_security::tls::{Dialer, Fallback};
 use thiserror::Error;
-use tokio::task::JoinSet;
 
 /// Timeout for connecting and for one request. A slower name server is treated as unreachable.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,15 +23,11 @@ pub(crate) enum NameServerError {
     #[error("cannot connect: {0}")]
     Connect(std::io::Error),
     #[error("connection failed: {0}")]
-    Io(#[from] std::io::Error),
+    Ended(Cause),
     #[error("no response within {} ms", REQUEST_TIMEOUT.as_millis())]
     Timeout,
-    #[error("the host name has a new address")]
-    Moved,
-    #[error("the response is not a valid Remoting frame: {0}")]
-    Frame(#[from] frame::FrameError),
     #[error("the broker's registration is too large to send to the name server: {0}")]
-    Encode(#[from] frame::EncodeError),
+    Encode(EncodeError),
     #[error("refused with code {code}: {remark}")]
     Refused { code: i32, remark: String },
 }
@@ -45,39 +40,33 @@ impl NameServerError {
             Self::Refused { code, .. } => *code != ResponseCode::NO_PERMISSION,
             // Every leader would have the same registration, so a hand-over would not help.
             Self::Encode(_) => true,
-            Self::Connect(_) | Self::Io(_) | Self::Timeout | Self::Moved | Self::Frame(_) => false,
+            Self::Connect(_) | Self::Ended(_) | Self::Timeout => false,
         }
     }
 }
 
-/// A connection to a name server, one request at a time.
-pub(crate) struct Link {
-    socket: Stream,
+/// A connection to a name server.
+pub(crate) struct Session {
+    connection: Connection,
     is_fallback: bool,
     /// The dialer and the name server's address, kept to log one warning that this connection is
     /// plain text. `None` after that warning, or with TLS.
     unreported: Option<(Dialer, String)>,
-    /// The task that ends when the name server's host name leads to another address.
-    moved: JoinSet<()>,
-    buffer: BytesMut,
-    opaque: i32,
 }
 
-impl Link {
+impl Session {
     /// Connects with mutual TLS if both sides have keys, and otherwise in plain text.
     pub(crate) async fn connect(address: &str, dialer: &Dialer) -> Result<Self, NameServerError> {
-        let connected = dialer.connect(address, Fallback::Always, REQUEST_TIMEOUT).await;
-        let socket = connected.map_err(NameServerError::Connect)?;
-        let unreported = (!socket.origin().is_node()).then(|| (dialer.clone(), address.to_owned()));
-        let is_fallback = dialer.has_keys() && !socket.origin().is_node();
-        let (mut moved, address, connected) = (JoinSet::new(), address.to_owned(), socket.peer_addr()?.ip());
-        moved.spawn(async move { host_moved(&address, connected).await });
-        Ok(Self { socket, is_fallback, unreported, moved, buffer: BytesMut::new(), opaque: 0 })
+        let opened = Connection::open(address, dialer, Fallback::Always, REQUEST_TIMEOUT, FrameLimits::default()).await;
+        let connection = opened.map_err(NameServerError::Connect)?;
+        let unreported = (!connection.is_node()).then(|| (dialer.clone(), address.to_owned()));
+        let is_fallback = dialer.has_keys() && !connection.is_node();
+        Ok(Self { connection, is_fallback, unreported })
     }
 
     /// Whether the name server has proved that it belongs to the cluster.
     pub(crate) fn is_node(&self) -> bool {
-        self.socket.origin().is_node()
+        self.connection.is_node()
     }
 
     /// Whether this connection is plain text because the TLS handshake failed. If the name server
@@ -102,26 +91,11 @@ impl Link {
         }
     }
 
-    pub(crate) async fn ask(&mut self, mut request: RemotingCommand) -> Result<RemotingCommand, NameServerError> {
-        if self.moved.try_join_next().is_some() || self.moved.is_empty() {
-            return Err(NameServerError::Moved);
-        }
+    pub(crate) async fn ask(&mut self, request: RemotingCommand) -> Result<RemotingCommand, NameServerError> {
         self.report_plain_text();
-        self.opaque = self.opaque.wrapping_add(1);
-        request.opaque = self.opaque;
-        let mut out = BytesMut::new();
-        frame::encode(&request, &mut out)?;
-        self.socket.write_all(&out).await?;
-        loop {
-            while let Some(answer) = frame::decode(&mut self.buffer, &FrameLimits::default())? {
-                // Skip late responses to abandoned requests, and requests from the name server.
-                if answer.is_response() && answer.opaque == self.opaque {
-                    return Ok(answer);
-                }
-            }
-            if self.socket.read_buf(&mut self.buffer).await? == 0 {
-                return Err(NameServerError::Io(std::io::ErrorKind::UnexpectedEof.into()));
-            }
-        }
+        self.connection.ask(request).await.map_err(|unanswered| match unanswered.cause {
+            Cause::Encode(error) => NameServerError::Encode(error),
+            cause => NameServerError::Ended(cause),
+        })
     }
 }
