@@ -28,6 +28,7 @@ mod figures;
 mod groups;
 mod messages;
 mod namesrvs;
+mod nodes;
 mod offsets;
 mod replicas;
 mod topics;

@@ -6,8 +6,12 @@ pub use ledgermq_protocol::acl::{
     TestAnswer, TestRequest, UserInfo,
 };
 pub use ledgermq_protocol::consumer_list::{Connection, ConsumerConnection, ProducerInfo, ProducerTable};
+pub use ledgermq_protocol::fault::FaultRequest;
+pub use ledgermq_protocol::half_messages::{DecisionRequest, HalfList, HalfQuery, ListedHalf, OperatorDecision};
 pub use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 pub use ledgermq_protocol::json::object_map::QueueMap;
+pub use ledgermq_protocol::membership::{MembershipChange, NewMembership, Newcomer};
+pub use ledgermq_protocol::raft_status;
 pub use ledgermq_protocol::replicas::{Epoch, Epochs};
 pub use ledgermq_protocol::route::{
     BrokerData, ClusterInfo, LEADER_ID, PERM_READ, PERM_WRITE, QueueData, TopicRouteData,

@@ -12,6 +12,8 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
+//! raft_status, membership                the state and the members of a Raft group
+//! half_messages, fault                   undecided transactions; simulated faults
 //! stats, replicas, prune, kv_table       bodies for operators' tools
 //! register, pop, lock, consumer_list     bodies for name servers and consumers
 //! heartbeat                              a client's groups and subscriptions
@@ -31,14 +33,18 @@ pub mod base64;
 pub mod consumer_list;
 pub mod delay_levels;
 pub mod extension;
+pub mod fault;
+pub mod half_messages;
 pub mod heartbeat;
 pub mod json;
 pub mod kv_table;
 pub mod lock;
+pub mod membership;
 pub mod message;
 pub mod names;
 pub mod pop;
 pub mod prune;
+pub mod raft_status;
 pub mod register;
 pub mod remoting;
 pub mod replicas;

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod acl_bodies;
+mod admin_bodies;
 mod body_corpus;
 mod body_law;
 mod frame_corpus;

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use ledgermq_dledger::{FAULT_TIME_MAX, Fault};
+use ledgermq_protocol::fault::FaultRequest;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use serde::Deserialize;
 
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
@@ -16,35 +16,18 @@ use crate::replica::Replica;
 /// The names of the faults that can be injected, listed in the error for an unknown name.
 const NAMES: &str = "mute, deaf, slow-disk, bad-disk, full-disk, clock or none";
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct FaultRequest {
-    fault: String,
-    /// Duration of the fault in ms.
-    #[serde(default)]
-    for_ms: u64,
-    /// For `slow-disk`: the delay in ms added to each write to the log.
-    #[serde(default)]
-    delay_ms: u64,
-    /// For `clock`: how many ms the clock is set ahead.
-    #[serde(default)]
-    ahead_ms: i64,
-}
-
-impl FaultRequest {
-    /// Returns the requested fault, or `None` for a request to end all faults.
-    fn fault(&self) -> Result<Option<Fault>, String> {
-        Ok(Some(match self.fault.as_str() {
-            "none" => return Ok(None),
-            "mute" => Fault::Mute,
-            "deaf" => Fault::Deaf,
-            "slow-disk" => Fault::SlowDisk(Duration::from_millis(self.delay_ms)),
-            "bad-disk" => Fault::BadDisk,
-            "full-disk" => Fault::FullDisk,
-            "clock" => Fault::ClockOff(self.ahead_ms),
-            other => return Err(format!("unknown fault {other:?}: expected {NAMES}")),
-        }))
-    }
+/// Returns the requested fault, or `None` for a request to end all faults.
+fn fault_of(wanted: &FaultRequest) -> Result<Option<Fault>, String> {
+    Ok(Some(match wanted.fault.as_str() {
+        "none" => return Ok(None),
+        "mute" => Fault::Mute,
+        "deaf" => Fault::Deaf,
+        "slow-disk" => Fault::SlowDisk(Duration::from_millis(wanted.delay_ms)),
+        "bad-disk" => Fault::BadDisk,
+        "full-disk" => Fault::FullDisk,
+        "clock" => Fault::ClockOff(wanted.ahead_ms),
+        other => return Err(format!("unknown fault {other:?}: expected {NAMES}")),
+    }))
 }
 
 /// Injects a fault, or ends all injected faults.
@@ -54,7 +37,7 @@ pub fn play(replica: &Replica, request: &RemotingCommand, responder: Responder) 
         return responder.refuse(ResponseCode::NO_PERMISSION, remark);
     }
     let wanted = serde_json::from_slice::<FaultRequest>(&request.body).map_err(|error| format!("not a fault: {error}"));
-    let (wanted, fault) = match wanted.and_then(|wanted| wanted.fault().map(|fault| (wanted, fault))) {
+    let (wanted, fault) = match wanted.and_then(|wanted| fault_of(&wanted).map(|fault| (wanted, fault))) {
         Ok(understood) => understood,
         Err(remark) => return responder.refuse(ResponseCode::INVALID_PARAMETER, remark),
     };

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use ledgermq_dledger::group::{ChangeError, MemberChange};
 use ledgermq_dledger::{MemberInfo, Membership, RaftId};
+use ledgermq_protocol::membership::{MembershipChange, NewMembership, Newcomer, Transfer};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
+use serde::Deserialize;
 
 use crate::connection::responder::Responder;
 use crate::members::MemberLinks;
@@ -39,72 +39,42 @@ const PROPOSALS_MAX: u32 = 5;
 /// Polling interval while waiting for a membership change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A membership change that an operator requests. All its parts are applied together.
+/// A membership change in the terms of the Raft layer.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(try_from = "MembershipChange")]
 struct Change {
-    #[serde(default)]
-    learners: Vec<Newcomer>,
-    #[serde(default)]
-    promote: Vec<RaftId>,
-    #[serde(default)]
+    steps: Vec<MemberChange>,
     remove: Vec<RaftId>,
-    /// New addresses for existing members.
-    #[serde(default)]
-    moves: Vec<Newcomer>,
-    /// Whether the operator accepts a resulting group of exactly two voters.
-    #[serde(default)]
     two_voters: bool,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Newcomer {
-    raft_id: RaftId,
-    replica: Uuid,
-    peer: String,
-    client: String,
-}
+impl TryFrom<MembershipChange> for Change {
+    type Error = uuid::Error;
 
-impl Newcomer {
-    fn info(&self) -> (RaftId, MemberInfo) {
-        (self.raft_id, MemberInfo { replica: self.replica, peer: self.peer.clone(), client: self.client.clone() })
+    fn try_from(asked: MembershipChange) -> Result<Change, uuid::Error> {
+        let with_info = |step: fn(RaftId, MemberInfo) -> MemberChange| {
+            move |Newcomer { raft_id, replica, peer, client }| {
+                replica.parse().map(|replica| step(raft_id, MemberInfo { replica, peer, client }))
+            }
+        };
+        let learners = asked.learners.into_iter().map(with_info(MemberChange::AddLearner));
+        let moves = asked.moves.into_iter().map(with_info(MemberChange::Move));
+        let mut steps: Vec<MemberChange> = learners.chain(moves).collect::<Result<_, _>>()?;
+        steps.extend(asked.promote.into_iter().map(MemberChange::Promote));
+        steps.extend(asked.remove.iter().copied().map(MemberChange::Remove));
+        Ok(Change { steps, remove: asked.remove, two_voters: asked.two_voters })
     }
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Transfer {
-    /// The member that should become leader. If absent, the most suitable voter is chosen.
-    #[serde(default)]
-    to: Option<RaftId>,
-}
-
-/// The Raft group's membership after a membership change, as sent in the response.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct NewMembership {
-    voters: Vec<RaftId>,
-    learners: Vec<RaftId>,
 }
 
 impl Change {
-    fn steps(&self) -> Vec<MemberChange> {
-        let learners = self.learners.iter().map(Newcomer::info).map(|(id, info)| MemberChange::AddLearner(id, info));
-        let moves = self.moves.iter().map(Newcomer::info).map(|(id, info)| MemberChange::Move(id, info));
-        let promote = self.promote.iter().map(|id| MemberChange::Promote(*id));
-        let remove = self.remove.iter().map(|id| MemberChange::Remove(*id));
-        learners.chain(moves).chain(promote).chain(remove).collect()
-    }
-
     /// Whether the membership `now` already reflects the whole change.
     fn is_done(&self, now: &Membership) -> bool {
-        let known = |it: &Newcomer| now.members.get(&it.raft_id) == Some(&it.info().1);
-        !now.is_joint()
-            && self.learners.iter().all(known)
-            && self.moves.iter().all(known)
-            && self.promote.iter().all(|id| now.voters.contains(id))
-            && self.remove.iter().all(|id| !now.contains(*id))
+        let is_taken = |step: &MemberChange| match step {
+            MemberChange::AddLearner(id, info) | MemberChange::Move(id, info) => now.members.get(id) == Some(info),
+            MemberChange::Promote(id) => now.voters.contains(id),
+            MemberChange::Remove(id) => !now.contains(*id),
+        };
+        !now.is_joint() && self.steps.iter().all(is_taken)
     }
 }
 
@@ -119,7 +89,7 @@ pub async fn change(replica: Arc<Replica>, links: Arc<MemberLinks>, request: Rem
             );
         }
     };
-    let steps = change.steps();
+    let steps = change.steps.clone();
     let own = replica.identity().raft_id;
     if change.remove.contains(&own) && replica.serves() && !change.is_done(&replica.log.handle.membership()) {
         // Validate the membership change first, so that the leadership is not transferred for a

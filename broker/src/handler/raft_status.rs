@@ -4,11 +4,14 @@
 //! Both requests expose internal state, so they are served only on a loopback address or on a node
 //! that runs with `insecure`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledgermq_dledger::group::ElectionReason;
 use ledgermq_dledger::{Distribution, FramePos, GroupStatus, Program, Role, Standing};
+use ledgermq_protocol::raft_status::{
+    Birth, DedupStatus, Measurements, Member, NodeStatus, Peer, Position, RaftStatus, Snapshot, Spread, WonElection,
+    role, standing,
+};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::DEDUP_ID_BYTES;
@@ -16,214 +19,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use crate::connection::responder::Responder;
-use crate::namesrv::rivals::Rival;
 use crate::replica::Replica;
-
-/// JSON status of all broker groups on a node.
-#[derive(Debug, Serialize)]
-struct NodeStatus {
-    groups: Vec<RaftStatus>,
-}
-
-/// JSON status of one replica and its Raft group.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct RaftStatus {
-    group: String,
-    broker_name: String,
-    raft_id: u64,
-    /// UUID of this replica.
-    replica: String,
-    /// This replica's membership status in its Raft group: "voter", "learner", "joining",
-    /// "removed" or "replaced".
-    standing: &'static str,
-    /// `host:port` at which this node accepts Raft connections.
-    peer_address: String,
-    /// `host:port` that is advertised to clients.
-    client_address: String,
-    /// "leader", "leader_not_ready", "follower", "candidate" or "abstaining". An abstaining
-    /// follower does not vote, because it may have lost acknowledged entries.
-    role: &'static str,
-    term: u64,
-    leader: Option<u64>,
-    leader_address: Option<String>,
-    last: Position,
-    durable: Position,
-    commit: u64,
-    applied: u64,
-    voters: Vec<u64>,
-    learners: Vec<u64>,
-    /// Whether a membership change is in its joint-consensus phase.
-    joint: bool,
-    /// Highest Raft id ever assigned in this group.
-    highest_raft_id: u64,
-    members: Vec<Member>,
-    /// The Raft address of the preferred leader in this node's config. A joining node copies it.
-    preferred_peer: Option<String>,
-    /// The group's data format level, as far as this replica has applied the log.
-    level: u32,
-    #[serde(flatten)]
-    program: InstalledProgram,
-    /// On a leader: the reasons why the group cannot be raised to the highest data format level
-    /// that this executable supports.
-    step_holds: Vec<String>,
-    /// The data needed to create a new replica of the group. Absent until the group's first command
-    /// is applied here.
-    birth: Option<Birth>,
-    /// Human-readable reason why this replica should not be the leader.
-    unfit: Option<String>,
-    /// A human-readable description of the free and the reserved disk space. Set only if the disk
-    /// is nearly full.
-    low_disk: Option<String>,
-    /// Whether the free disk space is below the reserve. The replica then does not count for sends.
-    below_reserve: bool,
-    /// What this replica has deleted early as leader, if it did so within the last day.
-    deleted_early: Option<String>,
-    /// On a leader: why it refuses sends for lack of disk space.
-    sends_refused: Option<String>,
-    /// Why this replica does not vote in elections: the reasons why it may have lost acknowledged
-    /// entries.
-    doubts: Option<String>,
-    /// Difference between this node's wall clock and the median clock of the group, in ms.
-    clock_off_ms: Option<u64>,
-    peers: Vec<Peer>,
-    /// The brokers that run under this broker name in another Raft group.
-    rivals: BTreeSet<Rival>,
-    /// The snapshot that this replica is downloading, if any.
-    snapshot: Option<Snapshot>,
-    /// Number of snapshots received from other replicas since startup.
-    snapshots_taken: u64,
-    measures: Measurements,
-    topics: usize,
-    live_consumer_groups: usize,
-    parked_pulls: usize,
-    buffered_offsets: usize,
-    /// The deduplication state of each topic that has deduplication enabled.
-    dedup: Vec<DedupStatus>,
-}
-
-/// The highest supported data format level and the release of a node's executable, where known.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct InstalledProgram {
-    program_level: Option<u32>,
-    release: Option<String>,
-}
-
-impl From<Program> for InstalledProgram {
-    fn from(program: Program) -> Self {
-        InstalledProgram { program_level: program.level, release: program.release }
-    }
-}
-
-/// The state of a topic's deduplication window.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct DedupStatus {
-    topic: String,
-    messages: usize,
-    bytes: u64,
-    window_bytes: u64,
-    window_ms: u64,
-    /// Time span in ms that the deduplication window currently covers, up to the last stored
-    /// message.
-    reach_ms: u64,
-    /// Number of message ids evicted early since the process started, because the deduplication
-    /// window reached its size limit.
-    forgotten_early: u64,
-}
-
-/// Progress of a snapshot download.
-#[derive(Debug, Serialize)]
-struct Snapshot {
-    /// Total size of the snapshot in bytes.
-    bytes: u64,
-    /// Bytes still to download.
-    missing: u64,
-}
-
-/// Latencies, batch sizes and election counts that the replica has measured since startup. See
-/// docs/metrics.md.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Measurements {
-    append_us: Spread,
-    replicate_us: Spread,
-    fdatasync_us: Spread,
-    batch_records: Spread,
-    batch_bytes: Spread,
-    elections_stood: BTreeMap<&'static str, u64>,
-    elections_won: BTreeMap<&'static str, u64>,
-    /// The latest election that this replica won, if any.
-    last_won: Option<WonElection>,
-}
-
-/// Summary of a histogram.
-#[derive(Debug, Serialize)]
-struct Spread {
-    count: u64,
-    mean: u64,
-    p50: u64,
-    p90: u64,
-    p99: u64,
-    p999: u64,
-    max: u64,
-}
-
-/// An election that the replica won.
-#[derive(Debug, Serialize)]
-struct WonElection {
-    term: u64,
-    reason: &'static str,
-}
-
-/// A member of the group, as recorded in the log or, before the first membership change, in the
-/// config.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Member {
-    raft_id: u64,
-    replica: String,
-    peer: String,
-    client: String,
-}
-
-/// The group parameters from which a new replica is created.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Birth {
-    cluster: String,
-    cluster_id: String,
-    segment_size: u64,
-    /// The group's current data format level. An executable that does not support this level
-    /// refuses to start a new replica of the group.
-    log_format: u32,
-    members: Vec<Member>,
-}
-
-#[derive(Debug, Serialize)]
-struct Position {
-    index: u64,
-    term: u64,
-    pos: u64,
-    end: u64,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Peer {
-    raft_id: u64,
-    matched: u64,
-    committed: u64,
-    lag_bytes: u64,
-    active: bool,
-    /// Whether a snapshot is being sent to this peer.
-    in_snapshot: bool,
-    /// Whether this peer's clock differs too much from the group's. A follower cannot know that.
-    clock_wrong: bool,
-    #[serde(flatten)]
-    program: InstalledProgram,
-}
 
 /// The response to LEDGER_STATE_DIGEST: a hash of a replica's applied state, for comparing
 /// replicas.
@@ -286,7 +82,7 @@ fn spread(of: &Distribution) -> Spread {
 fn measured(replica: &Replica) -> Measurements {
     let measures = replica.log.handle.measures();
     let by_reason = |count: &dyn Fn(ElectionReason) -> u64| {
-        ElectionReason::ALL.iter().map(|reason| (reason.name(), count(*reason))).collect()
+        ElectionReason::ALL.iter().map(|reason| (reason.name().to_owned(), count(*reason))).collect()
     };
     Measurements {
         append_us: spread(&measures.append_us.read()),
@@ -296,7 +92,7 @@ fn measured(replica: &Replica) -> Measurements {
         batch_bytes: spread(&measures.batch_bytes.read()),
         elections_stood: by_reason(&|reason| measures.stood(reason)),
         elections_won: by_reason(&|reason| measures.won(reason)),
-        last_won: measures.last_won().map(|(term, reason)| WonElection { term, reason: reason.name() }),
+        last_won: measures.last_won().map(|(term, reason)| WonElection { term, reason: reason.name().to_owned() }),
     }
 }
 
@@ -313,6 +109,7 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
     let identity = replica.identity();
     let snapshots = replica.log.handle.snapshots();
     let genesis = replica.tables().genesis();
+    let program = Program::own();
     let born = genesis.iter().flat_map(|genesis| &genesis.members).map(|member| Member {
         raft_id: member.raft_id,
         replica: Uuid::from_slice(&member.replica_id).unwrap_or_default().to_string(),
@@ -343,10 +140,10 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
         broker_name: identity.broker_name.clone(),
         raft_id: status.raft_id,
         replica: status.replica.to_string(),
-        standing: standing_name(status.standing),
+        standing: standing_name(status.standing).to_owned(),
         peer_address: identity.peer.clone(),
         client_address: identity.advertised.clone(),
-        role: if status.doubts.is_none() { role_name(status.role.role) } else { "abstaining" },
+        role: if status.doubts.is_none() { role_name(status.role.role) } else { role::ABSTAINING }.to_owned(),
         term: status.role.term,
         leader: status.role.leader,
         leader_address: status.role.leader.and_then(|id| identity.address_of(id)),
@@ -359,7 +156,8 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
         members,
         preferred_peer: preferred_peer(replica),
         level: replica.tables().level(),
-        program: Program::own().into(),
+        program_level: program.level,
+        release: program.release,
         step_holds: status.step_holds.iter().map(ToString::to_string).collect(),
         birth,
         voters: status.membership.voters,
@@ -382,7 +180,8 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
                 active: peer.active,
                 in_snapshot: peer.in_snapshot,
                 clock_wrong: peer.clock_off,
-                program: peer.program.map(InstalledProgram::from).unwrap_or_default(),
+                program_level: peer.program.as_ref().and_then(|program| program.level),
+                release: peer.program.and_then(|program| program.release),
             })
             .collect(),
         snapshot: (snapshots.total > 0).then_some(Snapshot { bytes: snapshots.total, missing: snapshots.missing }),
@@ -416,21 +215,21 @@ fn remembered(replica: &Replica) -> Vec<DedupStatus> {
 /// Returns the name of a role, as shown in status output.
 pub fn role_name(role: Role) -> &'static str {
     match role {
-        Role::Leader { ready: true } => "leader",
-        Role::Leader { ready: false } => "leader_not_ready",
-        Role::Follower => "follower",
-        Role::Candidate => "candidate",
+        Role::Leader { ready: true } => role::LEADER,
+        Role::Leader { ready: false } => role::LEADER_NOT_READY,
+        Role::Follower => role::FOLLOWER,
+        Role::Candidate => role::CANDIDATE,
     }
 }
 
 /// Returns the name of a standing, as shown in status output and metrics.
 pub fn standing_name(standing: Standing) -> &'static str {
     match standing {
-        Standing::Voter => "voter",
-        Standing::Learner => "learner",
-        Standing::Joining => "joining",
-        Standing::Removed => "removed",
-        Standing::Replaced => "replaced",
+        Standing::Voter => standing::VOTER,
+        Standing::Learner => standing::LEARNER,
+        Standing::Joining => standing::JOINING,
+        Standing::Removed => standing::REMOVED,
+        Standing::Replaced => standing::REPLACED,
     }
 }
 

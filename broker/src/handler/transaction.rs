@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::extension::{code, field};
+use ledgermq_protocol::half_messages::{DecisionRequest, HalfList, HalfQuery, ListedHalf, OperatorDecision};
 use ledgermq_protocol::message::id::parse_offset_id;
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
@@ -23,7 +24,7 @@ use ledgermq_state::command::{CheckHalves, Command, HalfCheck};
 use ledgermq_state::stamp::{Answer, Item, Refusal, already_ended};
 use ledgermq_state::store::KvError;
 use ledgermq_state::transaction::{Decision, FoundHalf};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::answer::{carried_out, refused};
 use super::earlier_decision;
@@ -196,61 +197,6 @@ async fn resume(replica: &Arc<Replica>, found: &FoundHalf, answer: RemotingComma
     }
 }
 
-/// The parameters of a request to list half messages.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct HalfQuery {
-    /// Log position at which the listing of half messages starts.
-    #[serde(default)]
-    from: u64,
-    max: usize,
-    #[serde(default)]
-    producer_group: Option<String>,
-    /// Whether to list only parked half messages, which are no longer checked because they reached
-    /// the maximum number of transaction checks.
-    #[serde(default)]
-    parked: bool,
-}
-
-/// One page of half messages, as JSON.
-#[derive(Debug, Default, Serialize)]
-struct HalfList {
-    messages: Vec<ListedHalf>,
-    /// Log position at which the next page starts. Absent on the last page.
-    next: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ListedHalf {
-    /// The message id from the send's response. It identifies the half message in all requests.
-    id: String,
-    producer_group: String,
-    topic: Option<String>,
-    unique_key: Option<String>,
-    checks: u32,
-    /// Time of the next transaction check, in ms since 1970. Absent if the half message has reached
-    /// the maximum number of checks.
-    next_check_ms: Option<u64>,
-    born_ms: i64,
-}
-
-/// An operator's decision on a half message.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct DecisionRequest {
-    id: String,
-    decision: OperatorDecision,
-}
-
-#[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum OperatorDecision {
-    Commit,
-    Rollback,
-    Resume,
-}
-
 /// Handles an operator's request to list half messages, or to commit, roll back or resume one. Only
 /// the leader serves it.
 pub async fn of_operator(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
@@ -309,7 +255,7 @@ async fn list(replica: &Arc<Replica>, body: &[u8]) -> Result<HalfList, Refusal> 
     barrier.map_err(|error| Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, format!("{error}: try again")))?;
     let waiting = replica.applied.waiting.clone();
     let listing = Lane::LookUp.read("a list of half messages", move || {
-        let (mut listed, mut looked_at) = (HalfList::default(), 0);
+        let (mut listed, mut looked_at) = (<HalfList>::default(), 0);
         let is_wanted = |found: &FoundHalf| {
             let of_group = wanted.producer_group.as_deref().is_none_or(|group| *group == *found.half.group);
             of_group && (!wanted.parked || found.half.is_parked())

@@ -5,22 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ledgermq_protocol::raft_status::Rival;
 use parking_lot::Mutex;
-use serde::Serialize;
 
 /// Time after which the last report of a silent name server no longer counts.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Maximum length of one name server's report.
 const REPORT_LEN_MAX: usize = 16 << 10;
-
-/// A broker of another Raft group.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) struct Rival {
-    address: String,
-    /// One of the words in [`ledgermq_protocol::extension::rival`].
-    kind: String,
-}
 
 /// The latest report of each name server that knows a rival.
 #[derive(Default)]

@@ -1,9 +1,11 @@
-//! Typed access to the main fields of a node's Raft status. [`Admin::raft_status`] returns the full
-//! status as JSON.
+//! Typed access to the main fields of a node's Raft status. [`Admin::node_status`] returns the full
+//! status.
 
+use ledgermq_protocol::raft_status::NodeStatus;
 use serde::Deserialize;
 
 use super::Admin;
+use super::nodes::typed;
 use crate::error::CallError;
 
 /// The role of a replica in its Raft group.
@@ -58,11 +60,6 @@ pub struct ReplicaStatus {
     pub unfit: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct NodeStatus {
-    groups: Vec<ReplicaStatus>,
-}
-
 impl Admin {
     /// Returns the status of each replica on the node at `addr` (a Remoting address), one per Raft
     /// group. LedgerMQ only.
@@ -70,9 +67,6 @@ impl Admin {
     /// # Errors
     /// As [`Self::raft_status`].
     pub async fn replicas(&self, addr: &str) -> Result<Vec<ReplicaStatus>, CallError> {
-        match serde_json::from_value::<NodeStatus>(self.raft_status(addr).await?) {
-            Ok(node) => Ok(node.groups),
-            Err(error) => Err(CallError::Malformed { addr: addr.to_owned(), why: error.to_string() }),
-        }
+        Ok(typed::<NodeStatus<ReplicaStatus>>(addr, self.raft_status(addr).await?)?.groups)
     }
 }

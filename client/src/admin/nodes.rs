@@ -1,0 +1,70 @@
+//! LedgerMQ's own requests to one node, with the types that the node uses too.
+
+use ledgermq_protocol::fault::FaultRequest;
+use ledgermq_protocol::half_messages::{DecisionRequest, HalfList, HalfQuery};
+use ledgermq_protocol::membership::{MembershipChange, NewMembership, Transfer};
+use ledgermq_protocol::raft_status::NodeStatus;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::Admin;
+use crate::error::CallError;
+
+impl Admin {
+    /// Like [`Self::raft_status`], but typed. Fields that the node's release lacks have defaults.
+    ///
+    /// # Errors
+    /// As [`Self::raft_status`].
+    pub async fn node_status(&self, addr: &str) -> Result<NodeStatus, CallError> {
+        typed(addr, self.raft_status(addr).await?)
+    }
+
+    /// Like [`Self::change_members`], but typed.
+    ///
+    /// # Errors
+    /// As [`Self::change_members`].
+    pub async fn change_membership(&self, addr: &str, change: &MembershipChange) -> Result<NewMembership, CallError> {
+        typed(addr, self.change_members(addr, &json(change)).await?)
+    }
+
+    /// Like [`Self::transfer`], but typed. `to` is the Raft id of the new leader.
+    ///
+    /// # Errors
+    /// As [`Self::change_members`].
+    pub async fn transfer_leadership(&self, addr: &str, to: Option<u64>) -> Result<NewMembership, CallError> {
+        typed(addr, self.transfer(addr, &json(&Transfer { to })).await?)
+    }
+
+    /// Like [`Self::half_messages`], but typed.
+    ///
+    /// # Errors
+    /// As [`Self::raft_status`].
+    pub async fn half_message_page(&self, addr: &str, wanted: &HalfQuery) -> Result<HalfList, CallError> {
+        typed(addr, self.half_messages(addr, &json(wanted)).await?)
+    }
+
+    /// Like [`Self::decide_half_message`], but typed.
+    ///
+    /// # Errors
+    /// As [`Self::decide_half_message`].
+    pub async fn decide_transaction(&self, addr: &str, decision: &DecisionRequest) -> Result<(), CallError> {
+        self.decide_half_message(addr, &json(decision)).await
+    }
+
+    /// Like [`Self::play_fault`], but typed.
+    ///
+    /// # Errors
+    /// As [`Self::play_fault`].
+    pub async fn simulate_fault(&self, addr: &str, fault: &FaultRequest) -> Result<(), CallError> {
+        self.play_fault(addr, &json(fault)).await
+    }
+}
+
+fn json(body: &impl Serialize) -> Value {
+    serde_json::to_value(body).expect("the bodies hold only text, numbers and lists")
+}
+
+pub(super) fn typed<T: DeserializeOwned>(addr: &str, body: Value) -> Result<T, CallError> {
+    serde_json::from_value(body).map_err(|error| CallError::Malformed { addr: addr.to_owned(), why: error.to_string() })
+}
