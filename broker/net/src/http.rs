@@ -1,5 +1,4 @@
-//! A minimal HTTP/1.1 server for monitoring, with the endpoints `/healthz`, `/readyz` and
-//! `/metrics`.
+//! The HTTP/1.1 server for monitoring, with the endpoints `/healthz`, `/readyz` and `/metrics`.
 //!
 //! It runs beside the Remoting servers, and queries a node or name server through [`Readiness`]. It
 //! reads one size-limited request per connection, responds, and closes. It never reads a request
@@ -8,22 +7,30 @@
 //! The HTTP port uses the TLS settings in the config's `[tls]` section. But only `/metrics` can
 //! require a client certificate, because Kubernetes health probes cannot present one.
 
+pub mod client;
+mod head;
+
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::future::Future;
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use ledgermq_security::tls::{Acceptor, Origin, Stream};
+use hyper::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use ledgermq_security::tls::{Acceptor, Origin};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use self::head::{Flaw, HEAD_BYTES_MAX};
 use crate::metrics::{Metrics, process};
-
-/// Maximum size of a request line and headers. Probes send a few hundred bytes.
-const REQUEST_MAX: usize = 4096;
 
 /// Maximum number of open HTTP connections. A further one closes the oldest.
 const CONNECTIONS_MAX: usize = 64;
@@ -131,83 +138,103 @@ async fn serve_with_timeout<R: Readiness>(
     }
 }
 
-async fn exchange<R: Readiness>(socket: TcpStream, tls: &Acceptor, node: &OnceLock<R>) -> std::io::Result<()> {
+/// Answers one request, and closes the connection.
+async fn exchange<R: Readiness>(socket: TcpStream, tls: &Acceptor, node: &OnceLock<R>) -> io::Result<()> {
     let mut socket = tls.accept_leniently(socket).await?;
-    let mut head = BytesMut::with_capacity(REQUEST_MAX);
-    while !head[..head.len().min(REQUEST_MAX)].windows(4).any(|end| end == b"\r\n\r\n") {
-        if head.len() >= REQUEST_MAX {
-            let text = "the request head is over 4096 bytes\n";
-            return respond(&mut socket, &head, "431 Request Header Fields Too Large", text).await;
+    let (request, flaw) = head::read(&mut socket).await?;
+    let origin = &socket.origin().clone();
+    let service = service_fn(move |request| async move {
+        let (status, text) = route(&request.into_parts().0, flaw, origin, tls, node.get()).await;
+        Ok::<_, Infallible>(response(status, text))
+    });
+    // hyper reads the repaired request and writes to the socket. The input therefore ends before
+    // the response begins, which needs `half_close`.
+    let io = tokio::io::join(io::Cursor::new(request), socket.into_io());
+    let connection = http1::Builder::new()
+        .half_close(true)
+        .keep_alive(false)
+        // The exchange as a whole has a timeout, and only the size of the head limits its headers.
+        .header_read_timeout(None)
+        .max_headers(HEAD_BYTES_MAX / 2)
+        .ignore_invalid_headers(true)
+        .title_case_headers(true)
+        .auto_date_header(false)
+        .serve_connection(TokioIo::new(io), service);
+    connection.await.map_err(io::Error::other)
+}
+
+/// Returns the HTTP status and body for a request.
+async fn route<R: Readiness>(
+    request: &Parts,
+    flaw: Option<Flaw>,
+    origin: &Origin,
+    tls: &Acceptor,
+    node: Option<&R>,
+) -> (StatusCode, String) {
+    let path = request.uri.path();
+    let (status, text) = match (flaw, &request.method) {
+        (Some(Flaw::TooLarge), _) => {
+            (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the request head is over 4096 bytes\n")
         }
-        if socket.read_buf(&mut head).await? == 0 {
-            return Ok(());
-        }
-    }
-    let line = head[..].split(|byte| *byte == b'\r').next().unwrap_or_default();
-    let mut words = line.split(|byte| *byte == b' ');
-    match (words.next(), words.next()) {
-        (Some(b"GET" | b"HEAD"), Some(target)) => {
-            // Scrapers and load balancers may add a query, which means nothing here.
-            let path = target.split(|byte| *byte == b'?').next().unwrap_or_default();
-            let (status, text) = match refusal(path, socket.origin(), tls) {
-                Some((status, text)) => (status, text.to_owned()),
-                None => page(path, node.get()).await,
-            };
-            respond(&mut socket, &head, status, &text).await
-        }
-        (Some(_), Some(_)) => respond(&mut socket, &head, "405 Method Not Allowed", "only GET and HEAD\n").await,
-        _ => respond(&mut socket, &head, "400 Bad Request", "not an HTTP request\n").await,
-    }
+        (Some(Flaw::NotHttp), _) => (StatusCode::BAD_REQUEST, "not an HTTP request\n"),
+        (None, &Method::GET | &Method::HEAD) => match refusal(path, origin, tls) {
+            Some(refusal) => refusal,
+            None => return page(path, node).await,
+        },
+        (None, _) => (StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n"),
+    };
+    (status, text.to_owned())
 }
 
 /// Returns the HTTP status and body that refuse a request for lacking required TLS or a required
 /// client certificate. Returns `None` if the request is allowed.
-fn refusal(path: &[u8], origin: &Origin, tls: &Acceptor) -> Option<(&'static str, &'static str)> {
-    let needs_certificate = path == b"/metrics" && tls.requires_certificate();
+fn refusal(path: &str, origin: &Origin, tls: &Acceptor) -> Option<(StatusCode, &'static str)> {
+    let needs_certificate = path == "/metrics" && tls.requires_certificate();
     match origin {
-        Origin::Plain if tls.requires_tls() => Some(("426 Upgrade Required", "this port requires TLS: use https\n")),
+        Origin::Plain if tls.requires_tls() => {
+            Some((StatusCode::UPGRADE_REQUIRED, "this port requires TLS: use https\n"))
+        }
         Origin::Tls { certificate_names } if needs_certificate && certificate_names.is_empty() => {
-            Some(("403 Forbidden", "/metrics requires a client certificate that tls.client_ca has signed\n"))
+            Some((StatusCode::FORBIDDEN, "/metrics requires a client certificate that tls.client_ca has signed\n"))
         }
         _ => None,
     }
 }
 
 /// Returns the HTTP status and body for a path.
-async fn page<R: Readiness>(path: &[u8], node: Option<&R>) -> (&'static str, String) {
-    const OK: &str = "200 OK";
-    const UNAVAILABLE: &str = "503 Service Unavailable";
+async fn page<R: Readiness>(path: &str, node: Option<&R>) -> (StatusCode, String) {
+    const OK: StatusCode = StatusCode::OK;
+    const UNAVAILABLE: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
     match (path, node) {
-        (b"/healthz", None) => (OK, STARTING.to_owned()),
-        (b"/healthz", Some(node)) => (OK, node.liveness()),
-        (b"/readyz" | b"/metrics", None) => (UNAVAILABLE, STARTING.to_owned()),
-        (b"/readyz", Some(node)) => {
+        ("/healthz", None) => (OK, STARTING.to_owned()),
+        ("/healthz", Some(node)) => (OK, node.liveness()),
+        ("/readyz" | "/metrics", None) => (UNAVAILABLE, STARTING.to_owned()),
+        ("/readyz", Some(node)) => {
             let report = node.report().await;
             (if report.ready { OK } else { UNAVAILABLE }, report.text)
         }
-        (b"/metrics", Some(node)) => {
+        ("/metrics", Some(node)) => {
             let Some(metrics) = node.metrics().await else { return (UNAVAILABLE, NO_METRICS.to_owned()) };
             // A page with many topics takes milliseconds to format: clients must not wait for that.
             let text = tokio::task::spawn_blocking(move || metrics.to_string()).await;
             text.map_or_else(|_| (UNAVAILABLE, NO_METRICS.to_owned()), |text| (OK, text))
         }
-        _ => ("404 Not Found", "unknown path: use /healthz, /readyz or /metrics\n".to_owned()),
+        _ => (StatusCode::NOT_FOUND, "unknown path: use /healthz, /readyz or /metrics\n".to_owned()),
     }
 }
 
-/// Responds to `request`, and closes the connection. The response to HEAD has the headers of a GET
-/// and no body.
-async fn respond(socket: &mut Stream, request: &[u8], status: &str, text: &str) -> std::io::Result<()> {
-    let allow = if status.starts_with("405") { "Allow: GET, HEAD\r\n" } else { "" };
-    let body = if request.starts_with(b"HEAD ") { "" } else { text };
-    let answer = format!(
-        "HTTP/1.1 {status}\r\n{allow}Content-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\nConnection: \
-         close\r\n\r\n{body}",
-        text.len()
-    );
-    socket.write_all(answer.as_bytes()).await?;
-    socket.shutdown().await;
-    Ok(())
+/// Returns a response in plain text. For HEAD, hyper sends its headers and omits its body.
+fn response(status: StatusCode, text: String) -> Response<String> {
+    let mut response = Response::new(String::new());
+    let headers = response.headers_mut();
+    if status == StatusCode::METHOD_NOT_ALLOWED {
+        headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+    }
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(CONTENT_LENGTH, text.len().into());
+    *response.status_mut() = status;
+    *response.body_mut() = text;
+    response
 }
 
 #[cfg(test)]
@@ -229,6 +256,23 @@ mod tests {
             metrics.add_single("ledgermq_leads", "Leads.", true);
             Some(metrics)
         }
+    }
+
+    /// Returns a whole response, byte for byte as the releases send it.
+    fn released(status: &str, text: &str) -> String {
+        let allow = if status.starts_with("405") { "Allow: GET, HEAD\r\n" } else { "" };
+        let kind = "Content-Type: text/plain; charset=utf-8";
+        format!(
+            "HTTP/1.1 {status}\r\n{allow}{kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
+            text.len()
+        )
+    }
+
+    /// Returns a request for `/healthz` whose head has `len` bytes.
+    fn head_of(len: usize) -> Vec<u8> {
+        let mut head = b"GET /healthz HTTP/1.1\r\nCookie: ".to_vec();
+        head.resize(len - 4, b'x');
+        [&head[..], b"\r\n\r\n"].concat()
     }
 
     async fn ask(ready: bool, request: &[u8]) -> String {
@@ -277,8 +321,14 @@ mod tests {
             let secured = ask_on(secured, request.as_bytes()).await;
             assert!(secured.starts_with(&format!("HTTP/1.1 {status_over_tls}")), "{secured}");
         }
+        // hyper reads these targets as `/metrics` too.
+        for target in ["/metrics#top", "https://node/metrics"] {
+            let secured = connect_unverified(TcpStream::connect(address).await.unwrap()).await.unwrap();
+            let secured = ask_on(secured, format!("GET {target} HTTP/1.1\r\n\r\n").as_bytes()).await;
+            assert!(secured.starts_with("HTTP/1.1 403"), "{secured}");
+        }
         let user = Origin::Tls { certificate_names: ["prometheus".to_owned()].into() };
-        assert_eq!(refusal(b"/metrics", &user, &Acceptor::new(&config, None).unwrap()), None);
+        assert_eq!(refusal("/metrics", &user, &Acceptor::new(&config, None).unwrap()), None);
     }
 
     /// Probes must distinguish a ready node from one that is only running, and bad requests must
@@ -292,7 +342,68 @@ mod tests {
         assert!(ask(true, b"GET /etc/passwd HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 404"));
         assert!(ask(true, b"POST /healthz HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405"));
         assert!(ask(true, b"\x00\x00\r\n\r\n").await.starts_with("HTTP/1.1 400"));
-        assert!(ask(true, &[b'x'; REQUEST_MAX]).await.starts_with("HTTP/1.1 431"));
+        assert!(ask(true, &[b'x'; HEAD_BYTES_MAX]).await.starts_with("HTTP/1.1 431"));
+    }
+
+    /// Probes in shell scripts and load balancers send sloppy requests. The releases answer them,
+    /// so a refusal would restart a node after its upgrade.
+    #[tokio::test]
+    async fn sloppy_probes_get_the_released_response() {
+        let many_headers = format!("GET /healthz HTTP/1.1\r\n{}\r\n", "a:\n".repeat(1_300));
+        let requests: &[&[u8]] = &[
+            b"GET /healthz HTTP/1.0\r\n\r\n",
+            b"GET /healthz HTTP/1.0\r\nConnection: keep-alive\r\n\r\n",
+            b"GET /healthz\r\n\r\n",
+            b"GET /healthz http/1.1 \r\n\r\n",
+            b"GET /healthz HTTP/2.0\r\n\r\n",
+            b"GET /healthz HTTP/1.1\nHost: x\r\n\r\n",
+            b"GET /healthz HTTP/1.1\r\n\r\n\n",
+            b"GET /healthz?match[]={job=\"<\xff>\"} and more HTTP/1.1\r\n\r\n",
+            b"GET /healthz HTTP/1.1\r\n Host : x\r\nno colon\r\nA: \x01\r\nB: \x00\r\nC: \rd\r\n\tfolded\r\n\r\n",
+            b"GET /healthz HTTP/1.1\r\nContent-Length: \r\nTransfer-Encoding: identity\r\n\r\n",
+            b"GET /healthz HTTP/1.1\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n",
+            b"GET /healthz HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n",
+            b"GET /healthz HTTP/1.1\r\n\r\nGET /readyz HTTP/1.1\r\n\r\n",
+            many_headers.as_bytes(),
+            &head_of(HEAD_BYTES_MAX),
+            // The releases let this one time out.
+            b"GET /healthz HTTP/1.0\n\n",
+        ];
+        for request in requests {
+            assert_eq!(ask(true, request).await, released("200 OK", STARTED), "{}", request.escape_ascii());
+        }
+    }
+
+    /// A refusal must tell a person at a terminal what is wrong.
+    #[tokio::test]
+    async fn refusals_keep_their_released_text() {
+        let too_large = released("431 Request Header Fields Too Large", "the request head is over 4096 bytes\n");
+        assert_eq!(ask(true, &head_of(HEAD_BYTES_MAX + 1)).await, too_large);
+        let head = ask(true, &[b"HEAD", &head_of(HEAD_BYTES_MAX)[3..]].concat()).await;
+        assert!(head.ends_with("\r\n\r\n") && too_large.starts_with(&head), "{head}");
+        assert_eq!(ask(true, b"hello\r\n\r\n").await, released("400 Bad Request", "not an HTTP request\n"));
+        let wrong_method = released("405 Method Not Allowed", "only GET and HEAD\n");
+        assert_eq!(ask(true, b"POST /healthz HTTP/1.1\r\nContent-Length: 1\r\n\r\nx").await, wrong_method);
+        assert_eq!(ask(true, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await, wrong_method);
+    }
+
+    /// `printf ... | nc` closes its sending side while the page is still being made.
+    #[tokio::test]
+    async fn a_half_closed_socket_gets_its_response() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
+        socket.shutdown().await.unwrap();
+        tokio::spawn(serve(listener, Acceptor::default(), Arc::new(OnceLock::from(Fixed(true)))));
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.ends_with("ledgermq_leads 1\n"), "{answer}");
+    }
+
+    /// A client that never finishes its request must not keep its connection.
+    #[tokio::test(start_paused = true)]
+    async fn an_unfinished_request_is_closed() {
+        assert_eq!(ask(true, b"GET /healthz HTTP/1.1\r\n").await, "");
     }
 
     /// A body after the headers of HEAD would be read as the start of the next response.

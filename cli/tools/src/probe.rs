@@ -7,19 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ledgermq_client::Client;
+use ledgermq_net::http::client::{self, Socket};
 use ledgermq_protocol::route::LEADER_ID;
 use ledgermq_security::tls::connect_unverified;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, ToSocketAddrs};
 
 use crate::identity;
 
 /// Timeout of an HTTP probe.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Maximum number of bytes read from a probe's response. `/metrics` grows with the number of
-/// groups.
-const ANSWER_MAX: u64 = 16 << 20;
 
 /// The HTTP status with which a node that requires TLS refuses an unencrypted request.
 const UPGRADE_REQUIRED: u16 = 426;
@@ -50,33 +46,20 @@ pub async fn http_text(address: impl ToSocketAddrs + Display, path: &str) -> Opt
 /// there are none, the node's certificate is not verified. That is acceptable because the request
 /// holds no secret.
 pub(crate) async fn http_get(address: impl ToSocketAddrs + Display, path: &str) -> std::io::Result<(u16, String)> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    let host = address.to_string();
     let ask = async {
-        let answer = exchange(TcpStream::connect(&address).await?, &request).await?;
+        let answer = client::get(Box::new(TcpStream::connect(&address).await?), &host, path).await?;
         if answer.0 != UPGRADE_REQUIRED {
             return Ok(answer);
         }
         let socket = TcpStream::connect(&address).await?;
-        match identity::tls() {
-            Some(tls) => exchange(tls.connect(&address.to_string(), socket).await?, &request).await,
-            None => exchange(connect_unverified(socket).await?, &request).await,
-        }
+        let secured: Box<dyn Socket> = match identity::tls() {
+            Some(tls) => Box::new(tls.connect(&host, socket).await?),
+            None => Box::new(connect_unverified(socket).await?),
+        };
+        client::get(secured, &host, path).await
     };
     tokio::time::timeout(HTTP_TIMEOUT, Box::pin(ask)).await?
-}
-
-/// Sends a request, and returns the status and body of its response.
-async fn exchange(mut socket: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> std::io::Result<(u16, String)> {
-    socket.write_all(request.as_bytes()).await?;
-    socket.flush().await?;
-    let mut answer = Vec::new();
-    socket.take(ANSWER_MAX).read_to_end(&mut answer).await?;
-    let text = String::from_utf8_lossy(&answer);
-    let parts = text.split_once("\r\n\r\n").and_then(|(head, body)| {
-        let status = head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
-        Some((status, body.to_owned()))
-    });
-    parts.ok_or_else(|| std::io::ErrorKind::InvalidData.into())
 }
 
 /// Queries the current leaders from a name server, reusing one connection.
@@ -110,6 +93,7 @@ impl LeaderProbe {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpSocket};
 
     async fn answer(with: &'static [u8]) -> bool {
