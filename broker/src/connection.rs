@@ -479,6 +479,7 @@ mod tests {
     use ledgermq_protocol::remoting::command::SerializeType;
     use ledgermq_protocol::remoting::request_code::RequestCode;
     use ledgermq_protocol::remoting::response_code::ResponseCode;
+    use ledgermq_state::stamp::Refusal;
 
     use super::*;
     use crate::connection::budget::Budget;
@@ -587,7 +588,7 @@ mod tests {
         {
             let connection = connection(10_000);
             let responder = || Responder::new(Arc::clone(&connection), &request, Claim::default());
-            responder().refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "nobody leads");
+            responder().refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "nobody leads"));
             assert_eq!(connection.waiting(), usize::from(hears), "{request:?}");
             let done = responder();
             let answer = done.command(ResponseCode::SUCCESS);
@@ -640,7 +641,7 @@ mod tests {
     async fn oneway_requests_are_never_answered() {
         let connection = connection(10_000);
         let request = RemotingCommand::oneway(15, 7);
-        Responder::new(Arc::clone(&connection), &request, Claim::default()).refuse(1, "no");
+        Responder::new(Arc::clone(&connection), &request, Claim::default()).refuse(Refusal::new(1, "no"));
         assert_eq!(connection.unread_bytes(), 0);
     }
 }

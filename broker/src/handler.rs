@@ -1,9 +1,12 @@
 //! The request handlers, one kind of request per file. `server/requests` maps request codes to
 //! them.
 //!
-//! A handler validates the request, reads applied state or proposes to the log, and responds
-//! through its [`Responder`], at once or later. Handlers never block, and change replicated state
-//! only through the log.
+//! A handler validates the request, reads applied state or proposes to the log, and returns its
+//! response or a refusal. It borrows the [`Responder`] only to learn who has sent the request.
+//! Handlers never block, and change replicated state only through the log.
+//!
+//! A few handlers own the responder and respond themselves. They park the request, leave the
+//! response to the log, send stored messages without copying them, or go on after the response.
 //!
 //! [`Responder`]: crate::connection::responder::Responder
 

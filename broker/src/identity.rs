@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use ledgermq_dledger::{Membership, RaftId};
-use ledgermq_protocol::extension::{ListenerAddresses, field};
-use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::extension::ListenerAddresses;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::{LeaderHint, Refusal};
 use ledgermq_state::store_host::StoreHost;
 use parking_lot::RwLock;
 
@@ -83,20 +83,16 @@ impl Identity {
         self.members.address_of(raft_id)
     }
 
-    /// Turns `answer` into the refusal of a request that only the leader can serve. All RocketMQ
-    /// clients retry on code 14; the LedgerMQ client also switches to the named leader.
-    pub fn not_leader(&self, mut answer: RemotingCommand, leader: Option<RaftId>, term: u64) -> RemotingCommand {
-        answer.code = ResponseCode::SERVICE_NOT_AVAILABLE;
+    /// Returns the refusal of a request that only the leader can serve. All RocketMQ clients retry
+    /// on code 14; the LedgerMQ client also switches to the named leader.
+    pub fn not_leader(&self, leader: Option<RaftId>, term: u64) -> Refusal {
         let known = leader.filter(|id| *id != self.raft_id).and_then(|id| self.address_of(id));
-        answer.remark = Some(match &known {
+        let remark = match &known {
             Some(address) => format!("this member of {} does not lead, the leader is {address}", self.broker_name),
             None => format!("{} has no leader that serves at the moment, try again", self.broker_name),
-        });
-        if let Some(address) = known {
-            answer.ext.insert(field::LEADER, &address);
-            answer.ext.insert_display(field::TERM, term);
-        }
-        answer
+        };
+        let leader = known.map(|address| Box::new(LeaderHint { address, term }));
+        Refusal { leader, ..Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark) }
     }
 }
 

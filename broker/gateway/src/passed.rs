@@ -13,6 +13,7 @@ use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::{Caller, Mode};
+use ledgermq_state::stamp::Refusal;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
@@ -37,7 +38,9 @@ pub(crate) fn serve_for(gateway: &Arc<Gateway>) {
         group.dispatch.forwarder().gateway.get_or_init(|| {
             Box::new(move |replica, request, responder| match gateway.upgrade() {
                 Some(gateway) => handle(gateway, &running, replica, &request, responder),
-                None => responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "this node is about to stop"),
+                None => {
+                    responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "this node is about to stop"))
+                }
             })
         });
     }
@@ -53,7 +56,10 @@ fn handle(
     let body = match request.code {
         code::LEDGER_GRPC_ADDRESS => match gateway.advertised() {
             Some(address) => address.as_bytes().to_vec(),
-            None => return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "the gRPC port is not open yet"),
+            None => {
+                let remark = "the gRPC port is not open yet";
+                return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
+            }
         },
         code::LEDGER_GRPC_GROUP => {
             GroupDescription::of(replica, request.ext.get(field::TOPIC).unwrap_or_default()).encode_to_vec()
@@ -75,7 +81,7 @@ fn start_call(
 ) {
     // Decoding from a slice copies the request, so a long poll does not pin the read buffer.
     let Ok(passed) = PassedCall::decode(&request.body[..]) else {
-        return responder.refuse(ResponseCode::INVALID_PARAMETER, "the body is not a gRPC call");
+        return responder.refuse(Refusal::new(ResponseCode::INVALID_PARAMETER, "the body is not a gRPC call"));
     };
     let key = (responder.connection().id(), passed.id);
     if passed.name.is_empty() {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use ledgermq_broker::handler::recall::{self, Copies, Elsewhere, Recalled};
 use ledgermq_broker::namesrv::routes::Route;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::response_code::ResponseCode;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -81,8 +80,8 @@ async fn ask(gateway: &Gateway, name: &str, recalled: &Arc<Recalled>) -> Option<
     let request = recalled.request_for(name);
     match gateway.group(name) {
         Some(local) if local.replica().takes_requests() => {
-            let answer = RemotingCommand::response_to(&request, ResponseCode::SUCCESS);
-            Some(recall::for_other_group(local.replica(), recalled, answer).await)
+            let answer = recall::for_other_group(local.replica(), recalled).await;
+            Some(answer.unwrap_or_else(|refusal| RemotingCommand::response_to(&request, refusal.code)))
         }
         Some(local) => local.links().link(local.replica().role().leader?)?.ask(request).await.ok(),
         None => gateway.remote.ask(name, request).await.ok(),

@@ -26,6 +26,7 @@ use ledgermq_protocol::remoting::frame::{self, FrameError, FrameHead, FrameLimit
 use ledgermq_protocol::remoting::long_header::LongHeader;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::tls::{Acceptor, ReadHalf, Stream};
+use ledgermq_state::stamp::Refusal;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -376,7 +377,10 @@ impl Reader<'_> {
         match stub {
             Some(stub) => {
                 let responder = Responder::new(Arc::clone(&self.connection), &stub, claim);
-                responder.refuse(ResponseCode::SYSTEM_ERROR, format!("request header cannot be decoded: {error}"));
+                responder.refuse(Refusal::new(
+                    ResponseCode::SYSTEM_ERROR,
+                    format!("request header cannot be decoded: {error}"),
+                ));
                 Ok(())
             }
             // A one-way request had a bad field. The framing is intact, so keep the connection.
@@ -450,7 +454,7 @@ impl Reader<'_> {
         }
         if !command.is_response() {
             let responder = Responder::new(Arc::clone(&self.connection), &command, Claim::default());
-            responder.refuse(ResponseCode::MESSAGE_ILLEGAL, remark);
+            responder.refuse(Refusal::new(ResponseCode::MESSAGE_ILLEGAL, remark));
         }
         Ok(())
     }
@@ -460,7 +464,7 @@ impl Reader<'_> {
         match frame::decode(&mut frame, &self.settings.frame) {
             Ok(Some(command)) if !command.is_response() => {
                 let responder = Responder::new(Arc::clone(&self.connection), &command, Claim::default());
-                responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
+                responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
                 Ok(command.is_oneway())
             }
             Ok(_) => Ok(false),
@@ -567,7 +571,7 @@ fn refuse_guest(responder: Responder, remark: String) -> Result<(), CloseReason>
     if responder.is_oneway() {
         return Err(CloseReason::NoPlace);
     }
-    responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, remark);
+    responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
     Ok(())
 }
 

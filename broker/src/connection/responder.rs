@@ -12,6 +12,7 @@ use ledgermq_protocol::remoting::command::{Language, RemotingCommand, SerializeT
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Caller;
+use ledgermq_state::stamp::Refusal;
 
 use super::budget::{Budget, Claim};
 use super::request_budget::Pool;
@@ -135,7 +136,16 @@ impl Responder {
         }
     }
 
-    /// Sends the response that another broker gave to the same request.
+    /// Sends the result of a handler: its response or its refusal.
+    pub fn respond(self, result: Result<RemotingCommand, Refusal>) {
+        match result {
+            Ok(answer) => self.relay(answer),
+            Err(refusal) => self.refuse(refusal),
+        }
+    }
+
+    /// Sends a response that was not made by [`Self::command`], such as another broker's. It gets
+    /// the id and the header format of this request.
     pub fn relay(self, mut answer: RemotingCommand) {
         answer.opaque = self.opaque;
         answer.serialize = self.serialize;
@@ -162,13 +172,23 @@ impl Responder {
     /// Rejects a request whose response does not fit into the node's response budget.
     pub(crate) fn refuse_for_lack_of_room(self) {
         self.connection.answers.node.refused.fetch_add(1, Ordering::Relaxed);
-        self.refuse(ResponseCode::SYSTEM_BUSY, NO_ROOM_FOR_ANSWER);
+        self.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, NO_ROOM_FOR_ANSWER));
     }
 
     /// Sends an error response.
-    pub fn refuse(self, code: i32, remark: impl Into<String>) {
-        let answer = self.command(code).with_remark(remark);
+    pub fn refuse(self, refusal: Refusal) {
+        let answer = self.error_response(refusal);
         self.send(answer);
+    }
+
+    /// Builds the response that tells the sender of a refusal.
+    pub(crate) fn error_response(&self, refusal: Refusal) -> RemotingCommand {
+        let mut answer = self.command(refusal.code).with_remark(refusal.remark);
+        if let Some(leader) = refusal.leader {
+            answer.ext.insert(field::LEADER, &leader.address);
+            answer.ext.insert_display(field::TERM, leader.term);
+        }
+        answer
     }
 
     /// Moves the request's memory reservation to `budget`, the memory budget for waiting long

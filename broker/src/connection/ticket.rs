@@ -13,7 +13,7 @@ use ledgermq_protocol::message::recall::RecallHandle;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::SendMessageResponse;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_state::stamp::{Answer, BrokerStamper, SendReceipt};
+use ledgermq_state::stamp::{Answer, BrokerStamper, Refusal, SendReceipt};
 use tokio::sync::oneshot;
 
 use super::responder::Responder;
@@ -85,15 +85,14 @@ impl CompletedSend {
         if responder.is_oneway() {
             return None;
         }
-        let answer = responder.command(ResponseCode::SUCCESS);
         let answer = match self.outcome {
             Outcome::Answered(Answer::Sent(mut sent)) => {
                 if !responder.takes_long_headers() {
                     sent.more_physical_offsets.truncate(SHORT_ANSWER_IDS_MAX - 1);
                 }
-                stored(answer, &sent, unique_key, recall.as_deref(), &identity)
+                stored(responder.command(ResponseCode::SUCCESS), &sent, unique_key, recall.as_deref(), &identity)
             }
-            other => failed(answer, other, &identity),
+            other => responder.error_response(failed(other, &identity)),
         };
         responder.span.answered(answer.code);
         Some(answer)
@@ -106,13 +105,15 @@ pub fn complete_now(ticket: SendTicket, outcome: Outcome<Answer>) {
     connection.send(Outgoing::Completed(CompletedSend::new(ticket, outcome)));
 }
 
-/// Turns `answer` into the error response for a failed proposal.
-pub fn failed(mut answer: RemotingCommand, outcome: Outcome<Answer>, identity: &Identity) -> RemotingCommand {
-    let (code, remark) = match outcome {
-        Outcome::Answered(Answer::Refused(refusal)) => (refusal.code, refusal.remark),
-        Outcome::NotLeader { leader, term } => return identity.not_leader(answer, leader, term),
-        Outcome::Busy(cause) => (ResponseCode::SYSTEM_BUSY, format!("[TIMEOUT_CLEAN_QUEUE] {cause}, try again later")),
-        Outcome::Unknown => (
+/// Returns the refusal for a failed proposal.
+pub fn failed(outcome: Outcome<Answer>, identity: &Identity) -> Refusal {
+    match outcome {
+        Outcome::Answered(Answer::Refused(refusal)) => refusal,
+        Outcome::NotLeader { leader, term } => identity.not_leader(leader, term),
+        Outcome::Busy(cause) => {
+            Refusal::new(ResponseCode::SYSTEM_BUSY, format!("[TIMEOUT_CLEAN_QUEUE] {cause}, try again later"))
+        }
+        Outcome::Unknown => Refusal::new(
             ResponseCode::SYSTEM_ERROR,
             format!(
                 "{} lost its leader while the request was in flight: the outcome is unknown, it may or may not have \
@@ -120,14 +121,11 @@ pub fn failed(mut answer: RemotingCommand, outcome: Outcome<Answer>, identity: &
                 identity.broker_name
             ),
         ),
-        Outcome::Answered(other) => (
+        Outcome::Answered(other) => Refusal::new(
             ResponseCode::SYSTEM_ERROR,
             format!("internal error: the log returned an unexpected result for this request: {other:?}"),
         ),
-    };
-    answer.code = code;
-    answer.remark = Some(remark);
-    answer
+    }
 }
 
 fn stored(

@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::message::receipt::Receipt;
 use ledgermq_protocol::pop::{BatchAckRequest, MAX_ACKED_SPAN};
@@ -18,13 +17,12 @@ use ledgermq_protocol::remoting::headers::pop::{
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{self, ACKS_PER_COMMAND_MAX, Command, HandOut, INVISIBLE_MS_MAX};
-use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupQueue, TopicKey};
 
-use super::answer::refused;
+use super::answer::{Handled, carry_out, committed, success};
 use super::parse::{body, check_group, header};
 use crate::connection::responder::Responder;
-use crate::connection::ticket::failed;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 
@@ -33,31 +31,18 @@ use crate::replica::Replica;
 const ACKED_MAX: usize = MAX_ACKED_SPAN;
 
 /// Acknowledges one message.
-pub async fn ack(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match acked(&replica, &request).await {
-        Ok((hand_out, is_ordered)) => end(&replica, vec![hand_out], is_ordered, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
-}
-
-async fn acked(replica: &Replica, request: &RemotingCommand) -> Result<(HandOut, bool), Refusal> {
-    let ack: AckMessage = header(request)?;
+pub async fn ack(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let ack: AckMessage = header(&request)?;
     let receipt = receipt(&ack.receipt)?;
     let queue = (ack.consumer_group.as_str(), ack.topic.as_str(), ack.queue_id);
-    let hand_out = hand_out(replica, queue, ack.offset, receipt.popped_ms)?;
-    Ok((hand_out, receipt.revive_queue_id == REVIVE_QUEUE_ORDERED))
+    let hand_out = hand_out(&replica, queue, ack.offset, receipt.popped_ms)?;
+    end(&replica, vec![hand_out], receipt.revive_queue_id == REVIVE_QUEUE_ORDERED).await
 }
 
 /// Acknowledges a batch of messages. Messages that no longer exist are skipped.
-pub async fn batch_ack(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match batch_acked(&replica, &request) {
-        Ok((hand_outs, is_ordered)) => end(&replica, hand_outs, is_ordered, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+pub async fn batch_ack(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let (hand_outs, is_ordered) = batch_acked(&replica, &request)?;
+    end(&replica, hand_outs, is_ordered).await
 }
 
 fn batch_acked(replica: &Replica, request: &RemotingCommand) -> Result<(Vec<HandOut>, bool), Refusal> {
@@ -87,43 +72,22 @@ fn batch_acked(replica: &Replica, request: &RemotingCommand) -> Result<(Vec<Hand
     Ok((hand_outs, is_ordered))
 }
 
-/// Commits the acknowledgements and returns `answer`, or an error response if a commit fails.
-async fn end(
-    replica: &Arc<Replica>,
-    hand_outs: Vec<HandOut>,
-    is_ordered: bool,
-    answer: RemotingCommand,
-) -> RemotingCommand {
+/// Commits the acknowledgements.
+async fn end(replica: &Arc<Replica>, hand_outs: Vec<HandOut>, is_ordered: bool) -> Handled {
     for some in hand_outs.chunks(ACKS_PER_COMMAND_MAX) {
-        match replica.acknowledge(some.to_vec()).await {
-            Outcome::Answered(Answer::Done { index }) if is_ordered => {
-                replica.applied.reach(index).await;
-                // The acknowledgement may have unblocked an ordered queue.
-                some.iter().for_each(|hand_out| replica.clients.pops.wake_group(&key_of(hand_out), 1));
-            }
-            Outcome::Answered(Answer::Done { .. }) => {}
-            failure => return failed(answer, failure, replica.identity()),
+        let index = committed(replica, replica.acknowledge(some.to_vec()).await)?;
+        if is_ordered {
+            replica.applied.reach(index).await;
+            // The acknowledgement may have unblocked an ordered queue.
+            some.iter().for_each(|hand_out| replica.clients.pops.wake_group(&key_of(hand_out), 1));
         }
     }
-    answer
+    Ok(success())
 }
 
 /// Changes the invisible time of a popped message, and responds with the fields of its new receipt.
-pub async fn change_invisible_time(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match changed(&replica, &request, answer.clone()).await {
-        Ok(answer) => answer,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
-}
-
-async fn changed(
-    replica: &Arc<Replica>,
-    request: &RemotingCommand,
-    answer: RemotingCommand,
-) -> Result<RemotingCommand, Refusal> {
-    let change: ChangeInvisibleTime = header(request)?;
+pub async fn change_invisible_time(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let change: ChangeInvisibleTime = header(&request)?;
     let receipt = receipt(&change.receipt)?;
     let Some(invisible_ms) = u64::try_from(change.invisible_ms).ok().filter(|ms| *ms <= INVISIBLE_MS_MAX) else {
         let remark = format!("invalid invisible time of {} ms: must be 0 to {INVISIBLE_MS_MAX}", change.invisible_ms);
@@ -134,21 +98,17 @@ async fn changed(
         return Err(Refusal::new(ResponseCode::NO_MESSAGE, "the receipt has expired"));
     }
     let queue = (change.consumer_group.as_str(), change.topic.as_str(), change.queue_id);
-    let hand_out = hand_out(replica, queue, change.offset, receipt.popped_ms)?;
+    let hand_out = hand_out(&replica, queue, change.offset, receipt.popped_ms)?;
     let (key, offset) = (key_of(&hand_out), hand_out.offset);
     // `at_ms` is filled in with the leader's time when the command is proposed.
     let command = command::ChangeInvisibleTime { hand_out, at_ms: 0, invisible_ms };
-    let index = match replica.log.call(Command::ChangeInvisibleTime(command)).await {
-        Outcome::Answered(Answer::Done { index }) => index,
-        failure => return Ok(failed(answer, failure, replica.identity())),
-    };
-    replica.applied.reach(index).await;
+    let index = carry_out(&replica, Command::ChangeInvisibleTime(command)).await?;
     let held = replica.tables().handed_out(&key, offset).filter(|held| held.by == index);
     let held = held.ok_or_else(|| {
         let remark = format!("the receipt for message {offset} of queue {} is no longer valid", key.queue);
         Refusal::new(ResponseCode::NO_MESSAGE, remark)
     })?;
-    Ok(answer.with_header(&ChangeInvisibleTimeResponse {
+    Ok(success().with_header(&ChangeInvisibleTimeResponse {
         popped_ms: held.popped_ms as i64,
         invisible_ms: change.invisible_ms,
         revive_queue_id: receipt.revive_queue_id,

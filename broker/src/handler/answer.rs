@@ -1,40 +1,39 @@
-//! The responses that many handlers share: after a command, after a disk read, or for a rejected
-//! request.
+//! The result of a handler, and the steps that many handlers share: a command, a read barrier, or a
+//! read from disk.
 
 use ledgermq_dledger::{Outcome, ReadError};
-use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::command::{RemotingCommand, SerializeType};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::Command;
 use ledgermq_state::stamp::{Answer, Refusal};
 
-use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
-use crate::identity::Identity;
 use crate::reading::from_disk;
 use crate::replica::Replica;
 use crate::replica::log::outcome;
 
-/// Proposes a command and returns `answer` once it is applied on this replica. Returns an error
-/// response if the proposal fails.
-pub(super) async fn carried_out(replica: &Replica, command: Command, answer: RemotingCommand) -> RemotingCommand {
-    match replica.log.call(command).await {
-        Outcome::Answered(Answer::Done { index }) => {
-            replica.applied.reach(index).await;
-            answer
-        }
-        failure => failed(answer, failure, replica.identity()),
+/// The response to a request, or its refusal. The table of requests sends either to the client.
+pub(super) type Handled = Result<RemotingCommand, Refusal>;
+
+/// Returns an empty response with the code SUCCESS. It gets its request's id and header format when
+/// it is sent.
+pub(super) fn success() -> RemotingCommand {
+    RemotingCommand::response(ResponseCode::SUCCESS, 0, SerializeType::default())
+}
+
+/// Returns the Raft index at which a proposed command is committed.
+pub(super) fn committed(replica: &Replica, outcome: Outcome<Answer>) -> Result<u64, Refusal> {
+    match outcome {
+        Outcome::Answered(Answer::Done { index }) => Ok(index),
+        failure => Err(failed(failure, replica.identity())),
     }
 }
 
-/// Proposes a command and responds once it is applied on this replica. Responds with an error if
-/// `command` is `Err` or the proposal fails.
-pub(super) async fn carry_out(replica: &Replica, command: Result<Command, Refusal>, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match command {
-        Ok(command) => carried_out(replica, command, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+/// Proposes a command, and returns its Raft index once it is applied on this replica.
+pub(super) async fn carry_out(replica: &Replica, command: Command) -> Result<u64, Refusal> {
+    let index = committed(replica, replica.log.call(command).await)?;
+    replica.applied.reach(index).await;
+    Ok(index)
 }
 
 /// Maximum number of commands that one request has in flight.
@@ -43,12 +42,8 @@ const COMMANDS_AT_A_TIME: usize = 256;
 /// Like [`carry_out`], for many commands. If one fails, the earlier ones stay applied, and the
 /// client can repeat the whole request. The response also waits until the name servers list new
 /// topics.
-pub(super) async fn carry_out_all(replica: &Replica, commands: Result<Vec<Command>, Refusal>, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let mut commands = match commands {
-        Ok(commands) => commands.into_iter(),
-        Err(refusal) => return responder.send(refused(answer, refusal)),
-    };
+pub(super) async fn carry_out_all(replica: &Replica, commands: Vec<Command>) -> Handled {
+    let mut commands = commands.into_iter();
     let mut last = 0;
     loop {
         let proposed: Vec<_> =
@@ -56,48 +51,36 @@ pub(super) async fn carry_out_all(replica: &Replica, commands: Result<Vec<Comman
         if proposed.is_empty() {
             replica.applied.reach(last).await;
             replica.wait_for_listing().await;
-            return responder.send(answer);
+            return Ok(success());
         }
         for waiting in proposed {
-            match outcome(waiting).await {
-                Outcome::Answered(Answer::Done { index }) => last = last.max(index),
-                failure => return responder.send(failed(answer, failure, replica.identity())),
-            }
+            last = last.max(committed(replica, outcome(waiting).await)?);
         }
     }
 }
 
-/// Runs `fill` on a blocking thread to complete a success response, and sends the result.
-pub(super) async fn answer_from_disk(
-    responder: Responder,
-    fill: impl FnOnce(RemotingCommand) -> Result<RemotingCommand, Refusal> + Send + 'static,
-) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let empty = answer.clone();
-    let filled = from_disk("a handler", move || fill(empty)).await.flatten();
-    responder.send(filled.unwrap_or_else(|refusal| refused(answer, refusal)));
+/// Runs the rest of a handler on a blocking thread.
+pub(super) async fn answer_from_disk(handler: impl FnOnce() -> Handled + Send + 'static) -> Handled {
+    from_disk("a handler", handler).await?
 }
 
-/// Turns `answer` into the error response for a failed read barrier (Raft's ReadIndex).
-pub(super) fn no_barrier(mut answer: RemotingCommand, error: &ReadError, identity: &Identity) -> RemotingCommand {
-    match error {
-        ReadError::NotLeader { leader, term } => identity.not_leader(answer, *leader, *term),
+/// Waits until a quorum has confirmed that this replica leads, and all that was committed before is
+/// applied. This is a read barrier (Raft's ReadIndex).
+pub(super) async fn confirm_leader(replica: &Replica) -> Result<(), Refusal> {
+    let identity = replica.identity();
+    replica.log.read_barrier().await.map_err(|error| match error {
+        ReadError::NotLeader { leader, term } => identity.not_leader(leader, term),
         ReadError::TimedOut(_) => {
-            answer.code = ResponseCode::SERVICE_NOT_AVAILABLE;
-            answer.remark = Some(format!("{}: {error}, try again", identity.broker_name));
-            answer
+            Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, format!("{}: {error}, try again", identity.broker_name))
         }
         ReadError::Busy => {
-            answer.code = ResponseCode::SYSTEM_BUSY;
-            answer.remark = Some(format!("[TIMEOUT_CLEAN_QUEUE] {error}, try again later"));
-            answer
+            Refusal::new(ResponseCode::SYSTEM_BUSY, format!("[TIMEOUT_CLEAN_QUEUE] {error}, try again later"))
         }
-    }
+    })
 }
 
-/// Turns `answer` into an error response with the code and remark of `refusal`.
-pub(super) fn refused(mut answer: RemotingCommand, refusal: Refusal) -> RemotingCommand {
-    answer.code = refusal.code;
-    answer.remark = Some(refusal.remark);
-    answer
+/// Refuses a request unless this replica is the leader and ready to serve. No quorum is asked.
+pub(super) fn require_leader(replica: &Replica) -> Result<(), Refusal> {
+    let role = replica.role();
+    if role.serves() { Ok(()) } else { Err(replica.identity().not_leader(role.leader, role.term)) }
 }

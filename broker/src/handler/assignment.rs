@@ -14,12 +14,11 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::pop::{Assignment, Assignments, QueryAssignment, RequestMode};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::ANY_QUEUE;
-use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{PERM_READ, TopicRouteData};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupMode, GroupTopic};
 
-use super::answer::refused;
+use super::answer::{Handled, success};
 use super::parse::body;
 use crate::connection::responder::Responder;
 use crate::consumer::group::Sharers;
@@ -27,13 +26,9 @@ use crate::namesrv::routes::Route;
 use crate::replica::Replica;
 
 /// Responds with the queues assigned to the requesting consumer.
-pub async fn query(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match assigned(&replica, &request, &responder).await {
-        Ok(message_queue_assignments) => answer.with_body(Assignments { message_queue_assignments }.to_json()),
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+pub async fn query(replica: Arc<Replica>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let message_queue_assignments = assigned(&replica, &request, responder).await?;
+    Ok(success().with_body(Assignments { message_queue_assignments }.to_json()))
 }
 
 async fn assigned(

@@ -19,7 +19,7 @@ use ledgermq_protocol::settings_text::{self, Settings};
 use ledgermq_state::command::{Command, PutTopic};
 use ledgermq_state::stamp::{Refusal, check_level};
 
-use super::answer::carry_out;
+use super::answer::{Handled, carry_out, success};
 use crate::connection::responder::Responder;
 use crate::live_config::level_of_key;
 use crate::namesrv::topics::data_version;
@@ -151,12 +151,12 @@ fn peers(of: &ConfigSource<'_>) -> String {
 }
 
 /// Responds with all settings.
-pub async fn show(replica: Arc<Replica>, _: RemotingCommand, responder: Responder) {
+pub async fn show(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
     let version = data_version(replica.tables().topics_version(), replica.role().term).to_json();
     let version = std::str::from_utf8(&version).expect("JSON is valid UTF-8");
-    let answer = responder.command(ResponseCode::SUCCESS).with_ext("version", version);
-    responder.send(answer.with_body(settings_text::write(&settings(&replica))));
+    let answer = success().with_ext("version", version);
+    Ok(answer.with_body(settings_text::write(&settings(&replica))))
 }
 
 fn settings(replica: &Replica) -> Settings {
@@ -176,11 +176,12 @@ fn settings(replica: &Replica) -> Settings {
 
 /// Changes all requested settings or none. Responds once the change is committed and applied on
 /// this replica.
-pub async fn update(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+pub async fn update(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     // Runtime settings are stored as attributes of the template topic for automatic topic creation,
     // so lock that topic.
     let _change = replica.topic_locks.lock(&[names::AUTO_CREATE_TOPIC]).await;
-    carry_out(&replica, prepare(&replica, &request).map(Command::PutTopic), responder).await;
+    carry_out(&replica, Command::PutTopic(prepare(&replica, &request)?)).await?;
+    Ok(success())
 }
 
 fn prepare(replica: &Replica, request: &RemotingCommand) -> Result<PutTopic, Refusal> {

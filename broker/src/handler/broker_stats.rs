@@ -13,24 +13,24 @@ use ledgermq_protocol::stats::{BrokerStatsData, name};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::GroupCount;
 
-use super::answer::answer_from_disk;
+use super::answer::{Handled, answer_from_disk, success};
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
 
 /// Responds with the requested statistics.
-pub async fn broker_stats(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+pub async fn broker_stats(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
     // Runs on a blocking thread although it reads no disk, because it may visit all queues.
-    answer_from_disk(responder, move |answer| {
+    answer_from_disk(move || {
         let asked: ViewBrokerStats = header(&request)?;
         let unknown = || {
             let remark = format!("no statistics named {} exist for {}", asked.stats_name, asked.stats_key);
             Refusal::new(ResponseCode::SYSTEM_ERROR, remark)
         };
-        Ok(answer.with_body(figures(&replica, &asked).ok_or_else(unknown)?.to_json()))
+        Ok(success().with_body(figures(&replica, &asked).ok_or_else(unknown)?.to_json()))
     })
-    .await;
+    .await
 }
 
 fn figures(replica: &Replica, asked: &ViewBrokerStats) -> Option<BrokerStatsData> {

@@ -6,13 +6,12 @@
 //! unless it is still needed (`node/retention`).
 
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::answer::{Handled, success};
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
 
 /// Responds with success, because there is nothing to clean up.
-pub fn clean_up(_: &Replica, _: &RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    responder.send(answer.with_remark("nothing is left to clean: expired and deleted data is removed automatically"));
+pub fn clean_up(_: &Replica, _: &RemotingCommand, _: &Responder) -> Handled {
+    Ok(success().with_remark("nothing is left to clean: expired and deleted data is removed automatically"))
 }

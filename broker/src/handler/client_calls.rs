@@ -20,7 +20,7 @@ use ledgermq_security::Action;
 use ledgermq_state::stamp::Refusal;
 use tokio::task::JoinSet;
 
-use super::answer::refused;
+use super::answer::{Handled, success};
 use super::parse::header;
 use super::view_message;
 use crate::connection::call::CallError;
@@ -36,33 +36,16 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Responds with the running info that a consumer reports about itself.
-pub async fn running_info(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = match header::<ConsumerRunningInfo>(&request) {
-        Ok(asked) => {
-            let call = RemotingCommand::request(RequestCode::GET_CONSUMER_RUNNING_INFO, 0);
-            let (group, client) = (asked.consumer_group.clone(), asked.client_id.clone());
-            call_member(&replica, &group, Some(&client), |_| call.with_header(&asked)).await
-        }
-        Err(refusal) => Err(refusal),
-    };
-    pass_on(answer, responder);
+pub async fn running_info(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked: ConsumerRunningInfo = header(&request)?;
+    let call = RemotingCommand::request(RequestCode::GET_CONSUMER_RUNNING_INFO, 0).with_header(&asked);
+    call_member(&replica, &asked.consumer_group, Some(&asked.client_id), |_| call).await
 }
 
 /// Makes a consumer consume one message, and responds with the result. The group's offsets do not
 /// change.
-pub async fn consume_directly(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = match header(&request) {
-        Ok(asked) => consume(&replica, &responder, asked).await,
-        Err(refusal) => Err(refusal),
-    };
-    pass_on(answer, responder);
-}
-
-async fn consume(
-    replica: &Arc<Replica>,
-    responder: &Responder,
-    asked: ConsumeMessageDirectly,
-) -> Result<RemotingCommand, Refusal> {
+pub async fn consume_directly(replica: Arc<Replica>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let asked: ConsumeMessageDirectly = header(&request)?;
     let illegal = |remark: String| Refusal::new(ResponseCode::INVALID_PARAMETER, remark);
     if let Some(topic) = &asked.topic {
         names::check_topic(topic).map_err(|error| illegal(error.to_string()))?;
@@ -70,7 +53,7 @@ async fn consume(
     let id = asked.msg_id.as_deref().unwrap_or_default();
     let (_, physical_offset) = parse_offset_id(id)
         .map_err(|error| illegal(format!("msgId {id:.64} is not a broker-assigned offset message id: {error}")))?;
-    let record = view_message::find(replica, responder, physical_offset, &[Action::Sub]).await?;
+    let record = view_message::find(&replica, responder, physical_offset, &[Action::Sub]).await?;
     let topic = asked.topic.as_deref().and_then(|topic| replica.tables().topic(topic));
     let settings = replica.tables().group(&asked.consumer_group);
     let (group, client) = (asked.consumer_group.clone(), asked.client_id.clone());
@@ -86,7 +69,7 @@ async fn consume(
         };
         RemotingCommand::request(RequestCode::CONSUME_MESSAGE_DIRECTLY, 0).with_header(&header).with_body(record)
     };
-    call_member(replica, &group, client.as_deref(), call).await
+    call_member(&replica, &group, client.as_deref(), call).await
 }
 
 /// Calls the group member with the given client id, or any member if no id is given. `request`
@@ -96,7 +79,7 @@ async fn call_member(
     group: &str,
     client_id: Option<&str>,
     request: impl FnOnce(&str) -> RemotingCommand,
-) -> Result<RemotingCommand, Refusal> {
+) -> Handled {
     let mut members = replica.clients.consumers.members(group);
     members.sort_by_key(|(client, _)| !client.is_grpc);
     // Use the newest Remoting connection: a client that has just reconnected may be listed twice.
@@ -120,28 +103,10 @@ async fn call_member(
     })
 }
 
-fn pass_on(answer: Result<RemotingCommand, Refusal>, responder: Responder) {
-    match answer {
-        Ok(answer) => responder.relay(answer),
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
-    }
-}
-
 /// Responds with the offsets in a topic that each consumer of a group, or the one requested
 /// consumer, reports.
-pub async fn consumer_status(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let status = match header(&request) {
-        Ok(asked) => status(&replica, asked).await,
-        Err(refusal) => Err(refusal),
-    };
-    responder.send(match status {
-        Ok(status) => answer.with_body(status.to_json()),
-        Err(refusal) => refused(answer, refusal),
-    });
-}
-
-async fn status(replica: &Replica, asked: ConsumerStatus) -> Result<GetConsumerStatusBody, Refusal> {
+pub async fn consumer_status(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked: ConsumerStatus = header(&request)?;
     names::check_topic(&asked.topic)
         .map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()))?;
     let members = replica.clients.consumers.members(&asked.group);
@@ -171,5 +136,5 @@ async fn status(replica: &Replica, asked: ConsumerStatus) -> Result<GetConsumerS
             Err(error) => tracing::debug!(client_id, %error, "cannot parse the status that a consumer reported"),
         }
     }
-    Ok(body)
+    Ok(success().with_body(body.to_json()))
 }

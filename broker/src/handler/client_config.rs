@@ -6,19 +6,15 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::filter::Filter;
 use ledgermq_state::stamp::Refusal;
 
+use super::answer::{Handled, success};
 use super::parse::body;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
 
 /// Checks that the subscription's filter expression compiles.
-pub fn check_client_config(_: &Replica, request: &RemotingCommand, responder: Responder) {
-    match check(request) {
-        Ok(()) => {
-            let answer = responder.command(ResponseCode::SUCCESS);
-            responder.send(answer);
-        }
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
-    }
+pub fn check_client_config(_: &Replica, request: &RemotingCommand, _: &Responder) -> Handled {
+    check(request)?;
+    Ok(success())
 }
 
 fn check(request: &RemotingCommand) -> Result<(), Refusal> {

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::{CloneGroupOffset, QueryCorrectionOffset};
-use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{CorrectionOffsets, QueueOffsets};
 use ledgermq_security::{Action, Need};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Topic;
 
-use super::answer::{no_barrier, refused};
+use super::answer::{Handled, confirm_leader, success};
 use super::consume_stats::committed_topics;
 use super::offset::flush_group_offsets;
 use super::parse::header;
@@ -21,59 +20,40 @@ use super::permission::require;
 use super::reset_offset::{Target, put};
 use super::subscription_group::create_if_missing;
 use crate::connection::responder::Responder;
-use crate::connection::ticket::failed;
 use crate::consumer::group::Lookup;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 
 /// Copies a group's offsets to another group. The copy is an offset reset, so commits from running
 /// consumers do not undo it. A missing destination group is created if there are offsets to copy.
-pub async fn clone_offset(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = match header(&request) {
-        Ok(asked) => clone(&replica, &asked, &responder).await,
-        Err(refusal) => refused(responder.command(ResponseCode::SUCCESS), refusal),
-    };
-    responder.send(answer);
-}
-
-async fn clone(replica: &Arc<Replica>, asked: &CloneGroupOffset, responder: &Responder) -> RemotingCommand {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let CloneGroupOffset { src_group, dest_group, topic, offline } = asked;
-    if let Err(refusal) = flush_group_offsets(replica, src_group, &answer).await {
-        return refusal;
-    }
+pub async fn clone_offset(replica: Arc<Replica>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let CloneGroupOffset { src_group, dest_group, topic, offline } = header(&request)?;
+    flush_group_offsets(&replica, &src_group).await?;
     let topics = match topic {
-        Some(name) => match topic_named(replica, name) {
-            Ok(topic) => vec![topic],
-            Err(refusal) => return refused(answer, refusal),
-        },
-        None => committed_topics(replica.tables(), src_group),
+        Some(name) => vec![topic_named(&replica, &name)?],
+        None => {
+            let topics = committed_topics(replica.tables(), &src_group);
+            for topic in &topics {
+                require(&replica, responder, Need::topic(topic.name(), &[Action::Update]))?;
+            }
+            topics
+        }
     };
-    let may_update = |topic: &Arc<Topic>| require(replica, responder, Need::topic(topic.name(), &[Action::Update]));
-    if asked.topic.is_none()
-        && let Err(refusal) = topics.iter().try_for_each(may_update)
-    {
-        return refused(answer, refusal);
-    }
     for topic in topics {
         // Skip topics that the source group's online members no longer subscribe to: the group's
         // offsets there are stale.
-        let given_up = replica.clients.consumers.subscription(src_group, topic.name()) == Lookup::NotSubscribed;
-        if given_up && *offline != Some(true) {
+        let given_up = replica.clients.consumers.subscription(&src_group, topic.name()) == Lookup::NotSubscribed;
+        if given_up && offline != Some(true) {
             continue;
         }
-        let offsets = offsets_of(replica, src_group, &topic);
+        let offsets = offsets_of(&replica, &src_group, &topic);
         if offsets.is_empty() {
             continue;
         }
-        if let Err(failure) = create_if_missing(replica, dest_group).await {
-            return failed(answer, failure, replica.identity());
-        }
-        if let Some(failure) = put(replica, dest_group, &topic, &offsets, &answer).await {
-            return failure;
-        }
+        create_if_missing(&replica, &dest_group).await?;
+        put(&replica, &dest_group, &topic, &offsets).await?;
     }
-    answer
+    Ok(success())
 }
 
 /// Returns a group's first unconsumed message for each queue of a topic in which it has an offset.
@@ -83,16 +63,10 @@ fn offsets_of(replica: &Replica, group: &str, topic: &Topic) -> Vec<Target> {
 }
 
 /// Responds with the smallest offset in each queue among the groups that consume a topic.
-pub async fn correction_offset(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    if let Err(error) = replica.log.read_barrier().await {
-        return responder.send(no_barrier(answer, &error, replica.identity()));
-    }
-    let corrected = header(&request).and_then(|asked: QueryCorrectionOffset| correct(&replica, &asked));
-    responder.send(match corrected {
-        Ok(correction_offsets) => answer.with_body(CorrectionOffsets { correction_offsets }.to_json()),
-        Err(refusal) => refused(answer, refusal),
-    });
+pub async fn correction_offset(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
+    let correction_offsets = correct(&replica, &header(&request)?)?;
+    Ok(success().with_body(CorrectionOffsets { correction_offsets }.to_json()))
 }
 
 fn correct(replica: &Replica, asked: &QueryCorrectionOffset) -> Result<QueueOffsets, Refusal> {

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use ledgermq_protocol::consumer_list::{GroupList, GroupSubscription};
 use ledgermq_protocol::extension;
 use ledgermq_protocol::json::Body;
@@ -21,7 +22,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::TopicList;
 use ledgermq_state::stamp::Refusal;
 
-use super::answer::refused;
+use super::answer::{Handled, success};
 use super::consume_stats::committed_topics;
 use super::parse::header;
 use crate::connection::responder::Responder;
@@ -30,37 +31,33 @@ use crate::replica::{Replica, wall_clock_ms};
 
 /// Responds with the consumers or producers of a group, with all producers, or with a group's
 /// subscription to a topic.
-pub fn connections(replica: &Replica, request: &RemotingCommand, responder: Responder) {
+pub fn connections(replica: &Replica, request: &RemotingCommand, _: &Responder) -> Handled {
     let body = match request.code {
-        RequestCode::GET_CONSUMER_CONNECTION_LIST => header(request).and_then(|asked: ConsumerConnectionList| {
-            let group = &asked.consumer_group;
-            // Admin tools recognise an offline group by this response code.
-            let offline =
-                || Refusal::new(ResponseCode::CONSUMER_NOT_ONLINE, format!("no consumer of {group} is online"));
-            let listed = replica.clients.consumers.connections(group).ok_or_else(offline)?;
-            let Some(own) = replica.clients.consumers.member_subscriptions(group) else { return Ok(listed.to_json()) };
-            // RocketMQ's format has only one subscription table for the whole group. LedgerMQ adds
-            // a field for members that subscribe differently, which RocketMQ's tools ignore.
-            let mut body = serde_json::json!(listed);
-            body[extension::key::MEMBER_SUBSCRIPTIONS] = serde_json::json!(own);
-            Ok(bytes::Bytes::from(body.to_string()))
-        }),
-        RequestCode::GET_PRODUCER_CONNECTION_LIST => header(request).and_then(|asked: ProducerConnectionList| {
-            let group = &asked.producer_group;
+        RequestCode::GET_CONSUMER_CONNECTION_LIST => consumers(replica, header(request)?)?,
+        RequestCode::GET_PRODUCER_CONNECTION_LIST => {
+            let group = header::<ProducerConnectionList>(request)?.producer_group;
             let offline = || Refusal::new(ResponseCode::SYSTEM_ERROR, format!("no producer of {group} is online"));
-            Ok(replica.clients.producers.connections(group).ok_or_else(offline)?.to_json())
-        }),
-        RequestCode::GET_ALL_PRODUCER_INFO => {
-            Ok(replica.clients.producers.table(Instant::now(), wall_clock_ms()).to_json())
+            replica.clients.producers.connections(&group).ok_or_else(offline)?.to_json()
         }
-        _ => header(request).map(|asked: TopicAndGroup| subscription(replica, asked).to_json()),
+        RequestCode::GET_ALL_PRODUCER_INFO => {
+            replica.clients.producers.table(Instant::now(), wall_clock_ms()).to_json()
+        }
+        _ => subscription(replica, header(request)?).to_json(),
     };
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match body {
-        Ok(body) => answer.with_body(body),
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+    Ok(success().with_body(body))
+}
+
+fn consumers(replica: &Replica, asked: ConsumerConnectionList) -> Result<Bytes, Refusal> {
+    let group = &asked.consumer_group;
+    // Admin tools recognise an offline group by this response code.
+    let offline = || Refusal::new(ResponseCode::CONSUMER_NOT_ONLINE, format!("no consumer of {group} is online"));
+    let listed = replica.clients.consumers.connections(group).ok_or_else(offline)?;
+    let Some(own) = replica.clients.consumers.member_subscriptions(group) else { return Ok(listed.to_json()) };
+    // RocketMQ's format has only one subscription table for the whole group. LedgerMQ adds a field
+    // for members that subscribe differently, which RocketMQ's tools ignore.
+    let mut body = serde_json::json!(listed);
+    body[extension::key::MEMBER_SUBSCRIPTIONS] = serde_json::json!(own);
+    Ok(Bytes::from(body.to_string()))
 }
 
 fn subscription(replica: &Replica, asked: TopicAndGroup) -> GroupSubscription {
@@ -73,19 +70,14 @@ fn subscription(replica: &Replica, asked: TopicAndGroup) -> GroupSubscription {
 
 /// Responds with the groups that subscribe to a topic or have offsets in it, or with the topics in
 /// which a group has offsets.
-pub async fn who_consumes(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+pub async fn who_consumes(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
     let body = if request.code == RequestCode::QUERY_TOPIC_CONSUME_BY_WHO {
-        header(&request).map(|asked: TopicOnly| groups_of(&replica, &asked.topic).to_json())
+        groups_of(&replica, &header::<TopicOnly>(&request)?.topic).to_json()
     } else {
-        header(&request).map(|asked: SubscriptionGroup| topics_of(&replica, &asked.group).to_json())
+        topics_of(&replica, &header::<SubscriptionGroup>(&request)?.group).to_json()
     };
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match body {
-        Ok(body) => answer.with_body(body),
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+    Ok(success().with_body(body))
 }
 
 fn groups_of(replica: &Replica, topic: &str) -> GroupList {

@@ -21,7 +21,7 @@ use ledgermq_state::stats::GroupCount;
 use ledgermq_state::tables::{GroupQueue, GroupTopic, QueuePops, Tables, Topic, TopicKey};
 use tokio::sync::Semaphore;
 
-use super::answer::{answer_from_disk, no_barrier};
+use super::answer::{Handled, answer_from_disk, confirm_leader, success};
 use super::offset::flush_group_offsets;
 use super::parse::header;
 use super::queue_ends::{NO_MESSAGE_MS, store_time};
@@ -67,18 +67,11 @@ impl ConsumerOffset {
 ///
 /// A topic that the members no longer subscribe to is omitted, because its lag would grow without
 /// end. Naming it in `topicList` includes it.
-pub async fn consume_stats(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let asked: admin::ConsumeStats = match header(&request) {
-        Ok(asked) => asked,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
-    let answer = responder.command(ResponseCode::SUCCESS);
-    if let Err(refusal) = flush_group_offsets(&replica, &asked.consumer_group, &answer).await {
-        return responder.send(refusal);
-    }
+pub async fn consume_stats(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked: admin::ConsumeStats = header(&request)?;
+    flush_group_offsets(&replica, &asked.consumer_group).await?;
     let meaning = ConsumerOffset::for_sender_of(&request);
-    answer_from_disk(responder, move |answer| Ok(answer.with_body(stats_of(&replica, &asked, meaning)?.to_json())))
-        .await;
+    answer_from_disk(move || Ok(success().with_body(stats_of(&replica, &asked, meaning)?.to_json()))).await
 }
 
 fn stats_of(replica: &Replica, asked: &admin::ConsumeStats, meaning: ConsumerOffset) -> Result<ConsumeStats, Refusal> {
@@ -139,17 +132,15 @@ fn is_pulled(replica: &Replica, group: &str, topic: &Topic) -> bool {
 
 /// Responds with the progress of all consumer groups, or with one page of groups if
 /// [`field::AFTER`] is set. Offsets that were just committed by one-way requests may be missing.
-pub async fn of_broker(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    if let Err(error) = replica.log.read_barrier().await {
-        let answer = no_barrier(responder.command(ResponseCode::SUCCESS), &error, replica.identity());
-        return responder.send(answer);
-    }
+pub async fn of_broker(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
     let _turn = if request.ext.get(field::AFTER).is_none() { WHOLE_TABLE.acquire().await.ok() } else { None };
-    answer_from_disk(responder, move |mut answer| {
+    answer_from_disk(move || {
         let asked: admin::BrokerConsumeStats = header(&request)?;
         let after = request.ext.get(field::AFTER);
         let stats =
             stats_of_all(&replica, asked.is_order == Some(true), after, ConsumerOffset::for_sender_of(&request))?;
+        let mut answer = success();
         if let Some(last) = stats.consume_stats_list.last().and_then(|group| group.keys().next())
             && after.is_some()
             && !replica.tables().groups_after(last, 1).is_empty()
@@ -158,7 +149,7 @@ pub async fn of_broker(replica: Arc<Replica>, request: RemotingCommand, responde
         }
         Ok(answer.with_body(stats.to_json()))
     })
-    .await;
+    .await
 }
 
 fn stats_of_all(
@@ -225,16 +216,10 @@ pub(super) fn committed_topics(tables: &Tables, group: &str) -> Vec<Arc<Topic>> 
 
 /// Responds with the store times of each queue's first and last message, and of the last message
 /// that a group consumed.
-pub async fn time_spans(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let asked: TopicAndGroup = match header(&request) {
-        Ok(asked) => asked,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
-    let answer = responder.command(ResponseCode::SUCCESS);
-    if let Err(refusal) = flush_group_offsets(&replica, &asked.group, &answer).await {
-        return responder.send(refusal);
-    }
-    answer_from_disk(responder, move |answer| Ok(answer.with_body(spans_of(&replica, &asked)?.to_json()))).await;
+pub async fn time_spans(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked: TopicAndGroup = header(&request)?;
+    flush_group_offsets(&replica, &asked.group).await?;
+    answer_from_disk(move || Ok(success().with_body(spans_of(&replica, &asked)?.to_json()))).await
 }
 
 fn spans_of(replica: &Replica, asked: &TopicAndGroup) -> Result<ConsumeTimeSpans, Refusal> {
@@ -261,13 +246,10 @@ fn spans_of(replica: &Replica, asked: &TopicAndGroup) -> Result<ConsumeTimeSpans
 
 /// Responds with the first unconsumed offsets of all groups. The connection sends an error instead
 /// if they do not fit into one frame.
-pub async fn all_offsets(replica: Arc<Replica>, _: RemotingCommand, responder: Responder) {
-    if let Err(error) = replica.log.read_barrier().await {
-        let answer = no_barrier(responder.command(ResponseCode::SUCCESS), &error, replica.identity());
-        return responder.send(answer);
-    }
+pub async fn all_offsets(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
     let _turn = WHOLE_TABLE.acquire().await;
-    answer_from_disk(responder, move |answer| Ok(answer.with_body(offsets_of(replica.tables()).to_json()))).await;
+    answer_from_disk(move || Ok(success().with_body(offsets_of(replica.tables()).to_json()))).await
 }
 
 fn offsets_of(tables: &Tables) -> AllConsumerOffsets {

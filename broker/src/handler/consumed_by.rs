@@ -11,7 +11,7 @@ use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::GroupQueue;
 use serde::Deserialize;
 
-use super::answer::{no_barrier, refused};
+use super::answer::{Handled, confirm_leader, success};
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
@@ -26,15 +26,10 @@ struct Place {
 
 /// Responds with the groups that read the message's topic, each with whether it has consumed the
 /// message.
-pub async fn consumed_by(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    if let Err(error) = replica.log.read_barrier().await {
-        return responder.send(no_barrier(answer, &error, replica.identity()));
-    }
-    responder.send(match groups(&replica, &request) {
-        Ok(groups) => answer.with_body(serde_json::to_vec(&groups).expect("strings and booleans serialize to JSON")),
-        Err(refusal) => refused(answer, refusal),
-    });
+pub async fn consumed_by(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
+    let groups = groups(&replica, &request)?;
+    Ok(success().with_body(serde_json::to_vec(&groups).expect("strings and booleans serialize to JSON")))
 }
 
 fn groups(replica: &Replica, request: &RemotingCommand) -> Result<BTreeMap<String, bool>, Refusal> {

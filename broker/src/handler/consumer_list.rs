@@ -9,7 +9,9 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::group::ConsumerListByGroup;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 
+use super::answer::{Handled, success};
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::consumer::group::Sharers;
@@ -20,12 +22,9 @@ use crate::replica::Replica;
 ///
 /// If other members' subscriptions already cover the requester's, the response lists only those
 /// members and has a remark. The requester then assigns itself no queue.
-pub fn consumer_list(replica: &Replica, request: &RemotingCommand, responder: Responder) {
-    let group = match header::<ConsumerListByGroup>(request) {
-        Ok(asked) => asked.consumer_group,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
-    let mut answer = responder.command(ResponseCode::SUCCESS);
+pub fn consumer_list(replica: &Replica, request: &RemotingCommand, responder: &Responder) -> Handled {
+    let group = header::<ConsumerListByGroup>(request)?.consumer_group;
+    let mut answer = success();
     let consumer_id_list = match replica.clients.consumers.sharers(
         &group,
         responder.connection().id(),
@@ -43,12 +42,12 @@ pub fn consumer_list(replica: &Replica, request: &RemotingCommand, responder: Re
             let remark = format!(
                 "the members of group {group} subscribe differently, and no heartbeat has arrived on this connection"
             );
-            return responder.refuse(ResponseCode::SYSTEM_ERROR, remark);
+            return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
         }
     };
     if consumer_id_list.is_empty() {
         // Respond with an error: an empty list would make the client drop all its queues.
-        return responder.refuse(ResponseCode::SYSTEM_ERROR, format!("no consumer of group {group} is known here"));
+        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, format!("no consumer of group {group} is known here")));
     }
-    responder.send(answer.with_body(ConsumerList { consumer_id_list }.to_json()));
+    Ok(answer.with_body(ConsumerList { consumer_id_list }.to_json()))
 }

@@ -17,6 +17,7 @@ use ledgermq_protocol::replicas::{BrokerNames, ReplicaIdentity, SyncState, SyncS
 use ledgermq_protocol::route::BrokerMemberGroup;
 use ledgermq_state::stamp::Refusal;
 
+use super::answer::{Handled, success};
 use super::ha_status::{followers, leads};
 use super::members;
 use super::parse::{body, header};
@@ -30,13 +31,10 @@ use crate::replica::Replica;
 const ELECTED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Responds with the leader and members of the broker group whose port received the request.
-pub fn metadata(replica: &Replica, _: &RemotingCommand, responder: Responder) {
+pub fn metadata(replica: &Replica, _: &RemotingCommand, _: &Responder) -> Handled {
     let (identity, role) = (replica.identity(), replica.role());
-    let answer = responder.command(ResponseCode::SUCCESS);
     let leader = role.leader.and_then(|id| Some((id, identity.address_of(id)?)));
-    let Some((leader, leader_addr)) = leader else {
-        return responder.send(identity.not_leader(answer, role.leader, role.term));
-    };
+    let (leader, leader_addr) = leader.ok_or_else(|| identity.not_leader(role.leader, role.term))?;
     let peers = identity.members.ids().into_iter();
     let peers = peers.filter_map(|id| Some(format!("n{id}:{}", identity.address_of(id)?)));
     let metadata = ControllerMetadata {
@@ -46,27 +44,23 @@ pub fn metadata(replica: &Replica, _: &RemotingCommand, responder: Responder) {
         is_leader: leader == identity.raft_id,
         peers: peers.collect::<Vec<_>>().join(";"),
     };
-    responder.send(answer.with_header(&metadata));
+    Ok(success().with_header(&metadata))
 }
 
 /// Responds with the in-sync replicas of each requested broker group. Groups that have no leader,
 /// or no replica on this node, are omitted.
-pub async fn sync_states(node: Vec<Arc<MemberLinks>>, request: RemotingCommand, responder: Responder) {
-    let names: BrokerNames = match body(&request) {
-        Ok(names) => names,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
+pub async fn sync_states(node: Vec<Arc<MemberLinks>>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let names: BrokerNames = body(&request)?;
     let mut states = SyncStates::default();
     for group in &node {
         let name = &group.replica().identity().broker_name;
         if names.0.contains(name)
-            && let Some(state) = sync_state(group, &responder).await
+            && let Some(state) = sync_state(group, responder).await
         {
             states.replicas_info_table.insert(name.clone(), state);
         }
     }
-    let answer = responder.command(ResponseCode::SUCCESS).with_body(states.to_json());
-    responder.send(answer);
+    Ok(success().with_body(states.to_json()))
 }
 
 async fn sync_state(group: &MemberLinks, responder: &Responder) -> Option<SyncState> {
@@ -108,19 +102,8 @@ fn epoch(term: u64) -> i32 {
 
 /// Transfers the leadership of a broker group to the requested member, and responds with the new
 /// leader.
-pub async fn elect(node: Vec<Arc<MemberLinks>>, request: RemotingCommand, responder: Responder) {
-    match hand_over(&node, &request, &responder).await {
-        Ok(answer) => responder.relay(answer),
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
-    }
-}
-
-async fn hand_over(
-    node: &[Arc<MemberLinks>],
-    request: &RemotingCommand,
-    responder: &Responder,
-) -> Result<RemotingCommand, Refusal> {
-    let asked: ElectMaster = header(request)?;
+pub async fn elect(node: Vec<Arc<MemberLinks>>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let asked: ElectMaster = header(&request)?;
     let group = node.iter().find(|group| group.replica().identity().broker_name == asked.broker_name);
     let group = group.ok_or_else(|| {
         let remark = format!(
@@ -136,7 +119,7 @@ async fn hand_over(
         Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
     };
     if !replica.serves() {
-        return group.ask_leader(request.clone(), responder).await.ok_or_else(nobody);
+        return group.ask_leader(request, responder).await.ok_or_else(nobody);
     }
     let to = asked.broker_id.filter(|id| *id >= 0).map(|id| id as u64);
     members::hand_over(replica, group, to).await?;
@@ -156,5 +139,5 @@ async fn hand_over(
         broker_name: identity.broker_name.clone(),
         cluster: identity.cluster.clone(),
     };
-    Ok(responder.command(ResponseCode::SUCCESS).with_header(&elected).with_body(members.to_json()))
+    Ok(success().with_header(&elected).with_body(members.to_json()))
 }

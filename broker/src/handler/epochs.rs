@@ -9,7 +9,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::replicas::{Epoch, Epochs};
 use ledgermq_state::stamp::unreadable;
 
-use super::answer::answer_from_disk;
+use super::answer::{Handled, answer_from_disk, success};
 use super::broker_config::broker_id;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
@@ -18,8 +18,8 @@ use crate::replica::Replica;
 const TERMS_MAX: usize = 100;
 
 /// Responds with the terms and their log ranges, oldest first.
-pub async fn epochs(replica: Arc<Replica>, _: RemotingCommand, responder: Responder) {
-    answer_from_disk(responder, move |answer| {
+pub async fn epochs(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
+    answer_from_disk(move || {
         let (identity, applied) = (replica.identity(), replica.tables().applied());
         let end = applied.end().0;
         let terms = terms(replica.log.handle.reader(), applied.index, end).map_err(|error| unreadable(&error))?;
@@ -30,9 +30,9 @@ pub async fn epochs(replica: Arc<Replica>, _: RemotingCommand, responder: Respon
             epoch_list: terms,
             max_offset: end as i64,
         };
-        Ok(answer.with_body(epochs.to_json()))
+        Ok(success().with_body(epochs.to_json()))
     })
-    .await;
+    .await
 }
 
 /// Returns the terms of the log up to entry `last`, which ends at position `end`. Terms never

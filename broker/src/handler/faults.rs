@@ -9,7 +9,9 @@ use ledgermq_dledger::{FAULT_TIME_MAX, Fault};
 use ledgermq_protocol::fault::FaultRequest;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 
+use super::answer::{Handled, success};
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
 
@@ -31,35 +33,30 @@ fn fault_of(wanted: &FaultRequest) -> Result<Option<Fault>, String> {
 }
 
 /// Injects a fault, or ends all injected faults.
-pub fn play(replica: &Replica, request: &RemotingCommand, responder: Responder) {
+pub fn play(replica: &Replica, request: &RemotingCommand, _: &Responder) -> Handled {
     if !replica.drills {
         let remark = "drills are disabled on this node: set drills = true in its config and restart it";
-        return responder.refuse(ResponseCode::NO_PERMISSION, remark);
+        return Err(Refusal::new(ResponseCode::NO_PERMISSION, remark));
     }
-    let wanted = serde_json::from_slice::<FaultRequest>(&request.body).map_err(|error| format!("not a fault: {error}"));
-    let (wanted, fault) = match wanted.and_then(|wanted| fault_of(&wanted).map(|fault| (wanted, fault))) {
-        Ok(understood) => understood,
-        Err(remark) => return responder.refuse(ResponseCode::INVALID_PARAMETER, remark),
-    };
-    let Some(fault) = fault else {
+    let invalid = |remark: String| Refusal::new(ResponseCode::INVALID_PARAMETER, remark);
+    let wanted: FaultRequest =
+        serde_json::from_slice(&request.body).map_err(|error| invalid(format!("not a fault: {error}")))?;
+    let Some(fault) = fault_of(&wanted).map_err(invalid)? else {
         replica.faults.end();
         tracing::warn!("a drill has ended all injected faults");
-        return done(responder);
+        return Ok(success().with_body("{}"));
     };
     let time = Duration::from_millis(wanted.for_ms);
     if time.is_zero() || time > FAULT_TIME_MAX {
         let remark = format!("forMs is {}: expected 1 to {}", wanted.for_ms, FAULT_TIME_MAX.as_millis());
-        return responder.refuse(ResponseCode::INVALID_PARAMETER, remark);
+        return Err(invalid(remark));
     }
     if !replica.faults.play(fault, time) {
-        return responder
-            .refuse(ResponseCode::SYSTEM_BUSY, "too many injected faults are active on this node: end them first");
+        return Err(Refusal::new(
+            ResponseCode::SYSTEM_BUSY,
+            "too many injected faults are active on this node: end them first",
+        ));
     }
     tracing::warn!(?fault, for_ms = wanted.for_ms, "a drill has injected a fault into this node");
-    done(responder);
-}
-
-fn done(responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS).with_body("{}");
-    responder.send(answer);
+    Ok(success().with_body("{}"))
 }

@@ -15,7 +15,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use prost::Message;
 
-use super::answer::refused;
+use super::answer::{Handled, success};
 use super::heartbeat::subscription;
 use super::transaction_id::TransactionId;
 use crate::connection::Connection;
@@ -30,20 +30,15 @@ use crate::replica::handles::Handles;
 const REPORT_BYTES_MAX: usize = 4 << 20;
 
 /// Enters the reported clients into their groups, and responds with the queued transaction checks.
-pub fn report(replica: &Arc<Replica>, request: &RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match parse(&request.body).and_then(|report| take(replica, &report, Some(&responder))) {
-        Ok(taken) => answer.with_body(taken.encode_to_vec()),
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+pub fn report(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder) -> Handled {
+    let taken = take(replica, &parse(&request.body)?, Some(responder))?;
+    Ok(success().with_body(taken.encode_to_vec()))
 }
 
 /// Responds with the ids of the gRPC clients.
-pub fn clients(replica: &Replica, _: &RemotingCommand, responder: Responder) {
+pub fn clients(replica: &Replica, _: &RemotingCommand, _: &Responder) -> Handled {
     let body = serde_json::to_vec(&replica.clients.grpc.client_ids()).expect("strings serialize to JSON");
-    let answer = responder.command(ResponseCode::SUCCESS);
-    responder.send(answer.with_body(body));
+    Ok(success().with_body(body))
 }
 
 fn parse(body: &[u8]) -> Result<Report, Refusal> {

@@ -9,8 +9,9 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::replicas::{Follower, Following, HaStatus};
+use ledgermq_state::stamp::Refusal;
 
-use super::answer::answer_from_disk;
+use super::answer::{Handled, answer_from_disk, success};
 use crate::connection::responder::Responder;
 use crate::replica::{Replica, wall_clock_ms};
 
@@ -29,15 +30,15 @@ pub(super) struct Progress {
 
 /// Responds with the followers' progress on a leader, or with this replica's own progress on a
 /// follower.
-pub async fn ha_status(replica: Arc<Replica>, _: RemotingCommand, responder: Responder) {
+pub async fn ha_status(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
     let Some(status) = replica.log.handle.status().await else {
-        return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "the node is stopping");
+        return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "the node is stopping"));
     };
-    answer_from_disk(responder, move |answer| {
+    answer_from_disk(move || {
         let told = if leads(&status) { of_leader(&replica, &status) } else { of_follower(&replica, &status) };
-        Ok(answer.with_body(told.to_json()))
+        Ok(success().with_body(told.to_json()))
     })
-    .await;
+    .await
 }
 
 pub(super) fn leads(status: &GroupStatus) -> bool {

@@ -19,6 +19,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::filter::{Filter, FilterError};
 use ledgermq_state::stamp::Refusal;
 
+use super::answer::{Handled, success};
 use super::parse::{body, check_group, header};
 use super::pop_start::start_subscribed;
 use crate::connection::responder::Responder;
@@ -32,16 +33,13 @@ use crate::replica::Replica;
 /// So the leader responds to every second heartbeat of a misconfigured group with an error. The
 /// remaining heartbeats must succeed: the Java client learns the broker's version from them, and
 /// needs it for SQL92.
-pub fn heartbeat(replica: &Arc<Replica>, request: &RemotingCommand, responder: Responder) {
-    match take(replica, request, &responder) {
-        Ok(Some(warning)) if warning.is_even_heartbeat && request.language != Language::Rust && replica.serves() => {
-            responder.refuse(ResponseCode::SYSTEM_ERROR, format!("the heartbeat was accepted, but {}", warning.text));
+pub fn heartbeat(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder) -> Handled {
+    match take(replica, request, responder)? {
+        Some(warning) if warning.is_even_heartbeat && request.language != Language::Rust && replica.serves() => {
+            Err(Refusal::new(ResponseCode::SYSTEM_ERROR, format!("the heartbeat was accepted, but {}", warning.text)))
         }
-        Ok(warning) => {
-            let answer = responder.command(ResponseCode::SUCCESS);
-            responder.send(RemotingCommand { remark: warning.map(|warning| warning.text), ..answer });
-        }
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Some(warning) => Ok(success().with_remark(warning.text)),
+        None => Ok(success()),
     }
 }
 
@@ -168,18 +166,13 @@ pub(super) fn subscription(
 }
 
 /// Removes a client from the consumer group and producer group that it names.
-pub fn unregister(replica: &Arc<Replica>, request: &RemotingCommand, responder: Responder) {
-    match header::<UnregisterClient>(request) {
-        Ok(leaving) => {
-            if let Some(group) = leaving.consumer_group {
-                replica.clients.consumers.leave(responder.connection().id(), &group);
-            }
-            if let Some(group) = leaving.producer_group {
-                replica.clients.producers.leave(responder.connection().id(), &group);
-            }
-            let answer = responder.command(ResponseCode::SUCCESS);
-            responder.send(answer);
-        }
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+pub fn unregister(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder) -> Handled {
+    let leaving: UnregisterClient = header(request)?;
+    if let Some(group) = leaving.consumer_group {
+        replica.clients.consumers.leave(responder.connection().id(), &group);
     }
+    if let Some(group) = leaving.producer_group {
+        replica.clients.producers.leave(responder.connection().id(), &group);
+    }
+    Ok(success())
 }

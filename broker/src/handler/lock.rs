@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::json::object_map::MessageQueue;
 use ledgermq_protocol::lock::{LockBatchRequest, LockBatchResponse};
@@ -17,13 +16,12 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{
     Command, LOCK_CLIENT_LEN_MAX, LOCKS_PER_COMMAND_MAX, LockQueues, QueueOfTopic, UnlockQueues,
 };
-use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::GroupQueue;
 
-use super::answer::{carried_out, refused};
+use super::answer::{Handled, carry_out, require_leader, success};
 use super::parse::body;
 use crate::connection::responder::Responder;
-use crate::connection::ticket::failed;
 use crate::replica::Replica;
 
 /// How long a queue lock lasts without renewal. This is RocketMQ's value, twice the time for which
@@ -31,22 +29,13 @@ use crate::replica::Replica;
 pub const LEASE_MS: u64 = 60_000;
 
 /// Tries to lock the requested queues, and responds with those that the client now holds.
-pub async fn lock(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match checked(&request) {
-        Ok(asked) => lock_all(&replica, asked, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
-}
-
-async fn lock_all(replica: &Replica, asked: LockBatchRequest, answer: RemotingCommand) -> RemotingCommand {
-    if let Some(refusal) = not_leading(replica, &answer) {
-        return refusal;
-    }
+pub async fn lock(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked = checked(&request)?;
+    // The topics of any other member may be out of date.
+    require_leader(&replica)?;
     replica.catch_up().await;
     let mut held = LockBatchResponse::default();
-    for wanted in known(replica, &asked).chunks(LOCKS_PER_COMMAND_MAX) {
+    for wanted in known(&replica, &asked).chunks(LOCKS_PER_COMMAND_MAX) {
         let command = Command::LockQueues(LockQueues {
             group: asked.consumer_group.clone(),
             client_id: asked.client_id.clone(),
@@ -55,15 +44,10 @@ async fn lock_all(replica: &Replica, asked: LockBatchRequest, answer: RemotingCo
             lease_ms: LEASE_MS,
             queues: wanted.iter().map(RequestedQueue::queue).collect(),
         });
-        match replica.log.call(command).await {
-            Outcome::Answered(Answer::Done { index }) => {
-                replica.applied.reach(index).await;
-                if replica.tables().applied_index() < index {
-                    let remark = "the lock request is committed but not applied yet: try again";
-                    return refused(answer, Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
-                }
-            }
-            failure => return failed(answer, failure, replica.identity()),
+        let index = carry_out(&replica, command).await?;
+        if replica.tables().applied_index() < index {
+            let remark = "the lock request is committed but not applied yet: try again";
+            return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
         }
         let is_held = |wanted: &&RequestedQueue<'_>| {
             let holder = replica.tables().lock(&wanted.key);
@@ -71,36 +55,23 @@ async fn lock_all(replica: &Replica, asked: LockBatchRequest, answer: RemotingCo
         };
         held.lock_ok_mq_set.extend(wanted.iter().filter(is_held).map(|wanted| wanted.asked.clone()));
     }
-    answer.with_body(held.to_json())
+    Ok(success().with_body(held.to_json()))
 }
 
 /// Unlocks those of the requested queues that the client holds.
-pub async fn unlock(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match checked(&request) {
-        Ok(asked) => unlock_all(&replica, asked, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
-}
-
-async fn unlock_all(replica: &Replica, asked: LockBatchRequest, answer: RemotingCommand) -> RemotingCommand {
-    if let Some(refusal) = not_leading(replica, &answer) {
-        return refusal;
-    }
-    let mut answer = answer;
-    for held in known(replica, &asked).chunks(LOCKS_PER_COMMAND_MAX) {
+pub async fn unlock(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked = checked(&request)?;
+    // The topics of any other member may be out of date.
+    require_leader(&replica)?;
+    for held in known(&replica, &asked).chunks(LOCKS_PER_COMMAND_MAX) {
         let command = Command::UnlockQueues(UnlockQueues {
             group: asked.consumer_group.clone(),
             client_id: asked.client_id.clone(),
             queues: held.iter().map(RequestedQueue::queue).collect(),
         });
-        answer = carried_out(replica, command, answer).await;
-        if answer.code != ResponseCode::SUCCESS {
-            break;
-        }
+        carry_out(&replica, command).await?;
     }
-    answer
+    Ok(success())
 }
 
 fn checked(request: &RemotingCommand) -> Result<LockBatchRequest, Refusal> {
@@ -140,11 +111,4 @@ fn known<'a>(replica: &Replica, asked: &'a LockBatchRequest) -> Vec<RequestedQue
         Some(RequestedQueue { asked, key: GroupQueue { group: group.clone(), topic: topic.key().clone(), queue } })
     });
     found.collect()
-}
-
-/// Returns a "not leader" response if this replica is not the leader, because its topics may be out
-/// of date.
-fn not_leading(replica: &Replica, answer: &RemotingCommand) -> Option<RemotingCommand> {
-    let role = replica.role();
-    (!role.serves()).then(|| replica.identity().not_leader(answer.clone(), role.leader, role.term))
 }

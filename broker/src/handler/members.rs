@@ -19,6 +19,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use serde::Deserialize;
 
+use super::answer::{Handled, require_leader, success};
 use crate::connection::responder::Responder;
 use crate::members::MemberLinks;
 use crate::members::hand_over::{hand_over_to, hand_over_to_other};
@@ -79,29 +80,29 @@ impl Change {
 }
 
 /// Performs a membership change and responds with the new membership.
-pub async fn change(replica: Arc<Replica>, links: Arc<MemberLinks>, request: RemotingCommand, responder: Responder) {
-    let change: Change = match serde_json::from_slice(&request.body) {
-        Ok(change) => change,
-        Err(error) => {
-            return responder.refuse(
-                ResponseCode::INVALID_PARAMETER,
-                format!("the body is not a valid membership change: {error}"),
-            );
-        }
-    };
+pub async fn change(
+    replica: Arc<Replica>,
+    links: Arc<MemberLinks>,
+    request: RemotingCommand,
+    _: &Responder,
+) -> Handled {
+    let change: Change = serde_json::from_slice(&request.body).map_err(|error| {
+        let remark = format!("the body is not a valid membership change: {error}");
+        Refusal::new(ResponseCode::INVALID_PARAMETER, remark)
+    })?;
     let steps = change.steps.clone();
     let own = replica.identity().raft_id;
     if change.remove.contains(&own) && replica.serves() && !change.is_done(&replica.log.handle.membership()) {
         // Validate the membership change first, so that the leadership is not transferred for a
         // change that is then rejected.
         if let Err(error) = allowed(&replica, &steps, change.two_voters).await {
-            return responder.refuse(ResponseCode::INVALID_PARAMETER, error.to_string());
+            return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()));
         }
         let left =
             hand_over_to_other(&replica, &links, &change.remove, "the leader is being removed from the group").await;
         if !left {
             let remark = "the member to remove is the leader, and no other voter could take over: try again";
-            return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, remark);
+            return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
         }
     }
     let began = Instant::now();
@@ -111,12 +112,11 @@ pub async fn change(replica: Arc<Replica>, links: Arc<MemberLinks>, request: Rem
     while Instant::now() < deadline {
         let role = replica.role();
         if !replica.takes_requests() {
-            let answer = responder.command(ResponseCode::SUCCESS);
-            return responder.send(replica.identity().not_leader(answer, role.leader, role.term));
+            return Err(replica.identity().not_leader(role.leader, role.term));
         }
         if change.is_done(&replica.log.handle.membership()) {
             wait_until_majority_knows(&replica, deadline).await;
-            return answer(&replica, responder);
+            return Ok(answer(&replica));
         }
         if proposed > replica.tables().applied_index() || replica.log.handle.membership().is_joint() {
             // The proposal is not applied yet, or the group has not left the joint configuration
@@ -143,7 +143,7 @@ pub async fn change(replica: Arc<Replica>, links: Arc<MemberLinks>, request: Rem
             // Ignore the error if the membership change is already in effect: an earlier proposal
             // of it may just have been applied.
             Err(_) if change.is_done(&replica.log.handle.membership()) => {}
-            Err(error) => return responder.refuse(ResponseCode::INVALID_PARAMETER, error.to_string()),
+            Err(error) => return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string())),
         }
     }
     let remark = format!(
@@ -151,7 +151,7 @@ pub async fn change(replica: Arc<Replica>, links: Arc<MemberLinks>, request: Rem
          `ledgermq admin raft status`",
         CHANGE_TIMEOUT.as_secs()
     );
-    responder.refuse(ResponseCode::SYSTEM_ERROR, remark);
+    Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark))
 }
 
 /// Checks that the Raft layer would accept this membership change. Errors that may be temporary are
@@ -190,34 +190,27 @@ async fn wait_until_majority_knows(replica: &Replica, deadline: Instant) {
     }
 }
 
-fn answer(replica: &Replica, responder: Responder) {
+fn answer(replica: &Replica) -> RemotingCommand {
     let membership = replica.log.handle.membership();
     let changed = NewMembership { voters: membership.voters.clone(), learners: membership.learners.clone() };
     let body = serde_json::to_vec(&changed).expect("lists of numbers serialize to JSON");
-    let answer = responder.command(ResponseCode::SUCCESS).with_body(body);
-    responder.send(answer);
+    success().with_body(body)
 }
 
 /// Transfers the leadership to another member.
-pub async fn transfer(replica: Arc<Replica>, links: Arc<MemberLinks>, request: RemotingCommand, responder: Responder) {
-    let asked: Transfer = match serde_json::from_slice(&request.body) {
-        Ok(asked) => asked,
-        Err(error) => {
-            return responder.refuse(
-                ResponseCode::INVALID_PARAMETER,
-                format!("the request's body is not a transfer request (to change the leader): {error}"),
-            );
-        }
-    };
-    let role = replica.role();
-    if !replica.serves() {
-        let answer = responder.command(ResponseCode::SUCCESS);
-        return responder.send(replica.identity().not_leader(answer, role.leader, role.term));
-    }
-    match hand_over(&replica, &links, asked.to).await {
-        Ok(()) => answer(&replica, responder),
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
-    }
+pub async fn transfer(
+    replica: Arc<Replica>,
+    links: Arc<MemberLinks>,
+    request: RemotingCommand,
+    _: &Responder,
+) -> Handled {
+    let asked: Transfer = serde_json::from_slice(&request.body).map_err(|error| {
+        let remark = format!("the request's body is not a transfer request (to change the leader): {error}");
+        Refusal::new(ResponseCode::INVALID_PARAMETER, remark)
+    })?;
+    require_leader(&replica)?;
+    hand_over(&replica, &links, asked.to).await?;
+    Ok(answer(&replica))
 }
 
 /// Transfers this replica's leadership to the member `to`, or to the most suitable voter if none is

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::{Notification, PollingInfo, PollingInfoResponse, PopMessage};
-use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::answer::{Handled, success};
 use super::parse::header;
 use super::pop::serve;
 use crate::connection::responder::Responder;
@@ -20,7 +20,7 @@ pub async fn notification(replica: Arc<Replica>, request: RemotingCommand, respo
     let is_watch = request.ext.get(field::WATCH).is_some();
     match if is_watch { header(&request) } else { header(&request).map(planned_pop) } {
         Ok(pop) => serve(replica, ParkedPop::new(pop, true, &request, responder)).await,
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => responder.refuse(refusal),
     }
 }
 
@@ -42,14 +42,9 @@ fn planned_pop(asked: Notification) -> PopMessage {
 }
 
 /// Responds with the number of a group's pops that are waiting for a queue.
-pub fn polling_info(replica: &Replica, request: &RemotingCommand, responder: Responder) {
-    let asked = header::<PollingInfo>(request).and_then(|asked| Ok((topic_named(replica, &asked.topic)?, asked)));
-    let (topic, asked) = match asked {
-        Ok(asked) => asked,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
-    let key = QueueKey { incarnation: topic.incarnation(), queue_id: asked.queue_id };
+pub fn polling_info(replica: &Replica, request: &RemotingCommand, _: &Responder) -> Handled {
+    let asked: PollingInfo = header(request)?;
+    let key = QueueKey { incarnation: topic_named(replica, &asked.topic)?.incarnation(), queue_id: asked.queue_id };
     let polling_num = replica.clients.pops.count(key, |parked| *parked.group() == asked.consumer_group) as i32;
-    let answer = responder.command(ResponseCode::SUCCESS).with_header(&PollingInfoResponse { polling_num });
-    responder.send(answer);
+    Ok(success().with_header(&PollingInfoResponse { polling_num }))
 }

@@ -10,15 +10,14 @@
 
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::offset::{OffsetResponse, QueryConsumerOffset, UpdateConsumerOffset};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{Command, CommitOffsets, OffsetCommit};
-use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupQueue, GroupTopic, Topic};
 
-use super::answer::{no_barrier, refused};
+use super::answer::{Handled, committed, confirm_leader, require_leader, success};
 use super::parse::{check_group, header};
 use crate::connection::Connection;
 use crate::connection::responder::Responder;
@@ -28,57 +27,31 @@ use crate::reading::checks::is_young;
 use crate::replica::{Replica, commits};
 
 /// Responds with a group's offset in a queue.
-pub async fn query(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match header(&request) {
-        Ok(query) => answer_query(&replica, &query, responder.connection(), answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
-}
-
-/// Waits until the group's earlier commits are applied and a quorum has confirmed this leader.
-/// Returns `None` on success, or else the error response to send.
-pub(super) async fn flush_group_offsets(
-    replica: &Replica,
-    group: &str,
-    answer: &RemotingCommand,
-) -> Result<(), RemotingCommand> {
-    if let Err(failure) = commits::settle(replica, group).await {
-        return Err(failed(answer.clone(), failure, replica.identity()));
-    }
-    let barrier = replica.log.read_barrier().await;
-    barrier.map_err(|error| no_barrier(answer.clone(), &error, replica.identity()))
-}
-
-async fn answer_query(
-    replica: &Replica,
-    query: &QueryConsumerOffset,
-    connection: &Connection,
-    answer: RemotingCommand,
-) -> RemotingCommand {
-    if let Err(refusal) = flush_group_offsets(replica, &query.consumer_group, &answer).await {
-        return refusal;
-    }
+pub async fn query(replica: Arc<Replica>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let query: QueryConsumerOffset = header(&request)?;
+    let connection = responder.connection();
+    flush_group_offsets(&replica, &query.consumer_group).await?;
     let topic = replica.tables().topic(&query.topic);
     let mut of_cohort = None;
     if let (Some(topic), Ok(queue)) = (&topic, u32::try_from(query.queue_id)) {
         if replica.tables().reset(&query.consumer_group, topic.key(), queue).is_some() {
             replica.clients.consumers.forget_offset(&query.consumer_group, (topic.key(), queue));
         }
-        note_reset_notice(replica, &query.consumer_group, topic, queue, connection);
+        note_reset_notice(&replica, &query.consumer_group, topic, queue, connection);
         of_cohort = replica.clients.consumers.offset(&query.consumer_group, connection.id(), (topic.key(), queue));
     }
-    match of_cohort.or_else(|| stored_or_start(replica, query, topic.as_deref())) {
-        Some(offset) => answer.with_header(&OffsetResponse { offset: offset as i64 }),
-        None => refused(
-            answer,
-            Refusal::new(
-                ResponseCode::QUERY_NOT_FOUND,
-                format!("group {} has no offset for queue {} of {}", query.consumer_group, query.queue_id, query.topic),
-            ),
-        ),
-    }
+    let offset = of_cohort.or_else(|| stored_or_start(&replica, &query, topic.as_deref())).ok_or_else(|| {
+        let remark =
+            format!("group {} has no offset for queue {} of {}", query.consumer_group, query.queue_id, query.topic);
+        Refusal::new(ResponseCode::QUERY_NOT_FOUND, remark)
+    })?;
+    Ok(success().with_header(&OffsetResponse { offset: offset as i64 }))
+}
+
+/// Waits until the group's earlier commits are applied and a quorum has confirmed this leader.
+pub(super) async fn flush_group_offsets(replica: &Replica, group: &str) -> Result<(), Refusal> {
+    commits::settle(replica, group).await.map_err(|failure| failed(failure, replica.identity()))?;
+    confirm_leader(replica).await
 }
 
 /// Returns the committed offset. If the group has none, returns 0 as long as the queue is short and
@@ -111,33 +84,24 @@ pub(super) fn of_group(
 }
 
 /// Handles an offset commit. A one-way commit is buffered briefly; any other is answered once it is
-/// committed to the log.
+/// committed to the log. The proposal is made on the connection's task, so that commits enter the
+/// log in the order of their arrival.
 pub fn update(replica: &Arc<Replica>, request: &RemotingCommand, responder: Responder) {
-    let role = replica.role();
-    if !role.serves() {
-        // This replica's topics may be out of date, so only the leader validates the commit.
-        let answer = responder.command(ResponseCode::SUCCESS);
-        let answer = replica.identity().not_leader(answer, role.leader, role.term);
-        return responder.send(answer);
-    }
     let (update, topic) = match checked(replica, request) {
         Ok(checked) => checked,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => return responder.refuse(refusal),
     };
     let (group, queue) = (update.consumer_group, update.queue_id as u32);
     let offset =
         match of_group(replica, &group, responder.connection().id(), (&topic, queue), update.commit_offset as u64) {
             Commit::Store(offset) => offset,
-            Commit::Wait => {
-                let answer = responder.command(ResponseCode::SUCCESS);
-                return responder.send(answer);
-            }
+            Commit::Wait => return responder.respond(Ok(success())),
             Commit::Stranger => {
                 let remark = format!(
                     "the members of group {group} subscribe differently, so only a member that has sent a heartbeat to \
                  this broker may commit offsets"
                 );
-                return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, remark);
+                return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
             }
         };
     let commit = OffsetCommit { group, topic: update.topic, incarnation: topic.incarnation(), queue, offset };
@@ -164,18 +128,13 @@ pub fn update(replica: &Arc<Replica>, request: &RemotingCommand, responder: Resp
         let command = if is_reset { Command::ResetOffsets(commit) } else { Command::CommitOffsets(commit) };
         commits::propose(replica, command)
     };
-    let identity = Arc::clone(replica.identity());
-    tokio::spawn(async move {
-        let answer = responder.command(ResponseCode::SUCCESS);
-        let answer = match waiting.outcome().await {
-            Outcome::Answered(Answer::Done { .. }) => answer,
-            failure => failed(answer, failure, &identity),
-        };
-        responder.send(answer);
-    });
+    let replica = Arc::clone(replica);
+    tokio::spawn(async move { responder.respond(committed(&replica, waiting.outcome().await).map(|_| success())) });
 }
 
 fn checked(replica: &Replica, request: &RemotingCommand) -> Result<(UpdateConsumerOffset, Arc<Topic>), Refusal> {
+    // This replica's topics may be out of date, so only the leader validates the commit.
+    require_leader(replica)?;
     let update: UpdateConsumerOffset = header(request)?;
     check_group(&update.consumer_group)?;
     replica.note_use(&update.consumer_group);

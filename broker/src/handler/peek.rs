@@ -10,7 +10,6 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::filter::Filter;
 use ledgermq_state::stamp::Refusal;
 
-use super::answer::refused;
 use super::parse::header;
 use super::pop_look::{BYTES_MAX, PopQuery, look};
 use crate::connection::responder::{NO_ROOM_FOR_ANSWER, Responder};
@@ -21,10 +20,7 @@ use crate::replica::Replica;
 pub async fn peek(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     let (messages, rest) = match found(&replica, &request, &responder).await {
         Ok(found) => found,
-        Err(refusal) => {
-            let answer = refused(responder.command(ResponseCode::SUCCESS), refusal);
-            return responder.send(answer);
-        }
+        Err(refusal) => return responder.refuse(refusal),
     };
     let code = if messages.is_empty() { ResponseCode::PULL_NOT_FOUND } else { ResponseCode::SUCCESS };
     let header = PopMessageResponse {

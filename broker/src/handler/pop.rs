@@ -77,7 +77,7 @@ const HEAD_BYTES: usize = 128;
 pub async fn pop(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     match header::<PopMessage>(&request) {
         Ok(pop) => serve(replica, ParkedPop::new(pop, false, &request, responder)).await,
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => responder.refuse(refusal),
     }
 }
 
@@ -123,7 +123,7 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
             Ok(asked) => Arc::new(asked),
             Err(refusal) => {
                 replica.clients.pops.pass_on(woken_for);
-                return parked.responder.refuse(refusal.code, refusal.remark);
+                return parked.responder.refuse(refusal);
             }
         };
         let taken = attempt(&replica, &asked, &parked).await;
@@ -164,10 +164,7 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
             // This replica has lost the leadership, so report a polling timeout. The client then
             // pops again at once, and that pop is forwarded to the new leader.
             Err(Outcome::NotLeader { .. }) => return nothing(parked, ResponseCode::POLLING_TIMEOUT),
-            Err(outcome) => {
-                let answer = failed(parked.responder.command(ResponseCode::SUCCESS), outcome, replica.identity());
-                return parked.responder.send(answer);
-            }
+            Err(outcome) => return parked.responder.refuse(failed(outcome, replica.identity())),
         }
         parked.filter = asked.filter.for_units();
         match park(&replica, &asked, parked) {

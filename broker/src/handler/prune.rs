@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::delay_levels::DelayLevels;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::message::properties::{self, name};
@@ -19,11 +18,11 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{Command, GROUP_USE_LEVEL, PruneGroups, TimerRef};
 use ledgermq_state::delay::moves::WaitingMessages;
-use ledgermq_state::stamp::{Answer, Refusal, check_level};
+use ledgermq_state::stamp::{Refusal, check_level};
 use ledgermq_state::store::KvError;
 use ledgermq_state::wait::Delay;
 
-use super::answer::{answer_from_disk, no_barrier};
+use super::answer::{Handled, answer_from_disk, confirm_leader, success};
 use super::parse::body;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
@@ -36,26 +35,13 @@ const TIMERS_READ_MAX: usize = 16_384;
 
 /// Lists or deletes unused consumer groups on the leader, after a quorum has confirmed its
 /// leadership. With `used_here`, any replica lists the groups that it has seen in use.
-pub async fn prune(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let request: PruneRequest = match body(&request) {
-        Ok(request) => request,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
+pub async fn prune(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let request: PruneRequest = body(&request)?;
     if request.used_here {
-        return answer_from_disk(
-            responder,
-            move |answer| Ok(answer.with_body(used_here(&replica, &request).to_json())),
-        )
-        .await;
+        return answer_from_disk(move || Ok(success().with_body(used_here(&replica, &request).to_json()))).await;
     }
-    if let Err(error) = replica.log.read_barrier().await {
-        return responder.send(no_barrier(answer, &error, replica.identity()));
-    }
-    responder.send(match list_or_delete(&replica, request).await {
-        Ok(groups) => answer.with_body(groups.to_json()),
-        Err(failure) => failed(answer, failure, replica.identity()),
-    });
+    confirm_leader(&replica).await?;
+    Ok(success().with_body(list_or_delete(&replica, request).await?.to_json()))
 }
 
 fn used_here(replica: &Replica, request: &PruneRequest) -> PruneAnswer {
@@ -72,25 +58,24 @@ fn is_used(replica: &Replica, polling: &HashSet<String>, group: &str, since_ms: 
         || replica.clients.last_uses.is_used_since(group, since_ms)
 }
 
-async fn list_or_delete(replica: &Arc<Replica>, request: PruneRequest) -> Result<PruneAnswer, Outcome<Answer>> {
-    let refused = |refusal| Outcome::Answered(Answer::Refused(refusal));
+async fn list_or_delete(replica: &Arc<Replica>, request: PruneRequest) -> Result<PruneAnswer, Refusal> {
     let tables = replica.tables();
-    check_level(tables, GROUP_USE_LEVEL).map_err(refused)?;
+    check_level(tables, GROUP_USE_LEVEL)?;
     let PruneRequest { unused_for_ms, after, delete, .. } = request;
     let cutoff_ms = replica.log.time_ms().saturating_sub(unused_for_ms);
     let groups = if delete.is_empty() {
         let page: Vec<_> =
             tables.groups_after(&after, MAX_LISTED_GROUPS).iter().map(|(group, _)| group.to_string()).collect();
-        let unused = prunable(replica, page.clone(), cutoff_ms, u64::MAX).await.map_err(refused)?;
+        let unused = prunable(replica, page.clone(), cutoff_ms, u64::MAX).await?;
         page.iter().map(|group| (group.clone(), unused.get(group).copied())).collect()
     } else {
         // Search only the delayed retries that were sent back before `cutoff_ms`. The earlier
         // request that listed these groups searched all retries, and a retry added since then would
         // have marked its group as used.
         let due_until_ms = last_retry_due_ms(replica, cutoff_ms);
-        let unused: Vec<_> =
-            prunable(replica, delete.clone(), cutoff_ms, due_until_ms).await.map_err(refused)?.into_keys().collect();
-        replica.call_for_groups(&unused, |groups| Command::PruneGroups(PruneGroups { groups, cutoff_ms })).await?;
+        let unused: Vec<_> = prunable(replica, delete.clone(), cutoff_ms, due_until_ms).await?.into_keys().collect();
+        let prune = |groups| Command::PruneGroups(PruneGroups { groups, cutoff_ms });
+        replica.call_for_groups(&unused, prune).await.map_err(|failure| failed(failure, replica.identity()))?;
         delete.into_iter().filter(|group| tables.group(group).is_some()).map(|group| (group, None)).collect()
     };
     Ok(PruneAnswer { groups })

@@ -26,7 +26,7 @@ use ledgermq_state::tables::Topic;
 
 use super::parse::header;
 use super::permission::require_still_sub;
-use super::reset_offset::{self, ResetCheck};
+use super::reset_offset::check_reset;
 use super::{empty_body, offset};
 use crate::connection::answer_budget::{BacklogRoom, copied_bytes};
 use crate::connection::responder::Responder;
@@ -103,7 +103,7 @@ impl Pass {
 pub fn pull(replica: &Arc<Replica>, request: &RemotingCommand, responder: Responder) {
     match header(request) {
         Ok(header) => serve(replica, Pull { header, responder, pass: Pass::First }, Step::Check),
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => responder.refuse(refusal),
     }
 }
 
@@ -113,7 +113,7 @@ pub(super) fn run_again(replica: &Arc<Replica>, parked: ParkedPull) {
     let ParkedPull { pull: header, responder, until, .. } = parked;
     match require_still_sub(replica, &responder, &header.topic, &header.consumer_group) {
         Ok(()) => serve(replica, Pull { header, responder, pass: Pass::Woken(until) }, Step::Check),
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => responder.refuse(refusal),
     }
 }
 
@@ -129,7 +129,7 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 Err(refusal) if pull.pass == Pass::First && is_early(&refusal) && replica.is_behind() => {
                     return detach(catch_up(shared(), pull));
                 }
-                Err(refusal) => return pull.responder.refuse(refusal.code, refusal.remark),
+                Err(refusal) => return pull.responder.refuse(refusal),
                 Ok(checked) if checked.has_reset(replica, &pull.header.consumer_group) => {
                     return detach(follow_reset(shared(), pull, checked));
                 }
@@ -144,7 +144,7 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 let found = look(replica, &pull.header, &checked, ReadScope::WarmOnly);
                 Step::Answer(checked, found)
             }
-            Step::Answer(_, Err(refusal)) => return pull.responder.refuse(refusal.code, refusal.remark),
+            Step::Answer(_, Err(refusal)) => return pull.responder.refuse(refusal),
             Step::Answer(checked, Ok(found)) => match found {
                 PullOutcome::Messages(none)
                     if ends_the_queue(&none, &checked) && pull.pass.waits_on(&checked.filter) =>
@@ -183,15 +183,13 @@ async fn catch_up(replica: Arc<Replica>, pull: Pull) {
 async fn follow_reset(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
     let queue = (pull.header.consumer_group.as_str(), &*checked.topic, checked.queue);
     replica.clients.consumers.forget_offset(&pull.header.consumer_group, (checked.topic.key(), checked.queue));
-    let empty = pull.responder.command(ResponseCode::SUCCESS);
-    match reset_offset::check_reset(&replica, queue, pull.header.queue_offset, pull.responder.connection(), empty).await
-    {
-        ResetCheck::Pull => serve(&replica, pull, Step::Look(checked)),
-        ResetCheck::Moved(offset) => {
+    match check_reset(&replica, queue, pull.header.queue_offset, pull.responder.connection()).await {
+        Ok(None) => serve(&replica, pull, Step::Look(checked)),
+        Ok(Some(offset)) => {
             let answer = moved(&pull.responder, &checked, offset as i64, status::OFFSET_RESET);
             pull.responder.send(answer);
         }
-        ResetCheck::Answer(answer) => pull.responder.send(answer),
+        Err(refusal) => pull.responder.refuse(refusal),
     }
 }
 
@@ -225,7 +223,7 @@ async fn read_cold(replica: Arc<Replica>, mut pull: Pull, checked: PullSource) {
     // up the budget that sends need.
     if !pull.responder.park(replica.clients.pulls.budget()) {
         let remark = "[TIMEOUT_CLEAN_QUEUE] too many pulls are waiting on this broker, try again later";
-        return pull.responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
+        return pull.responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
     }
     let connection = Arc::clone(pull.responder.connection());
     let patience_ms = match pull.header.suspend_timeout_ms {
@@ -243,7 +241,7 @@ async fn read_cold(replica: Arc<Replica>, mut pull: Pull, checked: PullSource) {
         if pull.header.sys_flag & FLAG_SUSPEND == 0 {
             let remark =
                 "[TIMEOUT_CLEAN_QUEUE] too many reads of old messages are waiting on this broker, try again later";
-            return pull.responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
+            return pull.responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
         }
         // An empty response makes the client pull the same offset again, without an error.
         let none = Messages { slices: Vec::new(), next_offset: pull.header.queue_offset as u64 };
@@ -260,7 +258,7 @@ async fn read_cold(replica: Arc<Replica>, mut pull: Pull, checked: PullSource) {
     });
     let (header, checked, found) = match reading.await {
         Ok(read) => read,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => return responder.refuse(refusal),
     };
     let charge = connection.answers.charge(match &found {
         Ok(PullOutcome::Messages(messages)) => messages.slices.iter().map(copied_bytes).sum(),

@@ -22,7 +22,6 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::{Refusal, unreadable};
 use tokio::sync::Semaphore;
 
-use super::answer::refused;
 use super::parse::header;
 use super::shown_host::{shown_host, with_host};
 use crate::connection::responder::Responder;
@@ -57,7 +56,7 @@ static QUERIES: Semaphore = Semaphore::const_new(QUERIES_MAX);
 pub async fn query_message(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     let query = match header(&request).and_then(Query::checked) {
         Ok(query) => query,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => return responder.refuse(refusal),
     };
     let host = shown_host(&replica, &request).await;
     replica.catch_up().await;
@@ -75,30 +74,29 @@ pub async fn query_message(replica: Arc<Replica>, request: RemotingCommand, resp
     });
     match searching.await {
         Ok((header, found)) => answer(responder, &header, found),
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => responder.refuse(refusal),
     }
     drop(turn);
 }
 
 fn answer(responder: Responder, header: &QueryMessageResponse, found: Result<Matches, Refusal>) {
-    let mut answer = responder.command(ResponseCode::SUCCESS).with_header(header);
-    match found {
+    let refusal = match found {
         Ok(Matches { records, cut }) if !records.is_empty() => {
+            let mut answer = responder.command(ResponseCode::SUCCESS).with_header(header);
             if cut {
                 answer.remark =
                     Some(format!("more messages match than fit into {BYTES_MAX} bytes: query a shorter time range"));
             }
-            responder.send_slices(answer, records);
+            return responder.send_slices(answer, records);
         }
-        Ok(_) => responder.send(refused(
-            answer,
-            Refusal::new(
-                ResponseCode::QUERY_NOT_FOUND,
-                "no message with this key was found; check topic, key and time range",
-            ),
-        )),
-        Err(refusal) => responder.send(refused(answer, refusal)),
-    }
+        Ok(_) => Refusal::new(
+            ResponseCode::QUERY_NOT_FOUND,
+            "no message with this key was found; check topic, key and time range",
+        ),
+        Err(refusal) => refusal,
+    };
+    let answer = responder.error_response(refusal).with_header(header);
+    responder.send(answer);
 }
 
 /// A validated query for messages by key, with its limits applied.

@@ -16,7 +16,7 @@ use ledgermq_state::apply::{self, Unit};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Topic;
 
-use super::answer::{answer_from_disk, no_barrier};
+use super::answer::{Handled, answer_from_disk, confirm_leader, success};
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
@@ -28,44 +28,41 @@ pub(super) const NO_MESSAGE_MS: i64 = -1;
 
 /// Responds with a queue's maximum offset, minimum offset, earliest store time, or offset at a
 /// given time.
-pub async fn queue_ends(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    if let Err(error) = replica.log.read_barrier().await {
-        let answer = no_barrier(responder.command(ResponseCode::SUCCESS), &error, replica.identity());
-        return responder.send(answer);
-    }
+pub async fn queue_ends(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
     // A search by time may have to read the log from disk.
-    answer_from_disk(responder, move |answer| answer_from_state(&replica, &request, answer)).await;
+    answer_from_disk(move || answer_from_state(&replica, &request)).await
 }
 
-fn answer_from_state(
-    replica: &Replica,
-    request: &RemotingCommand,
-    answer: RemotingCommand,
-) -> Result<RemotingCommand, Refusal> {
-    match request.code {
-        RequestCode::GET_MAX_OFFSET => header(request).and_then(|asked: MaxOffset| {
+fn answer_from_state(replica: &Replica, request: &RemotingCommand) -> Handled {
+    let offset = match request.code {
+        RequestCode::GET_MAX_OFFSET => {
+            let asked: MaxOffset = header(request)?;
             let (topic, queue) = queue_of(replica, &asked.topic, asked.queue_id)?;
-            Ok(answer.with_header(&OffsetResponse { offset: topic.next_offset(queue) as i64 }))
-        }),
-        RequestCode::GET_MIN_OFFSET => header(request).and_then(|asked: MinOffset| {
+            topic.next_offset(queue)
+        }
+        RequestCode::GET_MIN_OFFSET => {
+            let asked: MinOffset = header(request)?;
             let (topic, queue) = queue_of(replica, &asked.topic, asked.queue_id)?;
-            Ok(answer.with_header(&OffsetResponse { offset: topic.min_offset(queue) as i64 }))
-        }),
-        RequestCode::GET_EARLIEST_MSG_STORETIME => header(request).and_then(|asked: EarliestStoreTime| {
+            topic.min_offset(queue)
+        }
+        RequestCode::GET_EARLIEST_MSG_STORETIME => {
+            let asked: EarliestStoreTime = header(request)?;
             let (topic, queue) = queue_of(replica, &asked.topic, asked.queue_id)?;
             let timestamp_ms = first_store_time(replica, &topic, queue)?.unwrap_or(NO_MESSAGE_MS);
-            Ok(answer.with_header(&EarliestStoreTimeResponse { timestamp_ms }))
-        }),
-        _ => header(request).and_then(|asked: SearchOffset| {
+            return Ok(success().with_header(&EarliestStoreTimeResponse { timestamp_ms }));
+        }
+        _ => {
+            let asked: SearchOffset = header(request)?;
             let (topic, queue) = queue_of(replica, &asked.topic, asked.queue_id)?;
             let boundary = match asked.boundary {
                 Boundary::Lower => apply::Boundary::Lower,
                 Boundary::Upper => apply::Boundary::Upper,
             };
-            let offset = offset_at(replica, &topic, queue, asked.timestamp_ms, boundary)?;
-            Ok(answer.with_header(&OffsetResponse { offset: offset as i64 }))
-        }),
-    }
+            offset_at(replica, &topic, queue, asked.timestamp_ms, boundary)?
+        }
+    };
+    Ok(success().with_header(&OffsetResponse { offset: offset as i64 }))
 }
 
 fn queue_of(replica: &Replica, topic: &str, queue_id: i32) -> Result<(Arc<Topic>, u32), Refusal> {

@@ -12,7 +12,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{QueueUnit, QueueUnits};
 use ledgermq_state::stamp::Refusal;
 
-use super::answer::answer_from_disk;
+use super::answer::{Handled, answer_from_disk, success};
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::consumer::group::Lookup;
@@ -20,9 +20,9 @@ use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 
 /// Responds with the requested ConsumeQueue entries.
-pub async fn queue_units(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+pub async fn queue_units(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
-    answer_from_disk(responder, move |answer| Ok(answer.with_body(units_of(&replica, &request)?.to_json()))).await;
+    answer_from_disk(move || Ok(success().with_body(units_of(&replica, &request)?.to_json()))).await
 }
 
 fn units_of(replica: &Replica, request: &RemotingCommand) -> Result<QueueUnits, Refusal> {

@@ -15,9 +15,11 @@ use ledgermq_protocol::raft_status::{
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::DEDUP_ID_BYTES;
+use ledgermq_state::stamp::Refusal;
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::answer::{Handled, success};
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
 
@@ -34,37 +36,31 @@ struct StateDigest {
 }
 
 /// Responds with the status of all broker groups on this node.
-pub async fn raft_status(replicas: Vec<Arc<Replica>>, _: RemotingCommand, responder: Responder) {
+pub async fn raft_status(replicas: Vec<Arc<Replica>>, _: RemotingCommand, _: &Responder) -> Handled {
     let mut groups = Vec::with_capacity(replicas.len());
     for replica in &replicas {
         let Some(status) = replica.log.handle.status().await else {
-            return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "the node is stopping");
+            return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "the node is stopping"));
         };
         groups.push(render(replica, status));
     }
-    answer(responder, &NodeStatus { groups });
+    Ok(answer(&NodeStatus { groups }))
 }
 
 /// Responds with the digest of the state at the applied index.
-pub async fn state_digest(replica: Arc<Replica>, _: RemotingCommand, responder: Responder) {
-    match replica.log.handle.digest().await {
-        Ok((applied, digest)) => answer(
-            responder,
-            &StateDigest {
-                group: replica.log.handle.group().to_string(),
-                broker_name: replica.identity().broker_name.clone(),
-                applied,
-                digest: format!("{digest:016x}"),
-            },
-        ),
-        Err(reason) => responder.refuse(ResponseCode::SYSTEM_ERROR, reason),
-    }
+pub async fn state_digest(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
+    let (applied, digest) =
+        replica.log.handle.digest().await.map_err(|reason| Refusal::new(ResponseCode::SYSTEM_ERROR, reason))?;
+    Ok(answer(&StateDigest {
+        group: replica.log.handle.group().to_string(),
+        broker_name: replica.identity().broker_name.clone(),
+        applied,
+        digest: format!("{digest:016x}"),
+    }))
 }
 
-pub(super) fn answer(responder: Responder, body: &impl Serialize) {
-    let body = serde_json::to_vec(body).expect("numbers and strings serialize to JSON");
-    let answer = responder.command(ResponseCode::SUCCESS).with_body(body);
-    responder.send(answer);
+pub(super) fn answer(body: &impl Serialize) -> RemotingCommand {
+    success().with_body(serde_json::to_vec(body).expect("numbers and strings serialize to JSON"))
 }
 
 fn spread(of: &Distribution) -> Spread {

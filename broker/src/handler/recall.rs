@@ -19,10 +19,11 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::{RecallMessage, RecallMessageResponse};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::answer::{Handled, confirm_leader, success};
+
 pub use self::copies::{Copies, Recalled};
 use ledgermq_state::stamp::{Refusal, too_late};
 
-use super::answer::{no_barrier, refused};
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
@@ -42,29 +43,19 @@ pub(crate) async fn recall(
     replica: Arc<Replica>,
     others: Option<OtherGroups>,
     request: RemotingCommand,
-    responder: Responder,
-) {
-    let answer = responder.command(ResponseCode::SUCCESS);
+    _: &Responder,
+) -> Handled {
     // The read barrier stops a deposed leader from reporting that it is too late to recall. It also
     // waits for a just-acknowledged send, and its topic, to be applied.
-    if let Err(error) = replica.log.read_barrier().await {
-        return responder.send(no_barrier(answer, &error, replica.identity()));
+    confirm_leader(&replica).await?;
+    let handle = checked(&replica, &request)?;
+    if let Some(described) = request.ext.get(field::RECALLED_COPIES) {
+        let malformed = || illegal(format!("the field {} is malformed", field::RECALLED_COPIES));
+        let recalled = Recalled::parse(handle, described).ok_or_else(malformed)?;
+        return for_other_group(&replica, &Arc::new(recalled)).await;
     }
-    let handle = match checked(&replica, &request) {
-        Ok(handle) => handle,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
-    let answer = match (request.ext.get(field::RECALLED_COPIES), others) {
-        (Some(described), _) => match Recalled::parse(handle, described) {
-            Some(recalled) => for_other_group(&replica, &Arc::new(recalled), answer).await,
-            None => refused(answer, illegal(format!("the field {} is malformed", field::RECALLED_COPIES))),
-        },
-        (None, Some(others)) => for_client(&replica, &others, handle, answer).await,
-        (None, None) => {
-            refused(answer, Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "this node is still starting, try again"))
-        }
-    };
-    responder.send(answer);
+    let starting = || Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "this node is still starting, try again");
+    for_client(&replica, &others.ok_or_else(starting)?, handle).await
 }
 
 fn illegal(remark: String) -> Refusal {
@@ -88,45 +79,27 @@ fn checked(replica: &Replica, request: &RemotingCommand) -> Result<RecallHandle,
     Ok(handle)
 }
 
-/// Drops the copies of a message that a client has recalled in another Raft group. Fills in the
-/// empty response `answer`.
-pub async fn for_other_group(
-    replica: &Arc<Replica>,
-    recalled: &Arc<Recalled>,
-    answer: RemotingCommand,
-) -> RemotingCommand {
-    match recalled.drop_copies(replica, &answer).await {
-        Ok(copies) => answer.with_ext(field::RECALLED_COPIES, copies.name()),
-        Err(failure) => failure,
-    }
+/// Drops the copies of a message that a client has recalled in another Raft group.
+pub async fn for_other_group(replica: &Arc<Replica>, recalled: &Arc<Recalled>) -> Handled {
+    let copies = recalled.drop_copies(replica).await?;
+    Ok(success().with_ext(field::RECALLED_COPIES, copies.name()))
 }
 
-async fn for_client(
-    replica: &Arc<Replica>,
-    others: &OtherGroups,
-    handle: RecallHandle,
-    answer: RemotingCommand,
-) -> RemotingCommand {
+async fn for_client(replica: &Arc<Replica>, others: &OtherGroups, handle: RecallHandle) -> Handled {
     if handle.due_ms <= replica.log.time_ms() as i64 {
-        return refused(answer, too_late());
+        return Err(too_late());
     }
-    let recalled = match Recalled::named_by(replica, handle).await.and_then(|named| named.ok_or_else(too_late)) {
-        Ok(recalled) => Arc::new(recalled),
-        Err(refusal) => return refused(answer, refusal),
-    };
+    let recalled = Arc::new(Recalled::named_by(replica, handle).await?.ok_or_else(too_late)?);
     // This group's copies go even if another group is down. That group rarely has a copy, so the
     // recall then fails but most likely has its effect.
-    let (here, elsewhere) = tokio::join!(recalled.drop_copies(replica, &answer), others(Arc::clone(&recalled)));
-    let found = match here {
-        Ok(here) => elsewhere.iter().filter_map(|(_, copies)| *copies).fold(here, Copies::max),
-        Err(failure) => return failure,
-    };
+    let (here, elsewhere) = tokio::join!(recalled.drop_copies(replica), others(Arc::clone(&recalled)));
+    let found = elsewhere.iter().filter_map(|(_, copies)| *copies).fold(here?, Copies::max);
     let unfinished = &replica.clients.unfinished_recalls;
     let found = if unfinished.take(&recalled.handle) { found.max(Copies::Dropped) } else { found };
     let silent: Vec<&str> = elsewhere.iter().filter(|(_, it)| it.is_none()).map(|(name, _)| name.as_str()).collect();
     match found {
         Copies::Dropped if silent.is_empty() => {
-            answer.with_header(&RecallMessageResponse { msg_id: recalled.handle.unique_key.clone() })
+            Ok(success().with_header(&RecallMessageResponse { msg_id: recalled.handle.unique_key.clone() }))
         }
         Copies::Dropped | Copies::None if !silent.is_empty() => {
             if found == Copies::Dropped {
@@ -138,8 +111,8 @@ async fn for_client(
                 recalled.handle.broker_name,
                 silent.join(", ")
             );
-            refused(answer, Refusal::new(ResponseCode::SYSTEM_ERROR, remark))
+            Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark))
         }
-        _ => refused(answer, too_late()),
+        _ => Err(too_late()),
     }
 }

@@ -8,15 +8,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{ACKS_PER_COMMAND_MAX, Command, HandOut, RenewPops};
-use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupQueue, HandedOutMessage, Topic};
 use prost::Message;
 
-use super::answer::{no_barrier, refused};
+use super::answer::{Handled, committed, confirm_leader, success};
 use super::parse::check_group;
 use super::pop_moves::move_to_dead_letters;
 use super::pop_retries;
@@ -165,18 +164,18 @@ impl Claims {
 pub async fn ack(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     let claims = match Claims::of(&replica, &request) {
         Ok(claims) => claims,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => return responder.refuse(refusal),
     };
     let (validities, hand_outs) = claims.judge(&replica);
-    let answer = responder.command(ResponseCode::SUCCESS);
+    let answer = responder.command(ResponseCode::SUCCESS).with_body(validities);
     if hand_outs.is_empty() {
-        return responder.send(answer.with_body(validities));
+        return responder.send(answer);
     }
-    let index = match replica.acknowledge(hand_outs).await {
-        Outcome::Answered(Answer::Done { index }) => index,
-        failure => return responder.send(failed(answer, failure, replica.identity())),
+    let index = match committed(&replica, replica.acknowledge(hand_outs).await) {
+        Ok(index) => index,
+        Err(refusal) => return responder.refuse(refusal),
     };
-    responder.send(answer.with_body(validities));
+    responder.send(answer);
     if replica.tables().group(&claims.group).is_some_and(|group| group.consume_message_orderly) {
         replica.applied.reach(index).await;
         claims.wake_pops(&replica);
@@ -184,55 +183,38 @@ pub async fn ack(replica: Arc<Replica>, request: RemotingCommand, responder: Res
 }
 
 /// Gives a new invisible time to the messages whose receipts have not expired.
-pub async fn renew(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let claims = match Claims::of(&replica, &request) {
-        Ok(claims) => claims,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
+pub async fn renew(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let claims = Claims::of(&replica, &request)?;
     let (validities, hand_outs) = claims.judge(&replica);
-    let answer = responder.command(ResponseCode::SUCCESS);
-    if hand_outs.is_empty() {
-        return responder.send(answer.with_body(validities));
+    if !hand_outs.is_empty() {
+        let renewal = RenewPops { hand_outs, at_ms: 0, invisible_ms: claims.body.invisible_ms };
+        committed(&replica, replica.log.call(Command::RenewPops(renewal)).await)?;
     }
-    let renewal = RenewPops { hand_outs, at_ms: 0, invisible_ms: claims.body.invisible_ms };
-    match replica.log.call(Command::RenewPops(renewal)).await {
-        Outcome::Answered(Answer::Done { .. }) => responder.send(answer.with_body(validities)),
-        failure => responder.send(failed(answer, failure, replica.identity())),
-    }
+    Ok(success().with_body(validities))
 }
 
 /// Moves messages to the dead-letter topic. A message is skipped unless the request has its present
 /// receipt, so a repeated request stores no second copy.
-pub async fn dead_letter(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    if let Err(error) = replica.log.read_barrier().await {
-        return responder.send(no_barrier(answer, &error, replica.identity()));
-    }
-    let claims = match Claims::of(&replica, &request) {
-        Ok(claims) => claims,
-        Err(refusal) => return responder.send(refused(answer, refusal)),
-    };
+pub async fn dead_letter(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
+    let claims = Claims::of(&replica, &request)?;
     for receipt in &claims.body.receipts {
-        if let Err(failure) = move_message(&replica, &claims, receipt).await {
-            return responder.send(failed(answer, failure, replica.identity()));
-        }
+        move_message(&replica, &claims, receipt).await?;
     }
     claims.wake_pops(&replica);
-    responder.send(answer);
+    Ok(success())
 }
 
-async fn move_message(replica: &Arc<Replica>, claims: &Claims, receipt: &PopReceipt) -> Result<(), Outcome<Answer>> {
+async fn move_message(replica: &Arc<Replica>, claims: &Claims, receipt: &PopReceipt) -> Result<(), Refusal> {
     let key = claims.key(receipt);
     // The queue's pop lock keeps a concurrent pop or request from copying the same message.
     let _turn = replica.clients.turns.take(&key).await;
     let Some(held) = claims.held(replica, receipt).filter(|held| held.popped_ms == receipt.popped_ms) else {
         return Ok(());
     };
-    match record_of(replica, &claims.topic, *receipt).await {
-        Ok(Some(record)) => move_to_dead_letters(replica, &key, vec![(receipt.offset, record, held)]).await,
-        Ok(None) => Ok(()),
-        Err(refusal) => Err(Outcome::Answered(Answer::Refused(refusal))),
-    }
+    let Some(record) = record_of(replica, &claims.topic, *receipt).await? else { return Ok(()) };
+    let moved = move_to_dead_letters(replica, &key, vec![(receipt.offset, record, held)]).await;
+    moved.map_err(|failure| failed(failure, replica.identity()))
 }
 
 /// Reads the message of a receipt. Returns `None` if retention has deleted the message.

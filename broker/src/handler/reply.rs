@@ -23,7 +23,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Mode;
 use ledgermq_state::stamp::Refusal;
 
-use super::answer::refused;
+use super::answer::{Handled, success};
 use super::parse::{bad_field, header};
 use super::send_checks::{check_body, check_names, illegal, too_long};
 use crate::connection::call::CallError;
@@ -42,43 +42,29 @@ pub async fn send_reply(
     node: Vec<Arc<Replica>>,
     links: Arc<MemberLinks>,
     request: RemotingCommand,
-    responder: Responder,
-) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let handed_over = match prepare(&replica, &request, &responder) {
-        Ok(push) => hand_over(&node, &links, &push).await.map(|()| push.queue_id),
-        Err(refusal) => Err(refusal),
-    };
-    responder.send(match handed_over {
-        // Fill in the message id, queue and offset although nothing is stored: the Java client
-        // reads all three without a check.
-        Ok(queue_id) => answer.with_header(&SendMessageResponse {
-            msg_id: "0".to_owned(),
-            queue_id,
-            queue_offset: 0,
-            transaction_id: None,
-            batch_uniq_id: None,
-            recall_handle: None,
-            region: Some(SendMessageResponse::DEFAULT_REGION.to_owned()),
-            trace_on: Some(true),
-        }),
-        Err(refusal) => refused(answer, refusal),
-    });
+    responder: &Responder,
+) -> Handled {
+    let push = prepare(&replica, &request, responder)?;
+    hand_over(&node, &links, &push).await?;
+    // Fill in the message id, queue and offset although nothing is stored: the Java client reads
+    // all three without a check.
+    Ok(success().with_header(&SendMessageResponse {
+        msg_id: "0".to_owned(),
+        queue_id: push.queue_id,
+        queue_offset: 0,
+        transaction_id: None,
+        batch_uniq_id: None,
+        recall_handle: None,
+        region: Some(SendMessageResponse::DEFAULT_REGION.to_owned()),
+        trace_on: Some(true),
+    }))
 }
 
 /// Delivers a reply that another member forwarded. Looks for the requester on this node only, and
 /// does not forward again.
-pub async fn push_reply(node: Vec<Arc<Replica>>, request: RemotingCommand, responder: Responder) {
-    let client_id = match header::<PushReply>(&request).and_then(|push| client_of(push.properties.as_deref())) {
-        Ok(client_id) => client_id,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
-    };
-    let answer = responder.command(ResponseCode::SUCCESS);
-    responder.send(match push_here(&node, &client_id, &request).await {
-        Ok(true) => answer,
-        Ok(false) => refused(answer, not_found(&client_id)),
-        Err(refusal) => refused(answer, refusal),
-    });
+pub async fn push_reply(node: Vec<Arc<Replica>>, request: RemotingCommand, _: &Responder) -> Handled {
+    let client_id = client_of(header::<PushReply>(&request)?.properties.as_deref())?;
+    if push_here(&node, &client_id, &request).await? { Ok(success()) } else { Err(not_found(&client_id)) }
 }
 
 /// A reply message, ready to be pushed to the client that sent the request message.

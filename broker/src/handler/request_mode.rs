@@ -5,43 +5,28 @@
 
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::names;
 use ledgermq_protocol::pop::{RequestMode, SetRequestMode};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{self, Command};
-use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::stamp::Refusal;
 
-use super::answer::refused;
+use super::answer::{Handled, carry_out, success};
 use super::parse::body;
 use super::subscription_group::create_if_missing;
 use crate::connection::responder::Responder;
-use crate::connection::ticket::failed;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 
 /// Sets the mode and responds once the change is applied. A missing group is created.
-pub async fn set_request_mode(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match wanted(&replica, &request).await {
-        Ok(command) => {
-            let group = command.group.clone();
-            if let Err(failure) = create_if_missing(&replica, &group).await {
-                return responder.send(failed(answer, failure, replica.identity()));
-            }
-            match replica.log.call(Command::SetRequestMode(command)).await {
-                Outcome::Answered(Answer::Done { index }) => {
-                    replica.applied.reach(index).await;
-                    replica.clients.consumers.rebalance(&group);
-                    answer
-                }
-                failure => failed(answer, failure, replica.identity()),
-            }
-        }
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+pub async fn set_request_mode(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let command = wanted(&replica, &request).await?;
+    let group = command.group.clone();
+    create_if_missing(&replica, &group).await?;
+    carry_out(&replica, Command::SetRequestMode(command)).await?;
+    replica.clients.consumers.rebalance(&group);
+    Ok(success())
 }
 
 async fn wanted(replica: &Replica, request: &RemotingCommand) -> Result<command::SetRequestMode, Refusal> {

@@ -16,7 +16,6 @@
 
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::json::object_map::MessageQueue;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
@@ -26,15 +25,14 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::ResetOffsetBody;
 use ledgermq_state::apply::Boundary;
 use ledgermq_state::command::{Command, CommitOffsets, OFFSETS_PER_COMMAND_MAX, OffsetCommit};
-use ledgermq_state::stamp::{Answer, Refusal};
+use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupQueue, Topic};
 
-use super::answer::{no_barrier, refused};
+use super::answer::{Handled, committed, confirm_leader, success};
 use super::offset::flush_group_offsets;
 use super::parse::header;
 use super::queue_ends::offset_at;
 use crate::connection::responder::Responder;
-use crate::connection::ticket::failed;
 use crate::connection::{Connection, Outgoing};
 use crate::reading::checks::topic_named;
 use crate::reading::from_disk;
@@ -42,48 +40,27 @@ use crate::replica::Replica;
 use crate::replica::log::outcome;
 
 /// Resets a group's offsets in one topic, and responds with the new offsets.
-pub async fn reset_offset(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match header(&request) {
-        Ok(asked) => reset(&replica, asked, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
-}
-
-async fn reset(replica: &Arc<Replica>, asked: ResetOffset, answer: RemotingCommand) -> RemotingCommand {
+pub async fn reset_offset(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked: ResetOffset = header(&request)?;
     // Apply the group's earlier offset commits first: they stay in effect for queues that the reset
     // does not change.
-    if let Err(refusal) = flush_group_offsets(replica, &asked.group, &answer).await {
-        return refusal;
-    }
-    let (for_targets, target_of) = (Arc::clone(replica), asked.clone());
-    let found = from_disk("a reset of offsets", move || targets(&for_targets, &target_of)).await.flatten();
-    match found {
-        Ok(targets) => {
-            let failure = carry_out(replica, &asked, &targets, &answer).await;
-            failure.unwrap_or_else(|| answer.with_body(table(replica, &targets).to_json()))
-        }
-        Err(refusal) => refused(answer, refusal),
-    }
+    flush_group_offsets(&replica, &asked.group).await?;
+    let (for_targets, target_of) = (Arc::clone(&replica), asked.clone());
+    let targets = from_disk("a reset of offsets", move || targets(&for_targets, &target_of)).await??;
+    carry_out(&replica, &asked, &targets).await?;
+    Ok(success().with_body(table(&replica, &targets).to_json()))
 }
 
-/// Resets a group's offsets to `targets`. Returns `None` on success, or else the error response to
-/// send.
-pub(super) async fn carry_out(
-    replica: &Arc<Replica>,
-    asked: &ResetOffset,
-    targets: &Targets,
-    answer: &RemotingCommand,
-) -> Option<RemotingCommand> {
+/// Resets a group's offsets to `targets`.
+pub(super) async fn carry_out(replica: &Arc<Replica>, asked: &ResetOffset, targets: &Targets) -> Result<(), Refusal> {
     if replica.clients.consumers.consumption(&asked.group).is_some_and(|consumption| consumption.broadcasting) {
         tell_members(replica, asked, &table(replica, targets));
-        return None;
+        return Ok(());
     }
     let Targets { topic, moved, .. } = targets;
-    let failure = put(replica, &asked.group, topic, moved, answer).await;
-    tracing::info!(group = asked.group, topic = asked.topic, ?moved, done = failure.is_none(), "offsets reset");
-    failure
+    let result = put(replica, &asked.group, topic, moved).await;
+    tracing::info!(group = asked.group, topic = asked.topic, ?moved, done = result.is_ok(), "offsets reset");
+    result
 }
 
 /// A queue id and an offset in that queue.
@@ -149,15 +126,8 @@ fn table(replica: &Replica, Targets { topic, all, .. }: &Targets) -> ResetOffset
 }
 
 /// Writes an offset reset to the log and wakes the group's parked pops. (Each replica wakes its
-/// parked pulls when it applies the reset.) Returns `None` on success, or else the error response
-/// to send.
-pub(super) async fn put(
-    replica: &Arc<Replica>,
-    group: &str,
-    topic: &Topic,
-    targets: &[Target],
-    answer: &RemotingCommand,
-) -> Option<RemotingCommand> {
+/// parked pulls when it applies the reset.)
+pub(super) async fn put(replica: &Arc<Replica>, group: &str, topic: &Topic, targets: &[Target]) -> Result<(), Refusal> {
     for some in targets.chunks(OFFSETS_PER_COMMAND_MAX) {
         let offsets = some.iter().map(|target| commit_of(group, topic, *target)).collect();
         let waiting = {
@@ -168,15 +138,13 @@ pub(super) async fn put(
             }
             replica.log.propose(Command::ResetOffsets(CommitOffsets { offsets }))
         };
-        match outcome(waiting).await {
-            Outcome::Answered(Answer::Done { index }) => replica.applied.reach(index).await,
-            failure => return Some(failed(answer.clone(), failure, replica.identity())),
-        }
+        let index = committed(replica, outcome(waiting).await)?;
+        replica.applied.reach(index).await;
         for (queue, _) in some {
             replica.clients.pops.wake_group(&queue_of(group, topic, *queue), usize::MAX);
         }
     }
-    None
+    Ok(())
 }
 
 fn commit_of(group: &str, topic: &Topic, (queue, offset): Target) -> OffsetCommit {
@@ -204,36 +172,25 @@ fn tell_members(replica: &Replica, asked: &ResetOffset, body: &ResetOffsetBody) 
     }
 }
 
-/// How to continue with a pull that found a pending offset reset.
-pub(super) enum ResetCheck {
-    /// The consumer group's offset reset is complete, so the pull is served normally.
-    Pull,
-    /// The consumer group's offset was reset, so the pulling client must resume at this offset.
-    Moved(u64),
-    /// A pending offset reset could not be checked or completed. The pulling client gets this error
-    /// response.
-    Answer(RemotingCommand),
-}
-
 /// Handles a pull on a queue with a pending offset reset: notifies the client, or completes the
-/// reset if it was notified before. `answer` is an empty response to the pull.
+/// reset if it was notified before.
+///
+/// Returns the offset at which the client must resume, or `None` if the reset is complete and the
+/// pull is served normally.
 pub(super) async fn check_reset(
     replica: &Replica,
     (group, topic, queue): (&str, &Topic, u32),
     pulled: i64,
     connection: &Connection,
-    answer: RemotingCommand,
-) -> ResetCheck {
+) -> Result<Option<u64>, Refusal> {
     // Catch up with the leader first: a lagging replica may still show an offset reset that was
     // completed long ago.
-    if let Err(error) = replica.log.read_barrier().await {
-        return ResetCheck::Answer(no_barrier(answer, &error, replica.identity()));
-    }
-    let Some(offset) = replica.tables().reset(group, topic.key(), queue) else { return ResetCheck::Pull };
+    confirm_leader(replica).await?;
+    let Some(offset) = replica.tables().reset(group, topic.key(), queue) else { return Ok(None) };
     let key = queue_of(group, topic, queue);
     let knew = replica.clients.reset_notices.tell(replica.role().term, &key, offset, connection.socket_id);
     if !knew || pulled != offset as i64 {
-        return ResetCheck::Moved(offset);
+        return Ok(Some(offset));
     }
     let waiting = {
         let mut buffered = replica.log.offsets.lock();
@@ -243,16 +200,14 @@ pub(super) async fn check_reset(
         let offsets = vec![commit_of(group, topic, (queue, offset))];
         replica.log.propose(Command::TakeUpResets(CommitOffsets { offsets }))
     };
-    match outcome(waiting).await {
-        Outcome::Answered(Answer::Done { index }) => replica.applied.reach(index).await,
-        failure => return ResetCheck::Answer(failed(answer, failure, replica.identity())),
-    }
+    let index = committed(replica, outcome(waiting).await)?;
+    replica.applied.reach(index).await;
     match replica.tables().reset(group, topic.key(), queue) {
         // Another offset reset has arrived meanwhile, so direct the client to that reset's offset.
-        Some(offset) => ResetCheck::Moved(offset),
+        Some(offset) => Ok(Some(offset)),
         None => {
             replica.clients.reset_notices.forget(&key);
-            ResetCheck::Pull
+            Ok(None)
         }
     }
 }

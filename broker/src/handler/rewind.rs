@@ -10,7 +10,7 @@ use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupQueue, Topic, reset_keeps_pops};
 use serde::{Deserialize, Serialize};
 
-use super::answer::refused;
+use super::answer::{Handled, success};
 use super::offset::flush_group_offsets;
 use super::reset_offset::{Target, Targets, carry_out, targets};
 use crate::connection::responder::Responder;
@@ -85,39 +85,23 @@ impl Reset {
 }
 
 /// Resets the offsets, unless this is a dry run, and responds with the change for each queue.
-pub async fn reset_offsets(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match parse(&request) {
-        Ok(asked) => reset(&replica, asked, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+pub async fn reset_offsets(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let asked = parse(&request)?;
+    flush_group_offsets(&replica, &asked.group).await?;
+    let (for_targets, target_of) = (Arc::clone(&replica), asked.clone());
+    let targets = from_disk("a reset of offsets", move || find(&for_targets, &target_of)).await??;
+    let of_queue = |target: &Target| Reset::of(&replica, &asked.group, &targets.topic, *target);
+    let resets = Resets { queues: targets.all.iter().map(of_queue).collect() };
+    if !asked.dry_run {
+        carry_out(&replica, &by_time(&asked, asked.time_ms.unwrap_or(0)), &targets).await?;
+    }
+    Ok(success().with_body(serde_json::to_vec(&resets).expect("numbers serialize to JSON")))
 }
 
 /// Parses the body of the request.
 pub(crate) fn parse(request: &RemotingCommand) -> Result<ResetRequest, Refusal> {
     serde_json::from_slice(&request.body)
         .map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, format!("the body cannot be read: {error}")))
-}
-
-async fn reset(replica: &Arc<Replica>, asked: ResetRequest, answer: RemotingCommand) -> RemotingCommand {
-    if let Err(refusal) = flush_group_offsets(replica, &asked.group, &answer).await {
-        return refusal;
-    }
-    let (for_targets, target_of) = (Arc::clone(replica), asked.clone());
-    let found = from_disk("a reset of offsets", move || find(&for_targets, &target_of)).await.flatten();
-    let targets = match found {
-        Ok(targets) => targets,
-        Err(refusal) => return refused(answer, refusal),
-    };
-    let of_queue = |target: &Target| Reset::of(replica, &asked.group, &targets.topic, *target);
-    let resets = Resets { queues: targets.all.iter().map(of_queue).collect() };
-    if !asked.dry_run
-        && let Some(failure) = carry_out(replica, &by_time(&asked, asked.time_ms.unwrap_or(0)), &targets, &answer).await
-    {
-        return failure;
-    }
-    answer.with_body(serde_json::to_vec(&resets).expect("numbers serialize to JSON"))
 }
 
 fn find(replica: &Replica, asked: &ResetRequest) -> Result<Targets, Refusal> {

@@ -15,7 +15,7 @@ use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_state::stats::Rates;
 
-use super::answer::answer_from_disk;
+use super::answer::{Handled, answer_from_disk, success};
 use super::queue_ends::NO_MESSAGE_MS;
 use super::raft_status::role_name;
 use crate::connection::responder::Responder;
@@ -65,9 +65,9 @@ const FRAMES_SEARCHED_MAX: usize = 4_096;
 const PROBLEMS_MAX: usize = 16;
 
 /// Responds with the table of runtime information.
-pub async fn runtime_info(replica: Arc<Replica>, _: RemotingCommand, responder: Responder) {
+pub async fn runtime_info(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
-    answer_from_disk(responder, move |answer| Ok(answer.with_body(KvTable { table: table(&replica) }.to_json()))).await;
+    answer_from_disk(move || Ok(success().with_body(KvTable { table: table(&replica) }.to_json()))).await
 }
 
 fn table(replica: &Replica) -> BTreeMap<String, String> {

@@ -63,7 +63,7 @@ fn submit(replica: &Arc<Replica>, prepared: Result<PreparedSend, Refusal>, respo
                 replica.log.propose_send(Item::Send(item), ticket);
             }
         }
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => responder.refuse(refusal),
     }
 }
 

@@ -26,7 +26,7 @@ use ledgermq_state::stamp::{Answer, AutoCreate, Item, Refusal, SendItem, unreada
 use ledgermq_state::tables::Topic;
 use ledgermq_state::wait::{Delay, Wait};
 
-use super::answer::refused;
+use super::answer::{Handled, success};
 use super::parse::{check_group, header};
 use super::permission::require_for_message;
 use super::send_checks::too_long;
@@ -42,26 +42,24 @@ const FIRST_RETRY_LEVEL: i64 = 3;
 
 /// Copies a message to the retry or dead-letter topic, and responds once a majority has the copy on
 /// disk.
-pub async fn send_back(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match prepare(&replica, &request, &responder).await {
-        Ok(Disposal::Copy { item, group, first_topic }) => match replica.log.call_item(Item::Send(*item)).await {
+pub async fn send_back(replica: Arc<Replica>, request: RemotingCommand, responder: &Responder) -> Handled {
+    match prepare(&replica, &request, responder).await? {
+        Disposal::Copy { item, group, first_topic } => match replica.log.call_item(Item::Send(*item)).await {
             Outcome::Answered(Answer::Sent(_)) => {
                 if let Some(topic) = first_topic {
                     replica.stats.sent_back(&group, topic.key(), replica.now_ms());
                 }
-                answer
+                Ok(success())
             }
-            failure => failed(answer, failure, replica.identity()),
+            failure => Err(failed(failure, replica.identity())),
         },
-        Ok(Disposal::Unwanted) => answer,
+        Disposal::Unwanted => Ok(success()),
         // The message to retry no longer exists, but report success. This client would misread an
         // error response, so the broker never sends it one, and without a response it would repeat
         // the request endlessly.
-        Ok(Disposal::Gone(_)) if misreads_refusals(request.code, request.language) => answer,
-        Ok(Disposal::Gone(refusal)) | Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+        Disposal::Gone(_) if misreads_refusals(request.code, request.language) => Ok(success()),
+        Disposal::Gone(refusal) => Err(refusal),
+    }
 }
 
 /// The action to take for a message that a consumer sent back.

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
@@ -18,10 +17,10 @@ use ledgermq_protocol::subscription_group::{
 use ledgermq_state::command::{
     Command, DeleteSubscriptionGroup, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings,
 };
-use ledgermq_state::stamp::{Answer, Refusal, SUBSCRIPTION_GROUPS_MAX};
+use ledgermq_state::stamp::{Refusal, SUBSCRIPTION_GROUPS_MAX};
 use prost::Message;
 
-use super::answer::{carry_out, carry_out_all, refused};
+use super::answer::{Handled, carry_out, carry_out_all, success};
 use super::parse::{body, header};
 use crate::connection::responder::Responder;
 use crate::namesrv::topics::data_version;
@@ -37,15 +36,16 @@ const PAGE_SETTINGS_BYTES: usize = 256 << 10;
 
 /// Creates a subscription group and its retry topic, or updates its settings. Responds once the
 /// change is applied on this replica.
-pub async fn create(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let commands = body(&request).and_then(|config| commands_for(&replica, vec![config]));
-    carry_out_all(&replica, commands, responder).await;
+pub async fn create(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let commands = commands_for(&replica, vec![body(&request)?])?;
+    carry_out_all(&replica, commands).await
 }
 
 /// Creates or updates many groups. All are validated before any is changed.
-pub async fn create_all(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let commands = body(&request).and_then(|list: CreateGroupList| commands_for(&replica, list.group_config_list));
-    carry_out_all(&replica, commands, responder).await;
+pub async fn create_all(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let list: CreateGroupList = body(&request)?;
+    let commands = commands_for(&replica, list.group_config_list)?;
+    carry_out_all(&replica, commands).await
 }
 
 /// Returns the commands that create or update the groups and create their retry topics. Tools find
@@ -77,15 +77,12 @@ fn commands_for(replica: &Replica, configs: Vec<SubscriptionGroupConfig>) -> Res
 ///
 /// The subscription group is created by a separate, earlier log entry, because commands for a group
 /// that does not exist are ignored when applied.
-pub(super) async fn create_if_missing(replica: &Arc<Replica>, group: &str) -> Result<(), Outcome<Answer>> {
+pub(super) async fn create_if_missing(replica: &Arc<Replica>, group: &str) -> Result<(), Refusal> {
     if replica.tables().group(group).is_some() {
         return Ok(());
     }
     let put = PutSubscriptionGroup { group: group.to_owned(), settings: GroupSettings::standard(), replace: false };
-    match replica.log.call(Command::PutSubscriptionGroup(put)).await {
-        Outcome::Answered(Answer::Done { index }) => replica.applied.reach(index).await,
-        failure => return Err(failure),
-    }
+    carry_out(replica, Command::PutSubscriptionGroup(put)).await?;
     // Also create the retry topic, through which tools find the group.
     replica.ensure_group(group);
     Ok(())
@@ -102,12 +99,11 @@ fn prepare(config: SubscriptionGroupConfig) -> Result<PutSubscriptionGroup, Refu
 /// Deletes a subscription group and, on request, its offsets. Responds once the deletion is applied
 /// on this replica. Deleting a missing group succeeds. A running member recreates the group with
 /// its next heartbeat.
-pub async fn delete(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let delete = prepare_delete(&request);
-    if let Ok(delete) = &delete {
-        replica.clients.consumers.forget_vacant(&delete.group);
-    }
-    carry_out(&replica, delete.map(Command::DeleteSubscriptionGroup), responder).await;
+pub async fn delete(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let delete = prepare_delete(&request)?;
+    replica.clients.consumers.forget_vacant(&delete.group);
+    carry_out(&replica, Command::DeleteSubscriptionGroup(delete)).await?;
+    Ok(success())
 }
 
 fn prepare_delete(request: &RemotingCommand) -> Result<DeleteSubscriptionGroup, Refusal> {
@@ -121,30 +117,22 @@ fn prepare_delete(request: &RemotingCommand) -> Result<DeleteSubscriptionGroup, 
 }
 
 /// Responds with the settings of one group.
-pub async fn config(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+pub async fn config(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
-    let found = header(&request).and_then(|asked: SubscriptionGroup| {
-        let not_there = || {
-            let remark = format!("subscription group {} does not exist", asked.group);
-            Refusal::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark)
-        };
-        let settings = replica.tables().group(&asked.group).ok_or_else(not_there)?;
-        Ok(config_of(&asked.group, &settings))
-    });
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match found {
-        Ok(config) => answer.with_body(config.to_json()),
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+    let asked: SubscriptionGroup = header(&request)?;
+    let settings = replica.tables().group(&asked.group).ok_or_else(|| {
+        let remark = format!("subscription group {} does not exist", asked.group);
+        Refusal::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark)
+    })?;
+    Ok(success().with_body(config_of(&asked.group, &settings).to_json()))
 }
 
 /// Responds with all groups, or with one page if [`field::AFTER`] is set. The total count is
 /// omitted, so that a 5.4 client requests no further page.
-pub fn all_groups(replica: &Replica, request: &RemotingCommand, responder: Responder) {
+pub fn all_groups(replica: &Replica, request: &RemotingCommand, _: &Responder) -> Handled {
     let tables = replica.tables();
     let data_version = data_version(tables.groups_version(), replica.role().term);
-    let mut answer = responder.command(ResponseCode::SUCCESS);
+    let mut answer = success();
     let groups = match request.ext.get(field::AFTER) {
         None => tables.groups(),
         Some(after) => {
@@ -163,7 +151,7 @@ pub fn all_groups(replica: &Replica, request: &RemotingCommand, responder: Respo
         forbidden_table: BTreeMap::new(),
         subscription_group_table: groups.collect(),
     };
-    responder.send(answer.with_body(wrapper.to_json()));
+    Ok(answer.with_body(wrapper.to_json()))
 }
 
 /// Returns how many of these groups fit into one page. The first one always fits.

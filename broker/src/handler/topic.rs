@@ -18,7 +18,7 @@ use ledgermq_state::command::{
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::system_topics;
 
-use super::answer::{carried_out, carry_out, carry_out_all, refused};
+use super::answer::{Handled, carry_out, carry_out_all, success};
 use super::one_group::{self, Home};
 use super::parse::{body, header};
 use crate::connection::responder::Responder;
@@ -46,42 +46,31 @@ const ATTRIBUTES: [(&str, &[&str]); 8] = [
 
 /// Creates a topic or updates its settings. Responds once the change is applied on this replica and
 /// visible in the routes.
-pub async fn create(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let wanted = header::<CreateTopic>(&request);
-    let topic = wanted.as_ref().map(|wanted| wanted.topic.clone()).unwrap_or_default();
+pub async fn create(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let wanted: CreateTopic = header(&request)?;
+    let topic = wanted.topic.clone();
     let change = replica.topic_locks.lock(&[topic.as_str()]).await;
-    let answer = match wanted.and_then(|wanted| prepare(&replica, wanted)) {
-        Ok(put) => match one_group::check(&replica, &put).await {
-            Ok(home) => {
-                let answer = carried_out(&replica, Command::PutTopic(put), answer).await;
-                // Unlock the topic now, so that its next change need not wait while this request
-                // waits for the name servers.
-                drop(change);
-                match (answer.code, home) {
-                    (ResponseCode::SUCCESS, Home::New) => one_group::await_listed(&replica, &topic).await,
-                    (ResponseCode::SUCCESS, Home::Unchanged) => replica.wait_for_listing().await,
-                    _ => {}
-                }
-                answer
-            }
-            Err(refusal) => refused(answer, refusal),
-        },
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+    let put = prepare(&replica, wanted)?;
+    let home = one_group::check(&replica, &put).await?;
+    carry_out(&replica, Command::PutTopic(put)).await?;
+    // Unlock the topic now, so that its next change need not wait while this request waits for the
+    // name servers.
+    drop(change);
+    match home {
+        Home::New => one_group::await_listed(&replica, &topic).await,
+        Home::Unchanged => replica.wait_for_listing().await,
+    }
+    Ok(success())
 }
 
 /// Creates or updates many topics. All are validated before any is changed.
-pub async fn create_all(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let list = body::<CreateTopicList>(&request);
-    let topics: Vec<&str> = list.iter().flat_map(|list| &list.topic_config_list).map(|it| &*it.topic_name).collect();
+pub async fn create_all(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let list: CreateTopicList = body(&request)?;
+    let topics: Vec<&str> = list.topic_config_list.iter().map(|it| &*it.topic_name).collect();
     let _changes = replica.topic_locks.lock(&topics).await;
-    let puts = list.and_then(|list| {
-        let wanted = list.topic_config_list.iter().map(CreateTopic::from);
-        wanted.map(|wanted| prepare_listed(&replica, wanted).map(Command::PutTopic)).collect()
-    });
-    carry_out_all(&replica, puts, responder).await;
+    let put = |config| prepare_listed(&replica, CreateTopic::from(config)).map(Command::PutTopic);
+    let puts = list.topic_config_list.iter().map(put).collect::<Result<_, _>>()?;
+    carry_out_all(&replica, puts).await
 }
 
 /// Validates one topic of UPDATE_AND_CREATE_TOPIC_LIST, and rejects enabling deduplication. A topic
@@ -126,12 +115,12 @@ fn prepare(replica: &Replica, wanted: CreateTopic) -> Result<PutTopic, Refusal> 
 
 /// Deletes a topic with its messages and committed offsets. Responds once the deletion is applied
 /// on this replica. Deleting a missing topic succeeds, so the request can be repeated.
-pub async fn delete(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let delete = prepare_delete(&replica, &request);
+pub async fn delete(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let delete = prepare_delete(&replica, &request)?;
     // Without the lock, a change that has read the topic's settings could create the topic again.
-    let topic = delete.as_ref().map(|delete| delete.topic.clone()).unwrap_or_default();
-    let _change = replica.topic_locks.lock(&[topic.as_str()]).await;
-    carry_out(&replica, delete.map(Command::DeleteTopic), responder).await;
+    let _change = replica.topic_locks.lock(&[delete.topic.as_str()]).await;
+    carry_out(&replica, Command::DeleteTopic(delete)).await?;
+    Ok(success())
 }
 
 fn prepare_delete(replica: &Replica, request: &RemotingCommand) -> Result<DeleteTopic, Refusal> {
@@ -183,36 +172,29 @@ fn change_attributes(attributes: &mut BTreeMap<String, String>, changes: &str) -
 
 /// Responds with the settings of one topic. The request's `lo` field is ignored, because static
 /// topics are not supported.
-pub async fn config(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+pub async fn config(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
-    let topic = header(&request).and_then(|asked: TopicOnly| topic_named(&replica, &asked.topic));
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match topic {
-        Ok(topic) => answer.with_body(topic_config(&topic).to_json()),
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
+    let topic = topic_named(&replica, &header::<TopicOnly>(&request)?.topic)?;
+    Ok(success().with_body(topic_config(&topic).to_json()))
 }
 
 /// Responds with the system topics that exist here, and with the reserved topic names.
-pub fn system_topics(replica: &Replica, _: &RemotingCommand, responder: Responder) {
+pub fn system_topics(replica: &Replica, _: &RemotingCommand, _: &Responder) -> Handled {
     let identity = replica.identity();
     let mut topic_list = vec![identity.cluster.clone(), identity.broker_name.clone()];
     topic_list.push(names::reply_topic(&identity.cluster));
     let topics = replica.tables().topics();
     topic_list.extend(topics.iter().map(|topic| topic.name().to_string()).filter(|name| names::is_system_topic(name)));
     let body = TopicList { broker_addr: None, topic_list }.to_json();
-    let answer = responder.command(ResponseCode::SUCCESS).with_body(body);
-    responder.send(answer);
+    Ok(success().with_body(body))
 }
 
 /// Responds with all topics. The total count is omitted, so that a 5.4 client requests no further
 /// page.
-pub fn all_topics(replica: &Replica, _: &RemotingCommand, responder: Responder) {
+pub fn all_topics(replica: &Replica, _: &RemotingCommand, _: &Responder) -> Handled {
     let term = replica.role().term;
     let body = topic_table(replica.tables(), term).to_json();
-    let answer = responder.command(ResponseCode::SUCCESS).with_body(body);
-    responder.send(answer);
+    Ok(success().with_body(body))
 }
 
 #[cfg(test)]

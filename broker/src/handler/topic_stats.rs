@@ -9,11 +9,10 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::json::object_map::{MessageQueue, QueueMap};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::TopicOnly;
-use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::{TopicOffset, TopicStatsTable};
 use ledgermq_state::stamp::Refusal;
 
-use super::answer::{answer_from_disk, no_barrier};
+use super::answer::{Handled, answer_from_disk, confirm_leader, success};
 use super::parse::header;
 use super::queue_ends::store_time;
 use crate::connection::responder::Responder;
@@ -21,13 +20,10 @@ use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 
 /// Responds with the statistics of a topic.
-pub async fn topic_stats(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    if let Err(error) = replica.log.read_barrier().await {
-        let answer = no_barrier(responder.command(ResponseCode::SUCCESS), &error, replica.identity());
-        return responder.send(answer);
-    }
+pub async fn topic_stats(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
     // The store times of the last messages must be read from the log, which may block.
-    answer_from_disk(responder, move |answer| Ok(answer.with_body(stats_of(&replica, &request)?.to_json()))).await;
+    answer_from_disk(move || Ok(success().with_body(stats_of(&replica, &request)?.to_json()))).await
 }
 
 fn stats_of(replica: &Replica, request: &RemotingCommand) -> Result<TopicStatsTable, Refusal> {

@@ -8,7 +8,6 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ledgermq_dledger::Outcome;
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::half_messages::{DecisionRequest, HalfList, HalfQuery, ListedHalf, OperatorDecision};
 use ledgermq_protocol::message::id::parse_offset_id;
@@ -21,17 +20,16 @@ use ledgermq_protocol::remoting::headers::transaction::{EndTransaction, ResumeCh
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::{Action, Mode};
 use ledgermq_state::command::{CheckHalves, Command, HalfCheck};
-use ledgermq_state::stamp::{Answer, Item, Refusal, already_ended};
+use ledgermq_state::stamp::{Item, Refusal, already_ended};
 use ledgermq_state::store::KvError;
 use ledgermq_state::transaction::{Decision, FoundHalf};
 use serde::Deserialize;
 
-use super::answer::{carried_out, refused};
+use super::answer::{Handled, carry_out, committed, success};
 use super::earlier_decision;
 use super::parse::header;
 use super::permission::require_for_message;
 use crate::connection::responder::Responder;
-use crate::connection::ticket::failed;
 use crate::reading::lane::Lane;
 use crate::replica::Replica;
 
@@ -42,21 +40,19 @@ const LISTED_MAX: usize = 256;
 const LOOKED_AT_MAX: usize = 65_536;
 
 /// Handles a producer's commit or rollback. Official clients do not wait for the response.
-pub async fn end(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let mut answer = match ending(&replica, &request, &responder).await {
-        Ok(Some((found, decision))) => decide(&replica, found, decision, answer).await,
+pub async fn end(replica: Arc<Replica>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let ended = match ending(&replica, &request, responder).await {
+        Ok(Some((found, decision))) => decide(&replica, found, decision).await,
         // The producer has not decided yet, and will get a transaction check later.
-        Ok(None) => answer,
-        Err(refusal) => refused(answer, refusal),
+        Ok(None) => Ok(()),
+        Err(refusal) => Err(refusal),
     };
-    if request.ext.contains(field::IDEMPOTENT) && answer.remark.as_ref() == Some(&already_ended().remark) {
-        answer = responder.command(ResponseCode::SUCCESS);
-        if let Err(refusal) = earlier_decision::confirm(&replica, &request, &responder).await {
-            answer = refused(answer, refusal);
-        }
+    if request.ext.contains(field::IDEMPOTENT) && ended.as_ref().is_err_and(|refusal| *refusal == already_ended()) {
+        earlier_decision::confirm(&replica, &request, responder).await?;
+    } else {
+        ended?;
     }
-    responder.send(answer);
+    Ok(success())
 }
 
 async fn ending(
@@ -102,28 +98,15 @@ async fn require_for_half(
     require_for_message(replica, responder, &record.ok_or_else(unreadable_record)?, &[action])
 }
 
-/// Proposes a commit or rollback. Returns `answer` once it is applied, or an error response.
-async fn decide(
-    replica: &Arc<Replica>,
-    found: FoundHalf,
-    decision: Decision,
-    answer: RemotingCommand,
-) -> RemotingCommand {
+/// Proposes a commit or rollback, and waits until it is applied.
+async fn decide(replica: &Arc<Replica>, found: FoundHalf, decision: Decision) -> Result<(), Refusal> {
     let waiting = replica.applied.waiting.clone();
     let lane = Lane::of_message(replica, found.first_pos);
-    let item =
-        match lane.read("a commit or rollback of a half message", move || waiting.decided(&found, decision)).await {
-            Ok(Some(item)) => item,
-            Ok(None) => return refused(answer, unreadable_record()),
-            Err(refusal) => return refused(answer, refusal),
-        };
-    match replica.log.call_item(Item::Timers(item)).await {
-        Outcome::Answered(Answer::Done { index }) => {
-            replica.applied.reach(index).await;
-            answer
-        }
-        failure => failed(answer, failure, replica.identity()),
-    }
+    let item = lane.read("a commit or rollback of a half message", move || waiting.decided(&found, decision)).await?;
+    let item = Item::Timers(item.ok_or_else(unreadable_record)?);
+    let index = committed(replica, replica.log.call_item(item).await)?;
+    replica.applied.reach(index).await;
+    Ok(())
 }
 
 /// Finds the undecided half message at a physical offset given by a client.
@@ -156,24 +139,12 @@ fn unreadable(error: KvError) -> Refusal {
 
 /// Restarts the transaction checks for a half message, even if they had stopped at the maximum
 /// number of checks.
-pub async fn resume_check(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
-    let answer = match resuming(&replica, &request, &responder).await {
-        Ok(found) => resume(&replica, &found, answer).await,
-        Err(refusal) => refused(answer, refusal),
-    };
-    responder.send(answer);
-}
-
-async fn resuming(
-    replica: &Arc<Replica>,
-    request: &RemotingCommand,
-    responder: &Responder,
-) -> Result<FoundHalf, Refusal> {
-    let asked: ResumeCheckHalfMessage = header(request)?;
-    let found = find_by_id(replica, &asked.msg_id).await?;
-    require_for_half(replica, responder, &found, Action::Update).await?;
-    Ok(found)
+pub async fn resume_check(replica: Arc<Replica>, request: RemotingCommand, responder: &Responder) -> Handled {
+    let asked: ResumeCheckHalfMessage = header(&request)?;
+    let found = find_by_id(&replica, &asked.msg_id).await?;
+    require_for_half(&replica, responder, &found, Action::Update).await?;
+    resume(&replica, &found).await?;
+    Ok(success())
 }
 
 async fn find_by_id(replica: &Arc<Replica>, id: &str) -> Result<FoundHalf, Refusal> {
@@ -182,54 +153,49 @@ async fn find_by_id(replica: &Arc<Replica>, id: &str) -> Result<FoundHalf, Refus
     find(replica, physical_offset).await
 }
 
-async fn resume(replica: &Arc<Replica>, found: &FoundHalf, answer: RemotingCommand) -> RemotingCommand {
+async fn resume(replica: &Arc<Replica>, found: &FoundHalf) -> Result<(), Refusal> {
     let next_ms = replica.log.time_ms().max(1);
     let check = HalfCheck { first_pos: found.first_pos, due_ms: found.half.next_check_ms, count: 0, next_ms };
-    let answer = carried_out(replica, Command::CheckHalves(CheckHalves { checks: vec![check] }), answer).await;
+    let resumed = carry_out(replica, Command::CheckHalves(CheckHalves { checks: vec![check] })).await;
     // Verify that the transaction checks were restarted: the command has no effect if the leader
     // has just recorded another check, or has just given up checking this half message.
     match look(replica, found.first_pos).await {
         Ok(Some(now)) if now.half.is_parked() => {
             let remark = "the half message was parked during this request: try again";
-            refused(answer, Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark))
+            Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark))
         }
-        _ => answer,
+        _ => resumed.map(drop),
     }
 }
 
 /// Handles an operator's request to list half messages, or to commit, roll back or resume one. Only
 /// the leader serves it.
-pub async fn of_operator(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let answer = responder.command(ResponseCode::SUCCESS);
+pub async fn of_operator(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     if !replica.takes_requests() {
         let role = replica.role();
-        return responder.send(replica.identity().not_leader(answer, role.leader, role.term));
+        return Err(replica.identity().not_leader(role.leader, role.term));
     }
-    responder.send(match request.code {
-        code::LEDGER_HALF_MESSAGES => match list(&replica, &request.body).await {
-            Ok(listed) => answer.with_body(serde_json::to_vec(&listed).expect("strings and numbers serialize to JSON")),
-            Err(refusal) => refused(answer, refusal),
-        },
-        _ => decide_by_id(&replica, &request.body, answer.with_body(&b"{}"[..])).await,
-    });
+    if request.code == code::LEDGER_HALF_MESSAGES {
+        let listed = list(&replica, &request.body).await?;
+        return Ok(success().with_body(serde_json::to_vec(&listed).expect("strings and numbers serialize to JSON")));
+    }
+    decide_by_id(&replica, &request.body).await?;
+    Ok(success().with_body("{}"))
 }
 
-async fn decide_by_id(replica: &Arc<Replica>, body: &[u8], answer: RemotingCommand) -> RemotingCommand {
-    let asked: DecisionRequest = match parsed(body) {
-        Ok(asked) => asked,
-        Err(refusal) => return refused(answer, refusal),
-    };
+async fn decide_by_id(replica: &Arc<Replica>, body: &[u8]) -> Result<(), Refusal> {
+    let asked: DecisionRequest = parsed(body)?;
     let found = match find_by_id(replica, &asked.id).await {
         Ok(found) if is_named(replica, &found, &asked.id).await => found,
         // No pending half message here has this id. It may belong to another broker group.
-        Ok(_) => return refused(answer, not_here(&asked.id)),
-        Err(refusal) if refusal == already_ended() => return refused(answer, not_here(&asked.id)),
-        Err(refusal) => return refused(answer, refusal),
+        Ok(_) => return Err(not_here(&asked.id)),
+        Err(refusal) if refusal == already_ended() => return Err(not_here(&asked.id)),
+        Err(refusal) => return Err(refusal),
     };
     match asked.decision {
-        OperatorDecision::Commit => decide(replica, found, Decision::Commit, answer).await,
-        OperatorDecision::Rollback => decide(replica, found, Decision::Rollback, answer).await,
-        OperatorDecision::Resume => resume(replica, &found, answer).await,
+        OperatorDecision::Commit => decide(replica, found, Decision::Commit).await,
+        OperatorDecision::Rollback => decide(replica, found, Decision::Rollback).await,
+        OperatorDecision::Resume => resume(replica, &found).await,
     }
 }
 

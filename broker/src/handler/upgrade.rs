@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 use serde::{Deserialize, Serialize};
 
+use super::answer::Handled;
 use super::raft_status::answer;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
@@ -18,20 +20,15 @@ struct Step {
 }
 
 /// Raises the Raft group's data format level, unless it is already at the requested level.
-pub async fn raise_level(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
-    let step: Step = match serde_json::from_slice(&request.body) {
-        Ok(step) => step,
-        Err(error) => {
-            return responder.refuse(
-                ResponseCode::INVALID_PARAMETER,
-                format!("the body is not a valid request to raise the data format level: {error}"),
-            );
-        }
-    };
+pub async fn raise_level(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let step: Step = serde_json::from_slice(&request.body).map_err(|error| {
+        let remark = format!("the body is not a valid request to raise the data format level: {error}");
+        Refusal::new(ResponseCode::INVALID_PARAMETER, remark)
+    })?;
     if step.level != replica.tables().level()
         && let Err(error) = replica.log.handle.raise_level(step.level).await
     {
-        return responder.refuse(ResponseCode::INVALID_PARAMETER, error.to_string());
+        return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()));
     }
-    answer(responder, &step);
+    Ok(answer(&step))
 }

@@ -27,7 +27,7 @@ use crate::replica::Replica;
 pub async fn view_message(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     let asked: ViewMessage = match header(&request) {
         Ok(asked) => asked,
-        Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => return responder.refuse(refusal),
     };
     let host = shown_host(&replica, &request).await;
     match find(&replica, &responder, asked.physical_offset, &[Action::Sub, Action::Get]).await {
@@ -35,7 +35,7 @@ pub async fn view_message(replica: Arc<Replica>, request: RemotingCommand, respo
             let answer = responder.command(ResponseCode::SUCCESS);
             responder.send_slices(answer, vec![with_host(bytes, host)]);
         }
-        Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+        Err(refusal) => responder.refuse(refusal),
     }
 }
 

@@ -51,7 +51,7 @@ impl Dispatch {
         let row = requests::row(request.code);
         match self.admit(row, &request, &responder) {
             Ok(()) => self.route(row, request, responder),
-            Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+            Err(refusal) => responder.refuse(refusal),
         }
     }
 
@@ -89,14 +89,14 @@ impl Dispatch {
                 neighbour.route(row, request, responder);
                 return neighbour.taken_in();
             }
-            Err(refusal) => return responder.refuse(refusal.code, refusal.remark),
+            Err(refusal) => return responder.refuse(refusal),
         }
         // A replaced replica has another history than its broker name, so it serves no reads.
         if replica.log.handle.lineage().replaced_by().is_some()
             && (row.rank == Rank::Client || row.served_by != ServedBy::AnyMember)
         {
             let remark = "`unsafe-recover` has replaced this node's Raft group: ask a name server for the new one";
-            return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, remark);
+            return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
         }
         // Copy the body out of the connection's read buffer, so that a waiting request does not
         // keep the whole buffer alive. Sends need no copy, because the leader encodes them at once.
@@ -104,11 +104,8 @@ impl Dispatch {
             detach_body(&mut request);
         }
         if responder.forwarded().is_some() && replica.is_cut_off() {
-            return responder.refuse(
-                ResponseCode::SERVICE_NOT_AVAILABLE,
-                "a drill has cut this node off from the others to \
-                    simulate a network partition",
-            );
+            let remark = "a drill has cut this node off from the others to simulate a network partition";
+            return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
         }
         let is_served_by_all = match row.served_by {
             ServedBy::Leader => false,
@@ -145,7 +142,7 @@ impl Service for Dispatch {
     fn handle(&self, request: RemotingCommand, mut responder: Responder) {
         match caller::identify(&self.local.replica.guard, &request, &mut responder) {
             Ok(()) => self.handle_identified(request, responder),
-            Err(refusal) => responder.refuse(refusal.code, refusal.remark),
+            Err(refusal) => responder.refuse(refusal),
         }
     }
 
@@ -173,17 +170,17 @@ fn serve(local: &LocalHandlers, row: &Row, request: RemotingCommand, responder: 
     if row.stores_messages
         && let Some(no_room) = local.replica.disk.refusal()
     {
-        return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, no_room);
+        return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, no_room));
     }
     if let Err(refusal) = admit_namespace(local, row, &request) {
-        return responder.refuse(refusal.code, refusal.remark);
+        return responder.refuse(refusal);
     }
     if row.is_audited {
         row.right.audit(&local.replica, &request, &responder);
     }
     match row.handler {
         Handler::Function(handler) => handler(local, request, responder),
-        Handler::Unsupported(instead) => unsupported::refuse(request.code, instead, responder),
+        Handler::Unsupported(instead) => responder.refuse(unsupported::refusal(request.code, instead)),
     }
 }
 

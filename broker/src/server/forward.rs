@@ -26,6 +26,7 @@ use ledgermq_protocol::extension::{Forwarded, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 use tokio::time::Instant;
 
 use super::requests;
@@ -127,7 +128,7 @@ impl Forwarder {
         if self.held.fetch_add(1, Ordering::Relaxed) >= HELD_MAX {
             self.held.fetch_sub(1, Ordering::Relaxed);
             let remark = format!("[TIMEOUT_CLEAN_QUEUE] {HELD_MAX} requests are already waiting for a leader");
-            return responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
+            return responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
         }
         let held = HeldRequest(Arc::clone(self));
         tokio::spawn(async move { held.0.run(request, responder, here).await });
@@ -161,7 +162,7 @@ impl Forwarder {
                 Leader::Here => return here(request, responder),
                 Leader::Nowhere(role) => match refusal {
                     Some(refusal) => return responder.relay(refusal),
-                    None => return self.refuse(responder, role),
+                    None => return responder.refuse(self.replica.identity().not_leader(role.leader, role.term)),
                 },
                 Leader::There(..) if is_pop_without_room(&request, &responder) => {
                     return responder.refuse_for_lack_of_room();
@@ -182,7 +183,7 @@ impl Forwarder {
                              arrived: the outcome is unknown, it may or may not have been stored",
                             self.replica.identity().broker_name
                         );
-                        return responder.refuse(ResponseCode::SYSTEM_ERROR, remark);
+                        return responder.refuse(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
                     }
                 },
             }
@@ -298,11 +299,6 @@ impl Forwarder {
         // too.
         let _ = self.replica.log.handle.watch_role().wait_for(|role| role.term > term).await;
         tokio::time::sleep(FORMER_LEADER_GRACE).await;
-    }
-
-    fn refuse(&self, responder: Responder, role: RoleView) {
-        let answer = responder.command(ResponseCode::SUCCESS);
-        responder.send(self.replica.identity().not_leader(answer, role.leader, role.term));
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 
 use super::forward::Forwarder;
 use crate::access::Keeper;
@@ -55,7 +56,8 @@ impl LocalHandlers {
     pub(super) fn to_gateway(&self, request: RemotingCommand, responder: Responder) {
         match self.forwarder.gateway.get() {
             Some(gateway) => gateway(&self.replica, request, responder),
-            None => responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "this node is still starting, try again"),
+            None => responder
+                .refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "this node is still starting, try again")),
         }
     }
 
@@ -83,7 +85,7 @@ pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
     if connection.running.fetch_add(1, Ordering::Relaxed) >= waiting_max {
         connection.running.fetch_sub(1, Ordering::Relaxed);
         let remark = format!("[TIMEOUT_CLEAN_QUEUE] {waiting_max} requests of this connection are waiting");
-        return responder.refuse(ResponseCode::SYSTEM_BUSY, remark);
+        return responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
     }
     let waiting = RunningTask(connection);
     let handler = handler(responder);

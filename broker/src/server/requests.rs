@@ -95,14 +95,18 @@ pub(super) fn row(request_code: i32) -> &'static Row {
     find(request_code).unwrap_or(&UNKNOWN)
 }
 
-/// A handler that runs in the task of the connection: `fn(replica, &request, responder)`.
+/// Runs a handler `fn(&replica, &request, &responder)` in the task of the connection, and sends its
+/// result. Such requests take effect in the order of their arrival.
 macro_rules! at_once {
     ($handler:path) => {
-        |local, request, responder| $handler(&local.replica, &request, responder)
+        |local, request, responder| {
+            let result = $handler(&local.replica, &request, &responder);
+            responder.respond(result);
+        }
     };
 }
 
-/// Wraps a handler `async fn(replica, request, responder)` so that it runs as its own task.
+/// Runs a handler `async fn(replica, request, &responder)` as its own task, and sends its result.
 /// Optional further arguments name methods of [`LocalHandlers`], whose results are passed to the
 /// handler instead of `replica`.
 macro_rules! task {
@@ -110,7 +114,27 @@ macro_rules! task {
         task!($handler, replica)
     };
     ($handler:path, $($part:ident),+) => {
-        |local, request, responder| spawn(responder, |to| $handler($(local.$part(),)+ request, to))
+        |local, request, responder| {
+            $(let $part = local.$part();)+
+            spawn(responder, |responder| async move {
+                let result = $handler($($part,)+ request, &responder).await;
+                responder.respond(result);
+            });
+        }
+    };
+}
+
+/// Like `at_once!`, for a handler that owns the responder and responds itself.
+macro_rules! at_once_with_responder {
+    ($handler:path) => {
+        |local, request, responder| $handler(&local.replica, &request, responder)
+    };
+}
+
+/// Like `task!`, for a handler that owns the responder and responds itself.
+macro_rules! task_with_responder {
+    ($handler:path) => {
+        |local, request, responder| spawn(responder, |responder| $handler(local.replica(), request, responder))
     };
 }
 
@@ -146,11 +170,11 @@ requests! {
     supported {
         // Requests from producers.
         Code::SEND_MESSAGE => Leader, Named(rights::send), Client, [stores_messages, is_send, names_broker],
-            at_once!(send::send);
+            at_once_with_responder!(send::send);
         Code::SEND_MESSAGE_V2 => Leader, Named(rights::send), Client,
-            [stores_messages, is_send, names_broker, has_short_header], at_once!(send::send);
+            [stores_messages, is_send, names_broker, has_short_header], at_once_with_responder!(send::send);
         Code::SEND_BATCH_MESSAGE => Leader, Named(rights::send), Client,
-            [stores_messages, is_send, names_broker, has_short_header], at_once!(send::send);
+            [stores_messages, is_send, names_broker, has_short_header], at_once_with_responder!(send::send);
         Code::CONSUMER_SEND_MSG_BACK => Leader, Named(rights::send_back), Client, [stores_messages, names_broker],
             task!(send_back::send_back);
         Code::RECALL_MESSAGE => Leader, Named(rights::recall), Operator, [names_broker],
@@ -170,25 +194,27 @@ requests! {
 
         // Requests that pull or pop messages.
         Code::PULL_MESSAGE => AnyHealthyMember, Named(rights::consume), Client, [is_repeatable, is_pull, names_broker],
-            at_once!(pull::pull);
+            at_once_with_responder!(pull::pull);
         Code::LITE_PULL_MESSAGE => AnyHealthyMember, Named(rights::consume), Client,
-            [is_repeatable, is_pull, names_broker], at_once!(pull::pull);
+            [is_repeatable, is_pull, names_broker], at_once_with_responder!(pull::pull);
         code::LEDGER_PULL_AT_LEADER => Leader, Named(rights::consume), Client, [is_repeatable, is_pull],
-            at_once!(pull::pull);
-        Code::POP_MESSAGE => Leader, Named(rights::consume), Client, [names_broker], task!(pop::pop);
+            at_once_with_responder!(pull::pull);
+        Code::POP_MESSAGE => Leader, Named(rights::consume), Client, [names_broker], task_with_responder!(pop::pop);
         Code::ACK_MESSAGE => Leader, Named(rights::consume), Operator, [names_broker], task!(ack::ack);
         Code::BATCH_ACK_MESSAGE => Leader, Named(rights::batch_ack), Operator, [], task!(ack::batch_ack);
         Code::CHANGE_MESSAGE_INVISIBLETIME => Leader, Named(rights::consume), Operator, [names_broker],
             task!(ack::change_invisible_time);
-        code::LEDGER_ACK_POPS => Leader, Named(rights::consume), Operator, [is_repeatable], task!(receipts::ack);
+        code::LEDGER_ACK_POPS => Leader, Named(rights::consume), Operator, [is_repeatable],
+            task_with_responder!(receipts::ack);
         code::LEDGER_RENEW_POPS => Leader, Named(rights::consume), Operator, [is_repeatable], task!(receipts::renew);
         code::LEDGER_DEAD_LETTER => Leader, Named(rights::consume), Operator, [stores_messages],
             task!(receipts::dead_letter);
         Code::NOTIFICATION => Leader, Named(rights::consume), Client, [is_repeatable],
-            task!(notification::notification);
+            task_with_responder!(notification::notification);
         Code::POLLING_INFO => Leader, Named(rights::polling_info), Operator, [is_repeatable],
             at_once!(notification::polling_info);
-        Code::PEEK_MESSAGE => Leader, Named(rights::consume), Operator, [is_repeatable], task!(peek::peek);
+        Code::PEEK_MESSAGE => Leader, Named(rights::consume), Operator, [is_repeatable],
+            task_with_responder!(peek::peek);
         Code::QUERY_ASSIGNMENT => AnyMember, Named(rights::assignment), Operator, [], task!(assignment::query);
         Code::SET_MESSAGE_REQUEST_MODE => Leader, Named(rights::request_mode), Operator, [is_audited],
             task!(request_mode::set_request_mode);
@@ -197,7 +223,7 @@ requests! {
         Code::QUERY_CONSUMER_OFFSET => Leader, Named(rights::query_offset), Operator, [is_repeatable, names_broker],
             task!(offset::query);
         Code::UPDATE_CONSUMER_OFFSET => Leader, Named(rights::commit_offset), Operator, [names_broker],
-            at_once!(offset::update);
+            at_once_with_responder!(offset::update);
         Code::GET_MAX_OFFSET => Leader, Named(rights::queue_ends), Operator, [is_repeatable],
             task!(queue_ends::queue_ends);
         Code::GET_MIN_OFFSET => Leader, Named(rights::queue_ends), Operator, [is_repeatable],
@@ -282,9 +308,10 @@ requests! {
         Code::GET_BROKER_RUNTIME_INFO => AnyMember, ClusterGet, Operator, [], task!(runtime_info::runtime_info);
         Code::QUERY_CONSUME_QUEUE => AnyMember, Named(rights::queue_units), Operator, [],
             task!(queue_units::queue_units);
-        Code::VIEW_MESSAGE_BY_ID => AnyMember, OfMessage, Operator, [], task!(view_message::view_message);
+        Code::VIEW_MESSAGE_BY_ID => AnyMember, OfMessage, Operator, [],
+            task_with_responder!(view_message::view_message);
         Code::QUERY_MESSAGE => AnyMember, Named(rights::query_message), Operator, [],
-            task!(query_message::query_message);
+            task_with_responder!(query_message::query_message);
 
         // Requests about the broker and the members of its Raft group.
         Code::GET_BROKER_CONFIG => AnyMember, ClusterGet, Operator, [], task!(broker_config::show);

@@ -13,6 +13,7 @@ mod offset_buffer;
 mod pop;
 mod projection;
 mod prune;
+mod refusal;
 mod send;
 mod stamped_time;
 mod stamper;
@@ -22,9 +23,10 @@ mod timers;
 mod tests;
 
 pub use budget::{GROUP_TOPICS_MAX, QUEUES_MAX, SUBSCRIPTION_GROUPS_MAX, TOPICS_MAX};
-pub use item::{Answer, AutoCreate, Item, Refusal, SendItem, SendReceipt, unreadable};
+pub use item::{Answer, AutoCreate, Item, SendItem, SendReceipt};
 pub use offset_buffer::{BUFFERED_OFFSETS_MAX, COMMIT_INTERVAL_MS, OffsetBuffer};
 pub use pop::{HANDED_OUT_MAX, MODES_MAX};
+pub use refusal::{LeaderHint, Refusal, unreadable};
 pub use stamper::{BrokerStamper, LOCKS_MAX, OFFSETS_MAX, RECORDS_PER_ITEM_MAX};
 
 pub use timers::{Purpose, TimerItem, TimerMove};

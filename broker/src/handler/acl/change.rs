@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::required;
 use crate::access::{Author, Keeper, Ordered};
 use crate::connection::responder::Responder;
-use crate::handler::answer::refused;
+use crate::handler::answer::{Handled, success};
 use crate::handler::parse::{body, header};
 use crate::members::{ANSWER_MAX, header_is_full, on_behalf};
 
@@ -33,24 +33,24 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Changes the access table, and responds once the change is in force on all reachable nodes.
-pub async fn change(keeper: Arc<Keeper>, request: RemotingCommand, responder: Responder) {
+pub async fn change(keeper: Arc<Keeper>, request: RemotingCommand, responder: &Responder) -> Handled {
     let made = async {
         let change = parse(&request)?;
         check_cluster(&keeper)?;
-        make(&keeper, &change, &request, &responder).await
+        make(&keeper, &change, &request, responder).await
     };
     // An earlier attempt at this change may have replaced the sender's own password. A failed
     // authentication is therefore reported as an unknown outcome. After a plain refusal, the
     // sender's tool would discard the only copy of the new password.
     let is_in_doubt =
         |remark: &str| responder.caller().name().is_some() && ledgermq_security::Refusal::is_about_identity(remark);
-    let refusal = match made.await {
-        Ok(response) if !response.remark.as_deref().is_some_and(is_in_doubt) => return responder.relay(response),
-        Err(refusal) if !is_in_doubt(&refusal.remark) => refusal,
-        _ => Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "the sender's user has changed meanwhile: try again"),
-    };
-    let response = refused(responder.command(ResponseCode::SUCCESS), refusal);
-    responder.send(response);
+    match made.await {
+        Ok(response) if !response.remark.as_deref().is_some_and(is_in_doubt) => Ok(response),
+        Err(refusal) if !is_in_doubt(&refusal.remark) => Err(refusal),
+        _ => {
+            Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "the sender's user has changed meanwhile: try again"))
+        }
+    }
 }
 
 fn parse(request: &RemotingCommand) -> Result<Change, Refusal> {
@@ -104,12 +104,7 @@ fn check_cluster(keeper: &Keeper) -> Result<(), Refusal> {
 
 /// Changes the access table if this node leads the responsible Raft group, and else forwards the
 /// request. Retries until a leader responds or the time is up.
-async fn make(
-    keeper: &Keeper,
-    change: &Change,
-    request: &RemotingCommand,
-    responder: &Responder,
-) -> Result<RemotingCommand, Refusal> {
+async fn make(keeper: &Keeper, change: &Change, request: &RemotingCommand, responder: &Responder) -> Handled {
     let author = Author { caller: responder.caller().clone(), address: responder.client().ip(), code: request.code };
     let deadline = Instant::now() + LEADER_WAIT_MAX;
     loop {
@@ -120,7 +115,7 @@ async fn make(
         let is_forwarded = responder.forwarded().is_some();
         if let Some(replica) = keeper.leader_of(&group) {
             if keeper.order(replica, change, &author).await? == Ordered::Done {
-                return Ok(responder.command(ResponseCode::SUCCESS));
+                return Ok(success());
             }
         } else if !is_forwarded && let Some(response) = pass_on(keeper, &group, request, responder, deadline).await {
             return Ok(response);

@@ -18,8 +18,9 @@ use ledgermq_state::stamp::Refusal;
 use super::required;
 use crate::access::Keeper;
 use crate::connection::responder::Responder;
-use crate::handler::answer::answer_from_disk;
+use crate::handler::answer::{Handled, answer_from_disk, success};
 use crate::handler::parse::{body, header};
+use crate::handler::permission::refusal;
 use crate::identity::Identity;
 use crate::replica::Replica;
 
@@ -28,18 +29,23 @@ const ACL_FILE: &str = "plain_acl.yml";
 
 /// Responds to a read-only request about users or policies. It runs on a blocking thread, because
 /// listing users may decrypt thousands of passwords.
-pub async fn read(keeper: Arc<Keeper>, replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
+pub async fn read(
+    keeper: Arc<Keeper>,
+    replica: Arc<Replica>,
+    request: RemotingCommand,
+    responder: &Responder,
+) -> Handled {
     let (caller, address) = (responder.caller().clone(), responder.client().ip());
-    answer_from_disk(responder, move |response| {
+    answer_from_disk(move || {
         let guard = keeper.guard();
         if !matches!(request.code, code::LEDGER_ACL_STATUS | code::LEDGER_ACL_OBSERVED) {
             let need = Need::cluster(&replica.identity().cluster, &[Action::Get]);
             let checked = guard.authorize_in_every_mode(&caller, need, address, request.code);
-            checked.map_err(|refused| Refusal::new(refused.code(), refused.remark()))?;
+            checked.map_err(refusal)?;
         }
         let body = match request.code {
             RequestCode::GET_BROKER_CLUSTER_ACL_INFO => {
-                return Ok(response.with_header(&config_version(guard, replica.identity())));
+                return Ok(success().with_header(&config_version(guard, replica.identity())));
             }
             code::LEDGER_ACL_STATUS => Some(guard.status(keeper.peers().has_keys()).to_json()),
             code::LEDGER_ACL_OBSERVED => Some(guard.observed().to_json()),
@@ -49,9 +55,9 @@ pub async fn read(keeper: Arc<Keeper>, replica: Arc<Replica>, request: RemotingC
             }
             _ => look_up(guard, &caller, &request)?,
         };
-        Ok(response.with_body(body.unwrap_or_default()))
+        Ok(success().with_body(body.unwrap_or_default()))
     })
-    .await;
+    .await
 }
 
 /// Returns the response body for an ACL 2.0 query, or `None` if nothing was found. RocketMQ's tools

@@ -5,27 +5,25 @@ use std::sync::Arc;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
 
 use crate::access::Keeper;
 use crate::connection::responder::Responder;
+use crate::handler::answer::{Handled, success};
+use crate::handler::permission::refusal;
 
 /// Adopts the sender's access table if it is newer, or responds with this node's table if that is
 /// newer.
-pub async fn sync(keeper: Arc<Keeper>, request: RemotingCommand, responder: Responder) {
+pub async fn sync(keeper: Arc<Keeper>, request: RemotingCommand, responder: &Responder) -> Handled {
     // Require the sender to be a node even while access control is off, because a forged access
     // table would stay in force.
-    if let Err(refusal) = keeper.guard().require_node(responder.caller(), responder.client().ip(), request.code) {
-        return responder.refuse(refusal.code(), refusal.remark());
-    }
+    keeper.guard().require_node(responder.caller(), responder.client().ip(), request.code).map_err(refusal)?;
     if keeper.exchange().is_cut_off() {
-        return responder.refuse(ResponseCode::SERVICE_NOT_AVAILABLE, "a drill has cut this node off from the others");
+        return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "a drill has cut this node off from the others"));
     }
-    let mut response = responder.command(ResponseCode::SUCCESS);
+    let mut response = success();
     if !keeper.is_sure() {
         response = response.with_ext(field::ACL_UNSURE, "true");
     }
-    match keeper.exchange().respond(&request, response).await {
-        Ok(response) => responder.send(response),
-        Err(error) => responder.refuse(error.code(), error.to_string()),
-    }
+    keeper.exchange().respond(&request, response).await.map_err(|error| Refusal::new(error.code(), error.to_string()))
 }

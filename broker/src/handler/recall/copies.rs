@@ -23,7 +23,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::{Answer, Item, Purpose, Refusal, TimerItem, TimerMove, unreadable};
 
 use crate::connection::ticket::failed;
-use crate::handler::answer::{no_barrier, refused};
+use crate::handler::answer::confirm_leader;
 use crate::handler::view_message;
 use crate::reading::lane::Lane;
 use crate::replica::Replica;
@@ -165,21 +165,14 @@ impl Recalled {
     }
 
     /// Drops the copies that wait in the Raft group that `replica` leads.
-    ///
-    /// # Errors
-    /// Returns the error response, which is built from the empty response `answer`.
-    pub(super) async fn drop_copies(
-        self: &Arc<Self>,
-        replica: &Arc<Replica>,
-        answer: &RemotingCommand,
-    ) -> Result<Copies, RemotingCommand> {
+    pub(super) async fn drop_copies(self: &Arc<Self>, replica: &Arc<Replica>) -> Result<Copies, Refusal> {
         let mut found = Copies::None;
         for _ in 0..SEARCHES_MAX {
             // The barrier also waits until the entry that has dropped or taken a copy is applied.
-            replica.log.read_barrier().await.map_err(|error| no_barrier(answer.clone(), &error, replica.identity()))?;
+            confirm_leader(replica).await?;
             let (recalled, reader) = (Arc::clone(self), Arc::clone(replica));
-            let search = Lane::LookUp.read("a recall", move || recalled.search(&reader)).await.flatten();
-            let (item, handles) = match search.map_err(|refusal| refused(answer.clone(), refusal))? {
+            let search = Lane::LookUp.read("a recall", move || recalled.search(&reader)).await?;
+            let (item, handles) = match search? {
                 Search::Waiting(item, handles) => (item, handles),
                 Search::Delivered => return Ok(Copies::Delivered),
                 Search::Nothing => return Ok(found),
@@ -195,11 +188,11 @@ impl Recalled {
                 }
                 // Another entry has taken one of the copies. The next search finds the rest.
                 Outcome::Answered(Answer::Refused(refusal)) if refusal.code == ResponseCode::ILLEGAL_OPERATION => {}
-                failure => return Err(failed(answer.clone(), failure, replica.identity())),
+                failure => return Err(failed(failure, replica.identity())),
             }
         }
         let remark = "recall failed: a copy of the message cannot be read or dropped now, try again";
-        Err(refused(answer.clone(), Refusal::new(ResponseCode::SYSTEM_ERROR, remark)))
+        Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark))
     }
 
     /// Searches for waiting copies and, if there are none, for delivered ones. Blocks on the disk.

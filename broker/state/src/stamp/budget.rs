@@ -7,8 +7,8 @@
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::item::Refusal;
 use super::projection::Projection;
+use super::refusal::Refusal;
 
 /// Maximum number of ordinary topics.
 pub const TOPICS_MAX: usize = 65_536;

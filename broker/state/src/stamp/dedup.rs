@@ -14,8 +14,9 @@ use ledgermq_protocol::message::record::Records;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::item::{Answer, Refusal, SendItem, SendReceipt};
+use super::item::{Answer, SendItem, SendReceipt};
 use super::projection::{ANY_INCARNATION, Projection};
+use super::refusal::Refusal;
 use crate::command::{DedupLimits, PutTopic};
 use crate::dedup::copy_id;
 use crate::plant::{self, Bug};

@@ -1,12 +1,11 @@
 //! The items that handlers propose to the log, and the results that they get back.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use ledgermq_protocol::message::record::{PHYSICAL_OFFSET_AT, QUEUE_ID_AT, TOTAL_SIZE_AT};
-use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::refusal::Refusal;
 use super::timers::TimerItem;
 use crate::command::Command;
 use crate::tables::CopyId;
@@ -213,32 +212,4 @@ pub struct SendReceipt {
     /// Due time of a delayed message, or time of a half message's first check, ms since 1970. If
     /// set, the offsets refer to the timer or half topic.
     pub due_ms: Option<u64>,
-}
-
-/// Why the leader refused to append a proposal, as reported to the client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// RocketMQ's response code.
-    pub code: i32,
-    /// Explanation of the refusal, sent to the client as the response's remark.
-    pub remark: String,
-}
-
-impl Refusal {
-    /// Creates a refusal with this code and remark.
-    pub fn new(code: i32, remark: impl Into<String>) -> Self {
-        Refusal { code, remark: remark.into() }
-    }
-}
-
-/// Logs why stored messages cannot be read, and returns the refusal for the client.
-pub fn unreadable(error: &dyn fmt::Display) -> Refusal {
-    tracing::error!(%error, "stored messages cannot be read");
-    Refusal::new(ResponseCode::SYSTEM_ERROR, format!("stored messages cannot be read: {error}"))
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "code {}: {}", self.code, self.remark)
-    }
 }

@@ -4,8 +4,8 @@
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::budget::over_budget;
-use super::item::Refusal;
 use super::projection::Projection;
+use super::refusal::Refusal;
 use super::stamper::{check_offset, is_alive};
 use crate::command::{
     ChangeInvisibleTime, HandOut, OffsetCommit, PopMessages, QueueOfTopic, RenewPops, SetRequestMode,

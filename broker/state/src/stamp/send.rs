@@ -9,8 +9,9 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::budget::check_room_for_topic;
 use super::dedup::window_of;
-use super::item::{Answer, AutoCreate, Refusal, SendItem, SendReceipt, record_size};
+use super::item::{Answer, AutoCreate, SendItem, SendReceipt, record_size};
 use super::projection::{ProjectedTopic, Projection};
+use super::refusal::Refusal;
 use super::stamper::{RECORDS_PER_ITEM_MAX, check, incarnation_of};
 use crate::command::{Command, PutTopic, TopicSettings, perm};
 use crate::tables::Tables;

@@ -11,10 +11,11 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::budget::{check_room_for_group, check_room_for_queues, check_room_for_topic, over_budget};
 use super::dedup::check_put;
-use super::item::{Answer, Item, Refusal};
+use super::item::{Answer, Item};
 use super::pop::{check_change, check_mode, check_pop, lives, stamp_renewal};
 use super::projection::{ANY_INCARNATION, Projection};
 use super::prune::retain_prunable;
+use super::refusal::Refusal;
 use super::send::{admit_send, precede_send, write_send};
 use super::timers::admit_timers;
 use crate::command::{

@@ -14,8 +14,9 @@ use ledgermq_dledger::{FrameKind, LogPos, Verdict};
 use ledgermq_protocol::message::record;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use super::item::{Answer, Refusal, record_size};
+use super::item::{Answer, record_size};
 use super::projection::Projection;
+use super::refusal::Refusal;
 use crate::command::{Command, MoveTimers, TIMERS_PER_COMMAND_MAX, TimerRef};
 use crate::plant::{self, Bug};
 
