@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use ledgermq_admin::nodes::status_at;
 use ledgermq_bootstrap::config::{BrokerConfig, reserve_bytes};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::MetaFile;
 use ledgermq_tools::admin::as_node::NodeClient;
-use ledgermq_tools::admin::members::status_at;
 
 /// Fails if a node with the config `new` must not continue with the data of `old`.
 pub(super) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {
@@ -73,7 +73,7 @@ pub(super) async fn refuse_twin(old: &BrokerConfig, client: &NodeClient) -> Resu
     let Some(own) = group.member(group.raft_id) else { return Ok(()) };
     let there = status_at(client, &group.name, &own.broker).await;
     ensure!(
-        !there.is_ok_and(|status| status["replica"] == own.replica.to_string().as_str()),
+        !there.is_ok_and(|status| status.replica == own.replica.to_string()),
         "the node of the config in adopt runs at {}, so this data folder is a copy, which must never run: empty the \
          folder, and let this node join",
         own.broker

@@ -1,14 +1,13 @@
 //! `ledgermq admin`: inspects and changes a running cluster. Prints tables, or JSON with `--json`.
 //!
-//! Each submodule covers one subject, such as topics or offsets. Commands that are hard to undo ask
-//! for confirmation ([`crate::terminal::confirm`]). Read-only commands can be repeated periodically
-//! ([`watch`]).
+//! Each submodule has the options, tables and wording of one subject, such as topics or offsets.
+//! The logic is in [`ledgermq_admin`]. Commands that are hard to undo ask for confirmation
+//! ([`crate::terminal::confirm`]). Read-only commands can be repeated periodically ([`watch`]).
 
 mod acl;
 pub mod alias;
 pub mod as_node;
 mod birth;
-pub mod checkup;
 mod client;
 mod cluster;
 mod config;
@@ -20,8 +19,7 @@ mod health;
 mod history;
 pub mod join;
 pub mod joining;
-mod member_name;
-pub mod members;
+mod members;
 mod message;
 pub mod moment;
 mod namesrv;
@@ -35,6 +33,7 @@ mod recover;
 mod resend;
 mod revision;
 mod secrets;
+mod session;
 mod shown;
 mod stats;
 mod subscription;
@@ -48,17 +47,15 @@ mod vip_clashes;
 mod watch;
 pub mod wording;
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use ledgermq_client::{Admin, CallError, Client, SendError};
-use ledgermq_protocol::route::BrokerData;
+use ledgermq_admin::Cluster;
 
-use self::checkup::Checkup;
 use self::health::HealthArgs;
 pub use self::recover::Salvage;
+use self::session::Session;
 use crate::identity::{IdentityArgs, client_config};
 use crate::terminal::{note, widen_tables};
 
@@ -230,6 +227,13 @@ impl AdminCommand {
             _ => true,
         }
     }
+
+    /// Returns the outage warnings to print before the command's output. The command still runs,
+    /// because the cluster may just be starting.
+    async fn warnings(&self, session: &Session) -> Vec<String> {
+        let outages = if self.warns_of_outages() { session.cluster.checkup.outages().await } else { Vec::new() };
+        outages.iter().map(|outage| format!("warning: {}", wording::described(outage))).collect()
+    }
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -267,39 +271,6 @@ enum RaftCommand {
     UnsafeRecover(recover::RecoverArgs),
 }
 
-/// The clients and output options that admin commands share.
-struct Session {
-    client: Client,
-    admin: Admin,
-    checkup: Checkup,
-    namesrv: Vec<String>,
-    json: bool,
-    /// Whether `--yes` was given, which skips all confirmations.
-    yes: bool,
-}
-
-impl Session {
-    /// Returns all broker names with their members. Fails if there are none, because a command's
-    /// empty output would look like a cluster without data.
-    async fn brokers(&self) -> Result<BTreeMap<String, BrokerData>> {
-        let brokers = self.admin.cluster().await?.broker_addr_table;
-        ensure!(!brokers.is_empty(), wording::NO_BROKER);
-        Ok(brokers)
-    }
-
-    /// Returns all broker names, sorted. Fails if there are none.
-    async fn broker_names(&self) -> Result<Vec<String>> {
-        Ok(self.brokers().await?.into_keys().collect())
-    }
-
-    /// Returns the outage warnings to print before a command's output. The command still runs,
-    /// because the cluster may just be starting.
-    async fn warnings(&self, command: &AdminCommand) -> Vec<String> {
-        let outages = if command.warns_of_outages() { self.checkup.outages().await } else { Vec::new() };
-        outages.into_iter().map(|outage| format!("warning: {outage}")).collect()
-    }
-}
-
 /// Runs the subcommand.
 pub fn run(args: AdminArgs, salvage: &dyn Salvage) -> Result<ExitCode> {
     let (is_read_only, namesrv) = (args.command.is_read_only(), args.namesrv.clone());
@@ -314,11 +285,7 @@ pub fn run(args: AdminArgs, salvage: &dyn Salvage) -> Result<ExitCode> {
 
 /// Whether the failed command may have taken effect despite `error`.
 fn is_in_doubt(error: &anyhow::Error) -> bool {
-    error.chain().any(|cause| {
-        cause.downcast_ref::<CallError>().is_some_and(CallError::outcome_unknown)
-            || cause.downcast_ref::<SendError>().is_some_and(SendError::outcome_unknown)
-            || cause.is::<upgrade::Unconfirmed>()
-    })
+    error.chain().any(ledgermq_admin::error::is_in_doubt)
 }
 
 fn carry_out(args: AdminArgs, salvage: &dyn Salvage) -> Result<()> {
@@ -344,13 +311,11 @@ fn carry_out(args: AdminArgs, salvage: &dyn Salvage) -> Result<()> {
         if let AdminCommand::Health(HealthArgs { node: Some(node), .. }) = &command {
             return health::check_node(node).await;
         }
-        let config = client_config(namesrv);
-        let (namesrv, client) = (config.namesrvs.clone(), Client::new(config)?);
-        let session = Session { admin: client.admin(), checkup: Checkup::new(&namesrv)?, client, namesrv, json, yes };
+        let session = Session { cluster: Cluster::new(&client_config(namesrv))?, json, yes };
         match every {
             Some(every) => watch::watch(&session, &command, every).await,
             None => {
-                session.warnings(&command).await.into_iter().for_each(note);
+                command.warnings(&session).await.into_iter().for_each(note);
                 Box::pin(answer(&session, command)).await
             }
         }
@@ -363,7 +328,7 @@ fn carry_out(args: AdminArgs, salvage: &dyn Salvage) -> Result<()> {
 
 /// Runs a command against a running cluster.
 async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
-    let Session { admin, namesrv, json, .. } = session;
+    let Session { cluster: Cluster { admin, namesrvs: namesrv, .. }, json, .. } = session;
     match command {
         AdminCommand::Join(_) | AdminCommand::Birth(_) | AdminCommand::Secrets(_) => {
             unreachable!("handled before the session is created")
@@ -406,7 +371,7 @@ async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ledgermq_client::{Cause, RequestError};
+    use ledgermq_client::{CallError, Cause, RequestError, SendError};
 
     /// Scripts must be able to tell from the exit status whether a failed command may have taken
     /// effect.

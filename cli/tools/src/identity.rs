@@ -27,7 +27,7 @@ use ledgermq_protocol::acl::Password;
 use ledgermq_protocol::remoting::signature::SigningKey;
 use ledgermq_security::secret;
 
-pub use self::advice::{advice, is_denied, with_advice};
+pub use self::advice::{advice, with_advice};
 pub(crate) use self::file::{CredentialsFile, FILE_NAME};
 use crate::terminal::note;
 

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
+use ledgermq_admin::members::hand_over;
 use ledgermq_client::{Admin, Message, MessageQueue, ProducerConfig};
-use ledgermq_tools::admin::members::hand_over;
 use ledgermq_tools::terminal::{grouped, note, say, table};
 use rustix::process::Signal;
 use serde::Serialize;

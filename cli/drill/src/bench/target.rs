@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use ledgermq_admin::checkup::Checkup;
 use ledgermq_client::{Client, MessageQueue, ProducerConfig};
-use ledgermq_tools::admin::checkup::Checkup;
-use ledgermq_tools::admin::wording::reworded;
+use ledgermq_tools::admin::wording::{described, reworded};
 use ledgermq_tools::identity::{IdentityArgs, client_config};
 use ledgermq_tools::terminal::note;
 
@@ -96,8 +96,8 @@ impl Target {
 
     async fn prepare(args: &TargetArgs, grpc: Option<AccessPoints>, namesrvs: Vec<String>) -> Result<Target> {
         ensure!((1..=QUEUES_MAX).contains(&args.queues), "--queues is {}: expected 1 to {QUEUES_MAX}", args.queues);
-        for outage in Checkup::new(&namesrvs)?.outages().await {
-            note(format_args!("warning: {outage}"));
+        for outage in Checkup::new(&client_config(&namesrvs))?.outages().await {
+            note(format_args!("warning: {}", described(&outage)));
         }
         let run: u64 = rand::random();
         let topic = args.topic.clone().unwrap_or_else(|| format!("bench-{run:016x}"));

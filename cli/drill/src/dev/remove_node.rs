@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_admin::nodes::leader;
 use ledgermq_client::Client;
-use ledgermq_tools::admin::members::leader;
+use ledgermq_protocol::raft_status::RaftStatus;
 use ledgermq_tools::identity;
 use ledgermq_tools::secrets::Secrets;
-use serde_json::Value;
 
 use super::cluster_file::ClusterFile;
 use super::control::{self, Reply, Request};
@@ -53,7 +53,7 @@ async fn replicas(plan: &Plan, node: u64) -> Result<Vec<Replica>> {
     for group in groups {
         let (_, status) = leader(&admin, &group).await?;
         let Some(raft_id) = raft_id_on(plan, node, &status) else { continue };
-        let is_learner = status["learners"].as_array().is_some_and(|ids| ids.contains(&raft_id.into()));
+        let is_learner = status.learners.contains(&raft_id);
         let spare = plan.node_ids().find(|id| plan.added.contains(id) && raft_id_on(plan, *id, &status).is_none());
         let address = spare.or(plan.next_node()).and_then(|replacement| plan.clients(replacement).remove(&group));
         replicas.push(Replica { group, raft_id, is_learner, replacement: address.map(|it| (it, spare.is_none())) });
@@ -63,10 +63,9 @@ async fn replicas(plan: &Plan, node: u64) -> Result<Vec<Replica>> {
 
 /// Returns the Raft id of a group's member on `node`. It matches by Raft port, because the host may
 /// be written in different ways.
-fn raft_id_on(plan: &Plan, node: u64, status: &Value) -> Option<u64> {
+fn raft_id_on(plan: &Plan, node: u64, status: &RaftStatus) -> Option<u64> {
     let port = format!(":{}", plan.raft(node).port());
-    let is_there = |member: &&Value| member["peer"].as_str().is_some_and(|peer| peer.ends_with(&port));
-    status["members"].as_array()?.iter().find(is_there)?["raftId"].as_u64()
+    status.members.iter().find(|member| member.peer.ends_with(&port)).map(|member| member.raft_id)
 }
 
 /// Returns the commands that move these replicas off the node.

@@ -4,11 +4,11 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use ledgermq_admin::nodes::status_at;
 use ledgermq_client::Admin;
 use ledgermq_dledger::Unfit;
-use ledgermq_tools::admin::members::status_at;
+use ledgermq_protocol::raft_status::RaftStatus;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -55,14 +55,14 @@ impl Effect {
 /// Whether a leader starts to serve, within the timeout `patience`, in a later Raft term than the
 /// status `before` reports. Comparing terms detects the election even if it ended before the first
 /// poll.
-pub(crate) async fn sees_election(admin: &Admin, before: &Value, patience: Duration) -> bool {
-    let (group, term) = (before["brokerName"].as_str().unwrap_or_default(), before["term"].as_u64());
+pub(crate) async fn sees_election(admin: &Admin, before: &RaftStatus, patience: Duration) -> bool {
+    let (group, term) = (&before.broker_name, before.term);
     // Poll each Raft member in its own task, because the member that the drill killed or paused may
     // never respond.
     let mut watchers = JoinSet::new();
-    for address in before["members"].as_array().into_iter().flatten().filter_map(|member| member["client"].as_str()) {
-        let is_elected = move |now: &Value| now["role"] == "leader" && now["term"].as_u64() > term;
-        watchers.spawn(until_status(admin.clone(), group.to_owned(), address.to_owned(), is_elected));
+    for member in &before.members {
+        let is_elected = move |now: &RaftStatus| now.is_leader() && now.term > term;
+        watchers.spawn(until_status(admin.clone(), group.clone(), member.client.clone(), is_elected));
     }
     matches!(timeout(patience, watchers.join_next()).await, Ok(Some(Ok(()))))
 }
@@ -71,7 +71,7 @@ pub(crate) async fn sees_election(admin: &Admin, before: &Value, patience: Durat
 /// `patience`.
 pub(crate) async fn sees_disk_hang(admin: &Admin, group: &str, address: &str, patience: Duration) -> bool {
     let words = Unfit::DiskHangs.to_string();
-    let hangs = move |now: &Value| now["unfit"] == words.as_str();
+    let hangs = move |now: &RaftStatus| now.unfit.as_ref() == Some(&words);
     timeout(patience, until_status(admin.clone(), group.to_owned(), address.to_owned(), hangs)).await.is_ok()
 }
 
@@ -99,7 +99,7 @@ pub(crate) async fn sees_refusal(address: &str, patience: Duration) -> bool {
     timeout(patience, refused).await.is_ok()
 }
 
-async fn until_status(admin: Admin, group: String, address: String, holds: impl Fn(&Value) -> bool) {
+async fn until_status(admin: Admin, group: String, address: String, holds: impl Fn(&RaftStatus) -> bool) {
     while !status_at(&admin, &group, &address).await.is_ok_and(|now| holds(&now)) {
         sleep(POLL_INTERVAL).await;
     }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use ledgermq_tools::admin::members::leader;
+use ledgermq_admin::nodes::leader;
 use rustix::process::Signal;
 
 use super::history::{Event, FaultAction, RecorderHandle};

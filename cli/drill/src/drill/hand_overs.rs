@@ -7,7 +7,8 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ledgermq_tools::admin::members::{hand_over, leader};
+use ledgermq_admin::members::hand_over;
+use ledgermq_admin::nodes::leader;
 
 use super::history::{Event, FaultAction, RecorderHandle};
 use super::load;
@@ -54,11 +55,11 @@ impl HandOverScript {
         for (n, part) in parts.iter().enumerate() {
             let name = &part.broker_name;
             let (_, before) = leader(&self.stage.admin, name).await?;
-            let old = before["raftId"].as_u64().context("the leader reports no raft id")?;
+            let old = before.raft_id;
             self.note(FaultAction::HandOver, old, vec![name.clone()], &history).await?;
             let handing_over = hand_over(&self.stage.admin, name, None);
             let new = self.under_load((share(n), share(n + 1)), HAND_OVER_SPAN, handing_over).await?;
-            self.stage.progress.say(format_args!("{name}: member {old} has handed over to member {}", new["raftId"]));
+            self.stage.progress.say(format_args!("{name}: member {old} has handed over to member {}", new.raft_id));
             self.stage.expect_election(&before, &history).await?;
         }
         if self.kill_by_hand {
@@ -82,7 +83,7 @@ impl HandOverScript {
             leaders.iter().filter(|(_, other, _)| host_of(other) == host).map(|(name, ..)| name.clone()).collect();
         let seconds = KILL_SPAN.as_secs();
         self.stage.progress.say(format_args!("kill {host} now: it leads {} (waiting for {seconds} s)", led.join(", ")));
-        self.note(FaultAction::Kill, before["raftId"].as_u64().unwrap_or_default(), led, history).await?;
+        self.note(FaultAction::Kill, before.raft_id, led, history).await?;
         self.under_load(shares, KILL_SPAN, self.until_gone(address)).await?;
         self.stage.progress.say(format_args!("{host} is gone"));
         self.stage.expect_election(before, history).await?;

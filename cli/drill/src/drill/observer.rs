@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ledgermq_client::{Admin, Client};
+use ledgermq_protocol::raft_status::RaftStatus;
 use ledgermq_tools::identity::client_config;
-use serde_json::Value;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::history::{Clock, Event, RecorderHandle};
@@ -61,14 +61,14 @@ async fn poll_replicas(run: u64, clock: Clock, admin: Admin, history: RecorderHa
         for address in addresses.keys().cloned() {
             let admin = admin.clone();
             asked.spawn(async move {
-                let told = admin.raft_status(&address).await.ok();
+                let told = admin.node_status(&address).await.ok();
                 (address, told, clock.now_ns())
             });
         }
         while let Some(Ok((address, told, now))) = asked.join_next().await {
             let places = addresses.entry(address.clone()).or_default();
-            let found = match told.as_ref().and_then(|node| node["groups"].as_array()) {
-                Some(groups) => groups.iter().filter(|it| it["clientAddress"] == *address).filter_map(role).collect(),
+            let found = match told {
+                Some(node) => node.groups.into_iter().filter(|it| it.client_address == address).map(role).collect(),
                 None => places.iter().map(|place| (place.clone(), SILENT.to_owned(), 0)).collect::<Vec<_>>(),
             };
             for (place, role, term) in found {
@@ -89,7 +89,6 @@ async fn poll_replicas(run: u64, clock: Clock, admin: Admin, history: RecorderHa
     }
 }
 
-fn role(group: &Value) -> Option<(ReplicaId, String, u64)> {
-    let place = (group["brokerName"].as_str()?.to_owned(), group["raftId"].as_u64()?);
-    Some((place, group["role"].as_str()?.to_owned(), group["term"].as_u64()?))
+fn role(status: RaftStatus) -> (ReplicaId, String, u64) {
+    ((status.broker_name, status.raft_id), status.role, status.term)
 }

@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ledgermq_client::{Admin, Client, MessageQueue, ProducerConfig, PullConsumerConfig};
+use ledgermq_protocol::raft_status::RaftStatus;
 use ledgermq_tools::identity::client_config;
 use ledgermq_tools::signals::{Ending, Signals};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
@@ -103,7 +103,7 @@ impl Stage {
 
     /// Waits for a successor of the leader whose status was `before`, and records whether one was
     /// elected.
-    pub(crate) async fn expect_election(&self, before: &Value, history: &RecorderHandle<Event>) -> Result<()> {
+    pub(crate) async fn expect_election(&self, before: &RaftStatus, history: &RecorderHandle<Event>) -> Result<()> {
         let seen = sees_election(&self.admin, before, EFFECT_TIMEOUT).await;
         self.note_effect(Effect::Election, seen, history).await
     }

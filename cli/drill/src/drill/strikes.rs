@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
-use ledgermq_tools::admin::members::{hand_over, leader, replace_member, status_at};
+use ledgermq_admin::members::{hand_over, replace_member};
+use ledgermq_admin::nodes::{leader, status_at};
+use ledgermq_protocol::fault::FaultRequest;
+use ledgermq_protocol::raft_status::RaftStatus;
 use rand::seq::IndexedRandom;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::{Value, json};
 
 use super::effect::{EFFECT_TIMEOUT, Effect, sees_disk_hang, sees_election, sees_refusal, sees_stall};
 use super::history::{Event, FaultAction, RecorderHandle};
@@ -215,7 +217,7 @@ struct Victim {
     /// Broker names that the node leads.
     led: Vec<String>,
     /// Status of the node's replica before the fault.
-    status: Value,
+    status: RaftStatus,
     /// The node's entry in `cluster.json`, if the cluster is local.
     entry: Option<NodeEntry>,
 }
@@ -312,18 +314,16 @@ impl Strikes {
     async fn strike(&self, strike: &Strike<'_>, history: &RecorderHandle<Event>) -> Result<bool> {
         let (name, turn) = (&strike.part.broker_name, strike.turn);
         let for_ms = strike.lasts.as_millis() as u64;
-        let played = |fault: &str| json!({ "fault": fault, "forMs": for_ms });
+        let played = |fault: &str| FaultRequest { fault: fault.to_owned(), for_ms, ..FaultRequest::default() };
         let (action, faults) = match strike.kind {
             Kind::Partition => (FaultAction::CutOff, vec![played("mute"), played("deaf")]),
             Kind::OneWay if turn.is_multiple_of(2) => (FaultAction::Mute, vec![played("mute")]),
             Kind::OneWay => (FaultAction::Deaf, vec![played("deaf")]),
-            Kind::SlowDisk => {
-                (FaultAction::SlowDisk, vec![json!({ "fault": "slow-disk", "forMs": for_ms, "delayMs": for_ms })])
-            }
+            Kind::SlowDisk => (FaultAction::SlowDisk, vec![FaultRequest { delay_ms: for_ms, ..played("slow-disk") }]),
             Kind::FullDisk => (FaultAction::FullDisk, vec![played("full-disk")]),
             Kind::Clock => {
                 let ahead_ms = if turn.is_multiple_of(2) { CLOCK_STEP_MS } else { -CLOCK_STEP_MS };
-                (FaultAction::SetClock, vec![json!({ "fault": "clock", "forMs": for_ms, "aheadMs": ahead_ms })])
+                (FaultAction::SetClock, vec![FaultRequest { ahead_ms, ..played("clock") }])
             }
             Kind::Kill => return self.kill(name, history).await,
             Kind::Transfer => return self.transfer(name, history).await,
@@ -337,9 +337,9 @@ impl Strikes {
         let victim = self.victim(name).await?;
         self.note(history, action, victim.number, victim.led.clone()).await?;
         for fault in &faults {
-            let played = self.stage.admin.play_fault(&victim.address, fault).await;
+            let played = self.stage.admin.simulate_fault(&victim.address, fault).await;
             played.with_context(|| {
-                format!("the node at {} cannot simulate the fault {}", victim.address, fault["fault"])
+                format!("the node at {} cannot simulate the fault {:?}", victim.address, fault.fault)
             })?;
         }
         self.tell(&victim, action);
@@ -366,10 +366,10 @@ impl Strikes {
 
     async fn transfer(&self, name: &str, history: &RecorderHandle<Event>) -> Result<bool> {
         let (_, status) = leader(&self.stage.admin, name).await?;
-        let number = status["raftId"].as_u64().unwrap_or_default();
+        let number = status.raft_id;
         self.note(history, FaultAction::HandOver, number, vec![name.to_owned()]).await?;
         let new = hand_over(&self.stage.admin, name, None).await?;
-        self.say(format_args!("{name}: member {number} has handed over to member {}", new["raftId"]));
+        self.say(format_args!("{name}: member {number} has handed over to member {}", new.raft_id));
         Ok(sees_election(&self.stage.admin, &status, EFFECT_TIMEOUT).await)
     }
 
@@ -396,10 +396,11 @@ impl Strikes {
     async fn fail_disk(&self, name: &str, history: &RecorderHandle<Event>) -> Result<bool> {
         let victim = self.victim(name).await?;
         self.note(history, FaultAction::BadDisk, victim.number, victim.led.clone()).await?;
-        let fault = json!({ "fault": "bad-disk", "forMs": self.lasts.max(REPEATED_MAX).as_millis() as u64 });
+        let for_ms = self.lasts.max(REPEATED_MAX).as_millis() as u64;
+        let fault = FaultRequest { fault: "bad-disk".to_owned(), for_ms, ..FaultRequest::default() };
         // The node may die before it responds to the fault request, so only an explicit rejection
         // is an error.
-        let asked = self.stage.admin.play_fault(&victim.address, &fault).await;
+        let asked = self.stage.admin.simulate_fault(&victim.address, &fault).await;
         if let Err(error) = asked.as_ref()
             && error.code().is_some()
         {
@@ -493,12 +494,10 @@ impl Strikes {
         let mut seen = !new.groups.is_empty();
         for (group, address) in &new.groups {
             let own = old.groups.get(group).with_context(|| format!("node {} has no replica of {group}", old.id))?;
-            let number = status_at(&self.stage.admin, group, own).await?["raftId"].as_u64();
-            let number = number.context("the replica reports no raft id")?;
+            let number = status_at(&self.stage.admin, group, own).await?.raft_id;
             let now = replace_member(&self.stage.admin, group, number, address, PATIENCE).await?;
             let successor = status_at(&self.stage.admin, group, address).await?;
-            let votes = |id: &Value| now["voters"].as_array().is_some_and(|voters| voters.contains(id));
-            seen &= votes(&successor["raftId"]) && !votes(&json!(number));
+            seen &= now.voters.contains(&successor.raft_id) && !now.voters.contains(&number);
         }
         remove_node::remove(dir, old.id).await?;
         self.note(history, FaultAction::Heal, old.id, Vec::new()).await?;
@@ -518,13 +517,13 @@ impl Strikes {
         for part in &self.stage.load.parts {
             let (_, other) = leader(&self.stage.admin, &part.broker_name).await?;
             // All replicas on a node share one peer address, so it identifies the node.
-            if other["peerAddress"] == status["peerAddress"] {
+            if other.peer_address == status.peer_address {
                 led.push(part.broker_name.clone());
             }
         }
         let nodes = self.dir.as_ref().map(|dir| ClusterFile::read(dir)).transpose()?;
         let entry = nodes.and_then(|file| file.node_at(name, &address).cloned());
-        let number = entry.as_ref().map_or_else(|| status["raftId"].as_u64().unwrap_or_default(), |node| node.id);
+        let number = entry.as_ref().map_or(status.raft_id, |node| node.id);
         Ok(Victim { address, number, led, status, entry })
     }
 

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
+use ledgermq_admin::nodes::{leader, status_at};
 use ledgermq_client::Client;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_tools::admin::members::{leader, status_at};
 use ledgermq_tools::admin::wording::reworded;
 use ledgermq_tools::identity::{IdentityArgs, client_config};
 use ledgermq_tools::terminal::note;
@@ -127,11 +127,9 @@ impl Target {
         let mut survey = Survey::default();
         for group in admin.cluster().await?.broker_addr_table.into_keys() {
             let (_, status) = leader(&admin, &group).await?;
-            let ids = status["voters"].as_array().cloned().unwrap_or_default();
-            let members = status["members"].as_array().cloned().unwrap_or_default();
-            let mut voters = Voters { all: ids.len(), answering: 0 };
-            for member in members.iter().filter(|member| ids.contains(&member["raftId"])) {
-                let address = member["client"].as_str().unwrap_or_default();
+            let mut voters = Voters { all: status.voters.len(), answering: 0 };
+            for member in status.members.iter().filter(|member| status.voters.contains(&member.raft_id)) {
+                let address = member.client.as_str();
                 if status_at(&admin, &group, address).await.is_err() {
                     continue;
                 }

@@ -17,7 +17,8 @@ use ledgermq_security::plain_acl::{self, Conversion};
 use serde_json::{Value, json};
 
 use self::entries::{PutArgs, RemoveArgs, TestArgs, UserEntry};
-use super::{Session, user};
+use super::session::Session;
+use super::user;
 use crate::terminal::{confirm, say};
 
 /// Subcommands of `admin acl`.
@@ -105,11 +106,11 @@ pub(super) async fn run(session: &Session, command: AclCommand) -> Result<()> {
 }
 
 async fn set_mode(session: &Session, mode: Mode) -> Result<()> {
-    let before = session.admin.acl_mode().await?;
+    let before = session.cluster.admin.acl_mode().await?;
     if before == Mode::Enforce && mode != Mode::Enforce {
         confirm("let every client that reaches the cluster do everything", session.yes)?;
     }
-    session.admin.set_acl_mode(mode).await?;
+    session.cluster.admin.set_acl_mode(mode).await?;
     let effect = match mode {
         Mode::Off => "all requests are served",
         Mode::Observe => "all requests are served, and `ledgermq admin acl observed` lists those without a right",
@@ -124,12 +125,12 @@ async fn import(session: &Session, file: &Path, dry_run: bool) -> Result<()> {
     let Conversion { import, mut notes } =
         plain_acl::convert_file(&text).with_context(|| format!("cannot convert {}", file.display()))?;
     if dry_run {
-        match session.admin.users().await {
+        match session.cluster.admin.users().await {
             Ok(existing) => notes.extend(import.users.iter().filter_map(|new| clash(new, &existing))),
             Err(error) => notes.push(format!("the import may clash with existing users, which are unknown: {error}")),
         }
     } else {
-        session.admin.import_acl(&import).await?;
+        session.cluster.admin.import_acl(&import).await?;
     }
     let (users, entries) = (import.users, entries::flattened(import.acls));
     if session.json {
@@ -162,7 +163,7 @@ fn clash(new: &UserInfo, existing: &[UserInfo]) -> Option<String> {
 }
 
 async fn move_ordering(session: &Session, group: &str) -> Result<()> {
-    let groups = session.broker_names().await?;
+    let groups = session.cluster.broker_names().await?;
     ensure!(
         groups.iter().any(|name| name == group),
         "{group} is not among the Raft groups of this cluster, which \
@@ -171,13 +172,13 @@ async fn move_ordering(session: &Session, group: &str) -> Result<()> {
     );
     let what = format!("let {group} order all changes of users and rights, and drop changes that it has not copied");
     confirm(what, session.yes)?;
-    session.admin.move_acl_ordering(group).await?;
+    session.cluster.admin.move_acl_ordering(group).await?;
     report(session, json!({ "ordering_group": group }), &format!("{group} now orders the changes of users and rights"));
     Ok(())
 }
 
 async fn reseal(session: &Session) -> Result<()> {
-    session.admin.reseal_passwords().await?;
+    session.cluster.admin.reseal_passwords().await?;
     let text = "all passwords are encrypted with the first key. Delete an older key once `ledgermq admin acl status` \
                 shows the same table on all servers";
     report(session, json!({ "resealed": true }), text);

@@ -11,12 +11,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use ledgermq_admin::nodes::Asker;
 use ledgermq_bootstrap::config::BrokerConfig;
 use ledgermq_client::{CallError, Cause, RequestError};
 use ledgermq_net::link::Connection;
 use ledgermq_protocol::acl::UserInfo;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
+use ledgermq_protocol::membership::{MembershipChange, NewMembership};
+use ledgermq_protocol::raft_status::NodeStatus;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::FrameLimits;
 use ledgermq_protocol::remoting::headers::acl::UserName;
@@ -25,10 +28,9 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::ClusterInfo;
 use ledgermq_security::secret;
 use ledgermq_security::tls::{Dialer, Fallback, NodeKeys};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use tokio::time::{Instant, timeout};
-
-use super::members::Asker;
 
 /// Timeout for connecting to the node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -133,7 +135,12 @@ impl NodeClient {
         info.broker_addr_table.get(group)?.leader_addr().map(str::to_owned)
     }
 
-    async fn ask(&self, address: &str, request: RemotingCommand, limit: Duration) -> Result<Value, CallError> {
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        request: RemotingCommand,
+        limit: Duration,
+    ) -> Result<T, CallError> {
         let body = self.body(address, request, limit).await?;
         serde_json::from_slice(&body)
             .map_err(|error| CallError::Malformed { addr: address.to_owned(), why: error.to_string() })
@@ -152,13 +159,13 @@ impl Asker for NodeClient {
         Ok(self.contacts.clone())
     }
 
-    async fn raft_status(&self, address: &str) -> Result<Value, CallError> {
+    async fn node_status(&self, address: &str) -> Result<NodeStatus, CallError> {
         self.ask(address, RemotingCommand::request(code::LEDGER_RAFT_STATUS, 1), STATUS_TIMEOUT).await
     }
 
-    async fn change_members(&self, address: &str, change: &Value) -> Result<Value, CallError> {
+    async fn change_membership(&self, address: &str, change: &MembershipChange) -> Result<NewMembership, CallError> {
         let request =
-            RemotingCommand::request(code::LEDGER_CHANGE_MEMBERS, 1).with_body(change.to_string().into_bytes());
+            RemotingCommand::request(code::LEDGER_CHANGE_MEMBERS, 1).with_body(json!(change).to_string().into_bytes());
         self.ask(address, request, RESPONSE_TIMEOUT).await
     }
 }

@@ -10,7 +10,7 @@ use ledgermq_protocol::names;
 use serde::Serialize;
 use serde_json::json;
 
-use super::Session;
+use super::session::Session;
 use crate::terminal::{Spare, say, show_narrow};
 
 /// The names under which the list shows a client's protocol.
@@ -54,8 +54,8 @@ pub(super) async fn run(session: &Session, command: ClientCommand) -> Result<()>
     let ClientCommand::List(args) = command;
     let wanted = |group: &String| args.group.as_ref().is_none_or(|wanted| wanted == group);
     let (mut clients, mut grpc_ids) = (Vec::new(), BTreeSet::new());
-    for broker_name in session.broker_names().await? {
-        for (group, producers) in session.admin.producers(&broker_name).await?.data {
+    for broker_name in session.cluster.broker_names().await? {
+        for (group, producers) in session.cluster.admin.producers(&broker_name).await?.data {
             let connected = producers.into_iter().map(|it| ConnectedClient {
                 group: group.clone(),
                 role: "producer",
@@ -68,17 +68,17 @@ pub(super) async fn run(session: &Session, command: ClientCommand) -> Result<()>
             });
             clients.extend(connected.filter(|it| wanted(&it.group)));
         }
-        let groups = session.admin.subscription_groups(&broker_name).await?.into_keys();
+        let groups = session.cluster.admin.subscription_groups(&broker_name).await?.into_keys();
         for group in groups.filter(wanted) {
-            if let Some(connection) = session.admin.consumers(&broker_name, &group).await? {
+            if let Some(connection) = session.cluster.admin.consumers(&broker_name, &group).await? {
                 let own = match connection.connection_set.len() {
                     0 | 1 => None,
-                    _ => session.admin.member_subscriptions(&broker_name, &group).await?,
+                    _ => session.cluster.admin.member_subscriptions(&broker_name, &group).await?,
                 };
                 clients.extend(consumers(&group, &connection, own.as_ref()));
             }
         }
-        grpc_ids.extend(session.admin.grpc_clients(&broker_name).await?);
+        grpc_ids.extend(session.cluster.admin.grpc_clients(&broker_name).await?);
     }
     for client in clients.iter_mut().filter(|client| grpc_ids.contains(&client.client_id)) {
         client.protocol = GRPC;

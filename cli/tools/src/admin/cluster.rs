@@ -3,12 +3,12 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::Session;
+use super::session::Session;
 use crate::terminal::{say, show_table};
 
 /// Prints the members of all groups.
 pub(super) async fn show(session: &Session) -> Result<()> {
-    let groups = session.checkup.groups(session.admin.cluster().await?.broker_addr_table).await;
+    let groups = session.cluster.checkup.groups(session.cluster.admin.cluster().await?.broker_addr_table).await;
     let (mut rows, mut entries) = (Vec::new(), Vec::new());
     for group in &groups {
         for member in &group.members {

@@ -7,7 +7,7 @@ use ledgermq_bootstrap::config::{LIVE_KEYS, is_config_key};
 use ledgermq_protocol::settings_text::Settings;
 use serde_json::json;
 
-use super::Session;
+use super::session::Session;
 use crate::config::plain_setting;
 use crate::spelling::nearest;
 use crate::terminal::{Spare, confirm, say, show_narrow};
@@ -39,7 +39,7 @@ impl ConfigArgs {
 
 /// Runs the subcommand.
 pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
-    let admin = &session.admin;
+    let admin = &session.cluster.admin;
     let change = |text: &String| {
         let (key, value) = text.split_once('=').ok_or_else(|| anyhow!("expected KEY=VALUE, got {text:?}"))?;
         // Brokers store the text in the log, and older releases read only plain numbers.
@@ -47,7 +47,7 @@ pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
         Ok((format!("{OWN}{key}"), value))
     };
     let changes = args.changes.iter().map(change).collect::<Result<Settings>>()?;
-    let mut groups = session.broker_names().await?;
+    let mut groups = session.cluster.broker_names().await?;
     groups.retain(|group| args.group.as_ref().is_none_or(|wanted| wanted == group));
     ensure!(!groups.is_empty(), "no name server knows group {}", args.group.as_deref().unwrap_or_default());
     if own_keys(&changes).any(|key| !LIVE_KEYS.contains(&key)) {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use ledgermq_admin::nodes::status_at;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig, MemberConfig};
 use ledgermq_client::Admin;
 use ledgermq_dledger::fs::{Fs, OsFs};
@@ -30,10 +31,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::Session;
 use super::join::{Inherited, NewNode, invitation, load_or_make, save_groups, validate_with_new_group};
-use super::members::status_at;
 use super::own_member;
+use super::session::Session;
 use super::vip_clashes::Listeners;
 use crate::terminal::{confirm, note, say};
 
@@ -183,12 +183,12 @@ impl Birth {
         let listed = known.remove(&self.group).map(|broker| broker.broker_addrs);
         for address in listed.iter().flat_map(|addresses| addresses.values()) {
             let status = status_at(admin, &self.group, address).await;
-            ensure!(status.is_ok_and(|status| status["term"] == 0), served());
+            ensure!(status.is_ok_and(|status| status.term == 0), served());
         }
         // Ask the members directly too: name servers drop members that are cut off from them.
         for member in &self.members {
             if let Ok(status) = status_at(admin, &self.group, &member.broker).await {
-                ensure!(status["term"] == 0, served());
+                ensure!(status.term == 0, served());
             }
         }
         Ok(known.into_keys().next())
@@ -288,7 +288,7 @@ pub(super) async fn draw(admin: &Admin, namesrv: &[String], args: &DrawArgs, as_
 
 /// Creates this node's replica of the group defined in the file.
 pub(super) async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
-    let Session { admin, namesrv, .. } = session;
+    let (admin, namesrv) = (&session.cluster.admin, &session.cluster.namesrvs);
     let birth = Birth::read(&args.birth)?;
     let inherited = match (birth.refuse_served(admin).await?, &args.first_password_file) {
         (Some(_), Some(_)) => bail!("--first-password-file is only for the first group of a new cluster: leave it out"),
@@ -340,7 +340,7 @@ async fn running_cluster(admin: &Admin, args: &DrawArgs, listeners: &mut Listene
         note(format_args!("warning: {warning}"));
     }
     let (cluster_id, cluster) = invited.cluster();
-    Ok((cluster.to_owned(), cluster_id, super::upgrade::cluster_level(admin).await?))
+    Ok((cluster.to_owned(), cluster_id, ledgermq_admin::upgrade::cluster_level(admin).await?))
 }
 
 /// Returns a warning if the new Raft group gets larger log segments than the existing group

@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 
 use super::message::{by_id, read, reader};
 use super::resend::{Resender, first_topic};
+use super::session::Session;
 use super::shown::{self, BodyAs};
-use super::{Session, existence, moment};
+use super::{existence, moment};
 use crate::terminal::{Spare, grouped, say, show_narrow};
 
 /// Number of messages replayed between two commits of the replay offset.

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::Session;
+use super::session::Session;
 use crate::probe::http_text;
 use crate::terminal::{grouped, say, show_table};
 
@@ -20,8 +20,8 @@ const LATEST_MS: &str = "ledgermq_delayed_latest_milliseconds";
 /// Prints the delayed-message figures of each Raft group.
 pub(super) async fn show(session: &Session) -> Result<()> {
     let (mut rows, mut entries) = (Vec::new(), Vec::new());
-    for (broker_name, broker) in session.brokers().await? {
-        let settings = session.admin.settings(&broker_name).await?;
+    for (broker_name, broker) in session.cluster.brokers().await? {
+        let settings = session.cluster.admin.settings(&broker_name).await?;
         let listen = settings
             .get("ledgermq.http_listen")
             .context("the brokers report no http_listen address, so their metrics cannot be read")?;

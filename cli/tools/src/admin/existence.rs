@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use ledgermq_client::CallError;
 use ledgermq_protocol::names;
 
-use super::Session;
+use super::session::Session;
 
 /// The topic or consumer group names given to a command, split into existing and unknown ones.
 pub(super) struct Names {
@@ -39,7 +39,7 @@ impl Names {
 }
 
 pub(super) async fn topics(session: &Session, topics: &[String]) -> Result<Names> {
-    let broker_names = session.broker_names().await?;
+    let broker_names = session.cluster.broker_names().await?;
     let unknown = async {
         let mut unknown = BTreeSet::new();
         for topic in topics {
@@ -55,11 +55,11 @@ pub(super) async fn topics(session: &Session, topics: &[String]) -> Result<Names
 /// Looks up which of the consumer groups exist. A group exists while it has settings or offsets.
 /// With `with_messages`, it also counts as existing if only its retry or dead-letter topic is left.
 pub(super) async fn consumer_groups(session: &Session, groups: &[String], with_messages: bool) -> Result<Names> {
-    let broker_names = session.broker_names().await?;
+    let broker_names = session.cluster.broker_names().await?;
     let unknown = async {
         let mut unknown: BTreeSet<&String> = groups.iter().collect();
         for broker_name in &broker_names {
-            let listed = session.admin.subscription_groups(broker_name).await?;
+            let listed = session.cluster.admin.subscription_groups(broker_name).await?;
             unknown.retain(|group| !listed.contains_key(*group));
         }
         for group in unknown.clone() {
@@ -79,7 +79,7 @@ async fn has_remains(
     with_messages: bool,
 ) -> Result<bool, CallError> {
     for broker_name in broker_names {
-        if !session.admin.progress(broker_name, group, None).await?.offset_table.is_empty() {
+        if !session.cluster.admin.progress(broker_name, group, None).await?.offset_table.is_empty() {
             return Ok(true);
         }
     }
@@ -90,7 +90,7 @@ async fn has_remains(
 
 async fn has_topic(session: &Session, broker_names: &[String], topic: &str) -> Result<bool, CallError> {
     for broker_name in broker_names {
-        if session.admin.topic_config(broker_name, topic).await?.is_some() {
+        if session.cluster.admin.topic_config(broker_name, topic).await?.is_some() {
             return Ok(true);
         }
     }

@@ -5,21 +5,18 @@
 //! clients are served but the cluster is degraded. With `--all-members`, a member that does not do
 //! its part is an error too.
 
-mod findings;
-mod listings;
-mod reported;
-mod rivals;
-
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
+use ledgermq_admin::health::Findings;
+use ledgermq_admin::problem::Problem;
 use serde_json::json;
 
-use self::findings::Findings;
-use super::Session;
 use super::revision::RevisionArgs;
+use super::session::Session;
+use super::wording::described;
 use crate::probe::http_get;
 use crate::terminal::{note, say};
 
@@ -76,23 +73,26 @@ pub(super) async fn check_cluster(session: &Session, args: &HealthArgs) -> Resul
 /// members.
 async fn report(session: &Session, args: &HealthArgs) -> Result<()> {
     let (began, mut noted) = (Instant::now(), Vec::new());
+    let texts = |problems: &[Problem]| problems.iter().map(described).collect::<Vec<_>>();
     let findings = loop {
-        let findings = Findings::examine(&session.checkup, args.all_members).await?;
+        let findings = Findings::examine(&session.cluster.checkup, args.all_members).await?;
         if findings.errors.is_empty() || began.elapsed() >= args.wait.unwrap_or_default() {
             break findings;
         }
-        for error in findings.errors.iter().filter(|error| !noted.contains(*error)) {
+        let errors = texts(&findings.errors);
+        for error in errors.iter().filter(|error| !noted.contains(*error)) {
             note(format_args!("waiting: {error}"));
         }
-        noted = findings.errors;
+        noted = errors;
         tokio::time::sleep(RETRY_PAUSE).await;
     };
     let Findings { errors, warnings, has_all_members, groups, replicas } = findings;
+    let (errors, warnings) = (texts(&errors), texts(&warnings));
     if session.json {
         let healthy = errors.is_empty();
         say(json!({"healthy": healthy, "allMembers": has_all_members, "errors": errors, "warnings": warnings}));
     } else if errors.is_empty() && warnings.is_empty() {
-        let namesrvs = session.namesrv.len();
+        let namesrvs = session.cluster.namesrvs.len();
         say(format_args!("all is well (Raft groups: {groups}, replicas: {replicas}, name servers: {namesrvs})"));
     } else {
         warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));

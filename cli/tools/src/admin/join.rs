@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
+use ledgermq_admin::nodes::leader;
 use ledgermq_bootstrap::config::{
     BrokerConfig, ConfigError, GroupConfig, LIVE_KEYS, MemberConfig, NodeIdentity, NodeSettings, SeededConfig,
 };
@@ -19,16 +20,15 @@ use ledgermq_client::{Admin, CallError};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::{GroupFormat, Identity, Member};
 use ledgermq_dledger::{GroupId, replica};
+use ledgermq_protocol::raft_status::{self, RaftStatus};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::settings_text::Settings;
 use ledgermq_security::whole_file::{self, Readers};
 use ledgermq_security::{AclConfig, Mode};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use uuid::Uuid;
 
 use super::config::OWN;
-use super::members::leader;
 use super::vip_clashes::Listeners;
 use crate::terminal::say;
 
@@ -93,23 +93,20 @@ impl NewNode {
 }
 
 /// The part of a leader's status that a new replica needs in order to join the group.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone)]
 pub struct Invitation {
     pub(crate) group: Uuid,
     pub(crate) broker_name: String,
     highest_raft_id: u64,
     pub(crate) members: Vec<ReportedMember>,
     /// The Raft ids of the members without a vote.
-    #[serde(default)]
     pub(crate) learners: Vec<u64>,
     /// The Raft address of the preferred leader. Older releases do not report it.
     pub(crate) preferred_peer: Option<String>,
     birth: Birth,
 }
 
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone)]
 struct Birth {
     cluster: String,
     cluster_id: Uuid,
@@ -119,8 +116,7 @@ struct Birth {
 }
 
 /// A member of a Raft group, as a status reports it.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone)]
 pub(crate) struct ReportedMember {
     pub(crate) raft_id: u64,
     pub(crate) replica: Uuid,
@@ -131,13 +127,31 @@ pub(crate) struct ReportedMember {
 /// Fetches from the leader of `group` what a new replica needs in order to join.
 pub async fn invitation(admin: &Admin, group: &str) -> Result<Invitation> {
     let (address, status) = leader(admin, group).await?;
-    ensure!(!status["birth"].is_null(), "the leader at {address} is not serving yet: try again");
-    serde_json::from_value(status).with_context(|| {
+    ensure!(status.birth.is_some(), "the leader at {address} is not serving yet: try again");
+    Invitation::of(&status).with_context(|| {
         format!("cannot parse the status of the leader at {address}: it probably runs a different release")
     })
 }
 
 impl Invitation {
+    /// Reads a replica's status. Returns `None` if the group does not serve yet, or an id is bad.
+    pub(crate) fn of(status: &RaftStatus) -> Option<Invitation> {
+        let member = |raft_status::Member { raft_id, replica, peer, client }| {
+            Some(ReportedMember { raft_id, replica: replica.parse().ok()?, peer, client })
+        };
+        let raft_status::Birth { cluster, cluster_id, segment_size, log_format, members } = status.birth.clone()?;
+        let members = members.into_iter().map(member).collect::<Option<_>>()?;
+        Some(Invitation {
+            group: status.group.parse().ok()?,
+            broker_name: status.broker_name.clone(),
+            highest_raft_id: status.highest_raft_id,
+            members: status.members.iter().cloned().map(member).collect::<Option<_>>()?,
+            learners: status.learners.clone(),
+            preferred_peer: status.preferred_peer.clone(),
+            birth: Birth { cluster, cluster_id: cluster_id.parse().ok()?, segment_size, log_format, members },
+        })
+    }
+
     /// Returns the id and name of the cluster.
     pub(crate) fn cluster(&self) -> (Uuid, &str) {
         (self.birth.cluster_id, &self.birth.cluster)
@@ -268,14 +282,14 @@ pub(super) async fn join(admin: &Admin, namesrv: &[String], args: JoinArgs, as_j
     if as_json {
         say(json!({ "group": args.group, "raftId": raft_id, "config": args.config }));
     } else {
-        let own = Value::from(args.advertise.unwrap_or_else(|| args.listen.to_string()));
+        let own = args.advertise.unwrap_or_else(|| args.listen.to_string());
         say(format_args!(
             "replica {raft_id} of {0} is created. Start the node with `ledgermq broker -c {1}`, then add the replica \
              to the group with `ledgermq admin raft add-learner {2} --group {3}` and `promote {2}`, or with \
              `replace`",
             args.group,
             args.config.display(),
-            own.as_str().unwrap_or_default(),
+            own,
             args.group
         ));
     }

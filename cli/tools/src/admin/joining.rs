@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use ledgermq_admin::members;
+use ledgermq_admin::nodes::leader;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupIdentity, NodeIdentity, SeededConfig};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::meta::MetaFile;
@@ -27,7 +29,6 @@ use uuid::Uuid;
 
 use super::as_node::NodeClient;
 use super::join::Invitation;
-use super::members;
 use super::order::{read_if_there, remove_if_there};
 use super::survey::canonical;
 
@@ -115,11 +116,12 @@ impl Plan {
     ) -> Result<GroupIdentity> {
         let PlannedReplica { group: name, slot, replica, .. } = planned;
         let client = NodeClient::new(dialer, planned.contacts.clone());
-        let invitation_of = |status| serde_json::from_value::<Invitation>(status).context("the leader is not serving");
-        let before = invitation_of(members::leader(&client, name).await?.1)?;
+        let invitation_of = |status| Invitation::of(&status).context("the leader is not serving");
+        let before = invitation_of(leader(&client, name).await?.1)?;
         ensure!(before.cluster().0 == self.cluster_id, "its address leads to another cluster");
         let advertised = seeded.client_address(&self.raft, *slot);
-        let (raft_id, status) = members::add_new_learner(&client, name, *replica, &self.raft, &advertised).await?;
+        let (raft_id, status) =
+            members::add_new_learner(&client, name, &replica.to_string(), &self.raft, &advertised).await?;
         let invitation = invitation_of(status)?;
         let (dir, fs): (_, Arc<dyn Fs>) = (seeded.shared.data_dir.join(name), Arc::new(OsFs));
         match MetaFile::peek(&fs, &dir) {
@@ -189,8 +191,8 @@ async fn seat(planned: PlannedReplica, raft_id: u64, client: NodeClient) {
     let (group, mut logged) = (&planned.group, String::new());
     loop {
         let seated = members::seat(&client, group, raft_id, &planned.replaces, CATCH_UP_REPORT_INTERVAL).await;
-        match seated.map_err(|error| format!("{error:#}")) {
-            Ok(status) if status["voters"].as_array().is_some_and(|voters| voters.len() == 2) => {
+        match seated.map_err(|error| error.with_sources()) {
+            Ok(status) if status.voters.len() == 2 => {
                 return tracing::warn!(group, "the group has two voters, and stops if either fails: add a third node");
             }
             Ok(_) => return,

@@ -9,8 +9,9 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde_json::{Value, json};
 
+use super::session::Session;
 use super::shown::{self, BodyAs};
-use super::{Session, moment, resend, trace};
+use super::{moment, resend, trace};
 use crate::terminal::{say, show_table};
 
 /// Maximum number of messages per pull request.
@@ -116,7 +117,7 @@ pub(super) async fn run(session: &Session, command: MessageCommand) -> Result<()
 
 /// Looks up a message in `topic` by its unique key or offset id.
 pub(super) async fn by_id(session: &Session, topic: &str, id: &str) -> Result<FoundMessage> {
-    match session.admin.message(topic, id).await {
+    match session.cluster.admin.message(topic, id).await {
         Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => {
             bail!("topic {topic} has no message with the ID {id}")
         }
@@ -126,7 +127,7 @@ pub(super) async fn by_id(session: &Session, topic: &str, id: &str) -> Result<Fo
 
 async fn show(session: &Session, args: &ShowArgs) -> Result<()> {
     let found = by_id(session, &args.topic, &args.id).await?;
-    let groups = session.admin.consumed_by(&found).await?;
+    let groups = session.cluster.admin.consumed_by(&found).await?;
     if session.json {
         let mut entry = shown::entry(&found, args.body);
         entry["groups"] = groups.iter().map(|(group, done)| json!({"group": group, "consumed": done})).collect();
@@ -146,7 +147,7 @@ async fn find(session: &Session, args: &FindArgs) -> Result<()> {
     let now_ms = moment::now_ms();
     let time = |text: &Option<String>, without| text.as_ref().map_or(Ok(without), |text| moment::parse(text, now_ms));
     let stored_ms = time(&args.from, 0)?..=time(&args.to, i64::MAX)?;
-    let found = session.admin.messages_with_key(&args.topic, &args.key, stored_ms, args.max).await?;
+    let found = session.cluster.admin.messages_with_key(&args.topic, &args.key, stored_ms, args.max).await?;
     report(session, &found, args.body);
     Ok(())
 }
@@ -187,7 +188,7 @@ fn report(session: &Session, found: &[FoundMessage], body: BodyAs) {
 /// Returns a pull consumer in the consumer group that RocketMQ's tools use.
 pub(super) fn reader(session: &Session) -> Result<PullConsumer> {
     let config = PullConsumerConfig::new(names::TOOLS_CONSUMER_GROUP);
-    session.client.pull_consumer(config).context("cannot create a consumer to read the topic's queues")
+    session.cluster.client.pull_consumer(config).context("cannot create a consumer to read the topic's queues")
 }
 
 /// Reads up to `max` messages of a queue, from offset `from` up to but excluding `to`, or to the

@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use ledgermq_client::NamesrvView;
 use serde_json::json;
 
-use super::Session;
+use super::session::Session;
 use crate::terminal::{say, show_table};
 
 /// Maximum number of differences reported per name server.
@@ -17,7 +17,7 @@ const DIFFERENCES_MAX: usize = 20;
 
 /// Prints a row per name server. Fails if they disagree or one does not respond.
 pub(super) async fn show(session: &Session) -> Result<()> {
-    let views = session.admin.namesrv_views().await;
+    let views = session.cluster.admin.namesrv_views().await;
     let first = views.iter().find_map(|(addr, view)| Some((addr, view.as_ref().ok()?)));
     let (mut rows, mut entries, mut differences) = (Vec::new(), Vec::new(), Vec::new());
     for (addr, view) in &views {

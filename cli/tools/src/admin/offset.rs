@@ -12,8 +12,9 @@ use ledgermq_client::{ResetEffect, ResetTo};
 use serde_json::{Value, json};
 
 use super::message::by_id;
+use super::moment;
 use super::progress::{self, ShowArgs};
-use super::{Session, moment};
+use super::session::Session;
 use crate::terminal::{confirm, grouped, note, say, show_table};
 
 /// Subcommands of `admin offset`.
@@ -145,7 +146,7 @@ impl ResetArgs {
             let broker_name = match &self.broker {
                 Some(name) => name.clone(),
                 None => {
-                    let route = session.admin.route(&self.topic).await?;
+                    let route = session.cluster.admin.route(&self.topic).await?;
                     match &route.data().queue_datas[..] {
                         [only] => only.broker_name.clone(),
                         several => bail!("{} brokers have topic {}: name one with --broker", several.len(), self.topic),
@@ -178,7 +179,7 @@ pub(super) async fn run(session: &Session, command: OffsetCommand) -> Result<()>
         OffsetCommand::Clone(args) => {
             // A dry-run reset reports the source group's current offsets without changing them.
             let of_source =
-                session.admin.reset_offsets_with_effects(&args.from, &args.topic, &ResetTo::End, true).await?;
+                session.cluster.admin.reset_offsets_with_effects(&args.from, &args.topic, &ResetTo::End, true).await?;
             let places: Vec<QueueOffset> = of_source.iter().filter_map(before).collect();
             ensure!(
                 !places.is_empty(),
@@ -207,7 +208,7 @@ async fn kept(session: &Session, topic: &str, places: Vec<QueueOffset>) -> Resul
     names.sort_unstable();
     names.dedup();
     for name in names {
-        let stats = session.admin.topic_stats(name, topic).await?;
+        let stats = session.cluster.admin.topic_stats(name, topic).await?;
         let queues = stats.offset_table.into_iter();
         first.extend(queues.map(|(queue, ends)| ((queue.broker_name, queue.queue_id), ends.min_offset)));
     }
@@ -224,7 +225,7 @@ async fn put(session: &Session, (group, topic): (&str, &str), to: &[ResetTo], dr
     let resets = async |dry_run| {
         let mut resets = Vec::new();
         for to in to {
-            resets.extend(session.admin.reset_offsets_with_effects(group, topic, to, dry_run).await?);
+            resets.extend(session.cluster.admin.reset_offsets_with_effects(group, topic, to, dry_run).await?);
         }
         anyhow::Ok(resets)
     };
@@ -236,7 +237,7 @@ async fn put(session: &Session, (group, topic): (&str, &str), to: &[ResetTo], dr
         report(session, &planned, true, None);
         return Ok(());
     }
-    let undo = undo(&session.namesrv, group, topic, &planned);
+    let undo = undo(&session.cluster.namesrvs, group, topic, &planned);
     if let Some(undo) = &undo {
         // Print the undo command on stderr and before the change, so that it is available even if
         // this command is interrupted.

@@ -9,7 +9,8 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::stats::{ConsumeStatsList, OffsetWrapper};
 use serde_json::{Value, json};
 
-use super::{Session, moment};
+use super::moment;
+use super::session::Session;
 use crate::terminal::{Spare, grouped, say, show_narrow, show_table};
 
 /// Arguments of `admin offset show`.
@@ -45,8 +46,8 @@ pub(super) async fn show(session: &Session, args: &ShowArgs) -> Result<()> {
 
 async fn show_all(session: &Session) -> Result<()> {
     let mut lists = Vec::new();
-    for broker_name in session.broker_names().await? {
-        lists.push(session.admin.progress_of_all(&broker_name).await?);
+    for broker_name in session.cluster.broker_names().await? {
+        lists.push(session.cluster.admin.progress_of_all(&broker_name).await?);
     }
     let sums = sums(&lists);
     if session.json {
@@ -96,8 +97,8 @@ fn lag(place: &OffsetWrapper) -> i64 {
 
 async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result<()> {
     let (mut places, mut rate) = (QueueMap::new(), 0.0);
-    for broker_name in session.broker_names().await? {
-        let stats = session.admin.progress(&broker_name, group, topic).await?;
+    for broker_name in session.cluster.broker_names().await? {
+        let stats = session.cluster.admin.progress(&broker_name, group, topic).await?;
         places.extend(stats.offset_table);
         rate += stats.consume_tps;
     }

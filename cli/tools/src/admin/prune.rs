@@ -10,7 +10,8 @@ use ledgermq_protocol::prune::MAX_DELETED_GROUPS;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde_json::json;
 
-use super::{Session, moment};
+use super::moment;
+use super::session::Session;
 use crate::terminal::{confirm, say, show_table};
 
 /// Unused consumer groups, each with the time since when it has been unused, in ms since 1970.
@@ -34,7 +35,7 @@ fn duration(text: &str) -> Result<Duration> {
 }
 
 pub(super) async fn prune(session: &Session, args: &PruneArgs) -> Result<()> {
-    let broker_names = session.broker_names().await?;
+    let broker_names = session.cluster.broker_names().await?;
     let mut groups = list(session, &broker_names, args.unused_for).await?;
     let listed = groups.len();
     if !args.dry_run && listed > 0 {
@@ -52,7 +53,7 @@ pub(super) async fn prune(session: &Session, args: &PruneArgs) -> Result<()> {
 async fn list(session: &Session, broker_names: &[String], unused_for: Duration) -> Result<Unused> {
     let mut all = Vec::new();
     for broker_name in broker_names {
-        match session.admin.prunable_groups(broker_name, unused_for).await {
+        match session.cluster.admin.prunable_groups(broker_name, unused_for).await {
             Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
                 bail!(
                     "prune needs level 2 of the data format, but {broker_name} runs a release that is too old for \
@@ -86,7 +87,7 @@ async fn delete(session: &Session, broker_names: &[String], groups: &mut Unused,
     for batch in names.chunks(MAX_DELETED_GROUPS) {
         for broker_name in broker_names {
             let left: Vec<String> = batch.iter().filter(|group| groups.contains_key(*group)).cloned().collect();
-            let spared = session.admin.prune_groups(broker_name, &left, unused_for).await;
+            let spared = session.cluster.admin.prune_groups(broker_name, &left, unused_for).await;
             for group in spared.with_context(|| {
                 format!(
                     "prune stopped at {broker_name}; run it again to delete the \

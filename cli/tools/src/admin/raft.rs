@@ -1,84 +1,22 @@
 //! `ledgermq admin raft status`: shows each replica's status and measurements. Replicas that do not
 //! respond get a row too.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use anyhow::Result;
+use ledgermq_admin::replicas::{self, Replica, State};
 use ledgermq_client::Admin;
-use serde_json::{Value, json};
+use ledgermq_protocol::raft_status::{RaftStatus, Snapshot, Spread};
+use serde_json::{Map, Value};
 
 use crate::terminal::{Spare, say, show_narrow};
 
-/// Returns the status of each replica, and the names of all groups on the nodes that respond.
-pub(super) async fn replicas(admin: &Admin) -> Result<(Vec<Value>, BTreeSet<String>)> {
-    let mut hosted = BTreeSet::new();
-    let info = admin.cluster().await?;
-    let mut replicas: Vec<Value> = Vec::new();
-    let mut broker_ids = BTreeMap::new();
-    for (broker_name, broker) in &info.broker_addr_table {
-        for (broker_id, address) in &broker.broker_addrs {
-            broker_ids.insert(address.clone(), json!(broker_id));
-            // A node reports all its Raft groups on every port. Keep only the group that this port
-            // serves.
-            match admin.raft_status(address).await {
-                Ok(node) => {
-                    let groups = node.get("groups").and_then(Value::as_array).cloned().unwrap_or_default();
-                    let active = groups.iter().filter(|group| group["standing"] != "removed");
-                    hosted.extend(active.filter_map(|group| group["brokerName"].as_str().map(str::to_owned)));
-                    let own = groups.into_iter().find(|group| group["brokerName"] == json!(broker_name));
-                    let mut own = own.unwrap_or_else(|| json!({"brokerName": broker_name, "role": "unknown"}));
-                    own["address"] = json!(address);
-                    replicas.push(own);
-                }
-                Err(error) if error.is_denied() => return Err(error.into()),
-                Err(error) => replicas.push(json!({
-                    "brokerName": broker_name, "address": address, "role": "unreachable", "error": error.to_string(),
-                })),
-            }
-        }
-    }
-    for (broker_name, address) in unlisted(&replicas) {
-        let status = super::members::status_at(admin, &broker_name, &address).await;
-        if let Ok(mut status) = status {
-            status["address"] = json!(address);
-            replicas.push(status);
-        }
-    }
-    identify_unreachable(&mut replicas, &broker_ids);
-    replicas.extend(missing(&replicas));
-    Ok((replicas, hosted))
-}
-
 /// Prints the status of all replicas.
 pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
-    let (replicas, _) = replicas(admin).await?;
+    let replicas = replicas::list(admin).await?.replicas;
     if as_json {
-        say(Value::from(replicas));
+        say(replicas.iter().map(to_json).collect::<Value>());
         return Ok(());
     }
-    let cell = |value: &Value| match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    };
-    let rows: Vec<Vec<String>> = replicas
-        .iter()
-        .map(|replica| {
-            vec![
-                cell(&replica["brokerName"]),
-                cell(&replica["raftId"]),
-                cell(&replica["standing"]),
-                cell(&replica["role"]),
-                cell(&replica["term"]),
-                cell(&replica["last"]["index"]),
-                cell(&replica["durable"]["index"]),
-                cell(&replica["commit"]),
-                cell(&replica["applied"]),
-                snapshot(replica),
-                cell(&replica["address"]),
-            ]
-        })
-        .collect();
+    let rows: Vec<Vec<String>> = replicas.iter().map(row).collect();
     let spare =
         Spare { columns: &["DURABLE", "LAST", "COMMITTED", "TERM", "MEMBER", "APPLIED", "SNAPSHOT"], text: false };
     show_narrow(
@@ -98,9 +36,10 @@ pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
         &rows,
         spare,
     );
-    for replica in replicas.iter().filter(|replica| replica["unfit"].is_string()) {
-        let [group, id, reason] = ["brokerName", "raftId", "unfit"].map(|key| cell(&replica[key]));
-        say(format_args!("{group}: member {id} is unfit to lead: {reason}"));
+    for RaftStatus { broker_name, raft_id, unfit, .. } in replicas.iter().filter_map(Replica::status) {
+        if let Some(reason) = unfit {
+            say(format_args!("{broker_name}: member {raft_id} is unfit to lead: {reason}"));
+        }
     }
     let measured: Vec<Vec<String>> = replicas.iter().filter_map(measures_row).collect();
     if !measured.is_empty() {
@@ -124,99 +63,94 @@ pub(super) async fn status(admin: &Admin, as_json: bool) -> Result<()> {
     Ok(())
 }
 
+/// Returns a replica's status as its node has sent it, or else what is known about the replica.
+fn to_json(replica: &Replica) -> Value {
+    let mut object = Map::new();
+    if let State::Answered(status) = &replica.state {
+        object.clone_from(status.json());
+    } else {
+        object.insert("brokerName".to_owned(), replica.broker_name.as_str().into());
+        object.insert("role".to_owned(), replica.role().into());
+        object.extend(replica.raft_id.map(|id| ("raftId".to_owned(), id.into())));
+    }
+    if let State::Unreachable(error) = &replica.state {
+        object.insert("error".to_owned(), error.to_string().into());
+    }
+    object.extend(replica.address.as_deref().map(|address| ("address".to_owned(), address.into())));
+    object.into()
+}
+
+fn row(replica: &Replica) -> Vec<String> {
+    let status = replica.status();
+    let number = |of: fn(&RaftStatus) -> u64| status.map(|status| of(status).to_string());
+    let cells = [
+        Some(replica.broker_name.clone()),
+        replica.raft_id.map(|id| id.to_string()),
+        status.map(|status| status.standing.clone()),
+        Some(replica.role().to_owned()),
+        number(|status| status.term),
+        number(|status| status.last.index),
+        number(|status| status.durable.index),
+        number(|status| status.commit),
+        number(|status| status.applied),
+        Some(snapshot(replica)),
+        replica.address.clone(),
+    ];
+    cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
+}
+
 /// Describes snapshot activity: a replica's download progress or, for a leader, the members that
 /// are receiving a snapshot.
-fn snapshot(replica: &Value) -> String {
-    let pulled = |key: &str| replica["snapshot"][key].as_u64();
-    if let (Some(bytes), Some(missing)) = (pulled("bytes"), pulled("missing")) {
+fn snapshot(replica: &Replica) -> String {
+    if let Some(&Snapshot { bytes, missing }) = replica.status().and_then(|status| status.snapshot.as_ref()) {
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
         return format!("{} of {} MiB", mib(bytes.saturating_sub(missing)), mib(bytes));
     }
-    let peers = replica["peers"].as_array().map_or(&[][..], Vec::as_slice);
-    let taking = peers.iter().filter(|peer| peer["inSnapshot"] == json!(true)).map(|peer| peer["raftId"].to_string());
-    let taking: Vec<String> = taking.collect();
+    let peers = replica.status().into_iter().flat_map(|status| &status.peers);
+    let taking: Vec<String> = peers.filter(|peer| peer.in_snapshot).map(|peer| peer.raft_id.to_string()).collect();
     if taking.is_empty() { "-".to_owned() } else { format!("for {}", taking.join(", ")) }
 }
 
 /// Returns a table row with a replica's median and 99th percentile measurements and the elections
 /// won since its process started. Returns `None` if it reports no measurements.
-fn measures_row(replica: &Value) -> Option<Vec<String>> {
-    let measures = replica.get("measures")?;
-    let spread = |name: &str| {
-        let spread = &measures[name];
-        match spread["count"].as_u64() {
-            None | Some(0) => "-".to_owned(),
-            Some(_) => format!("{} / {}", spread["p50"], spread["p99"]),
-        }
-    };
-    let won: u64 = measures["electionsWon"].as_object()?.values().filter_map(Value::as_u64).sum();
-    let last = measures["lastWon"]["reason"]
-        .as_str()
-        .map_or("-".to_owned(), |reason| format!("{reason}, term {}", measures["lastWon"]["term"]));
+fn measures_row(replica: &Replica) -> Option<Vec<String>> {
+    let RaftStatus { broker_name, raft_id, measures, .. } = replica.status()?;
+    let spread = |of: &Spread| if of.count == 0 { "-".to_owned() } else { format!("{} / {}", of.p50, of.p99) };
     Some(vec![
-        replica["brokerName"].as_str()?.to_owned(),
-        replica["raftId"].to_string(),
-        spread("appendUs"),
-        spread("replicateUs"),
-        spread("fdatasyncUs"),
-        spread("batchRecords"),
-        won.to_string(),
-        last,
+        broker_name.clone(),
+        raft_id.to_string(),
+        spread(&measures.append_us),
+        spread(&measures.replicate_us),
+        spread(&measures.fdatasync_us),
+        spread(&measures.batch_records),
+        measures.elections_won.values().sum::<u64>().to_string(),
+        measures.last_won.as_ref().map_or("-".to_owned(), |won| format!("{}, term {}", won.reason, won.term)),
     ])
-}
-
-/// Returns the Raft group and address of each member that other replicas know but no name server
-/// lists. These are mostly learners.
-///
-/// A member that has already responded is left out. It is recognised by its Raft id, because it may
-/// have been queried at another address than the one in the group's configuration.
-fn unlisted(replicas: &[Value]) -> BTreeSet<(String, String)> {
-    let answered = &|name: &str, id: &Value| replicas.iter().any(|it| it["brokerName"] == *name && it["raftId"] == *id);
-    let listed: BTreeSet<&str> = replicas.iter().filter_map(|replica| replica["address"].as_str()).collect();
-    let members = replicas.iter().filter_map(|it| Some((it["brokerName"].as_str()?, it["members"].as_array()?)));
-    let clients = members.flat_map(|(name, members)| {
-        let silent = members.iter().filter(move |member| !answered(name, &member["raftId"]));
-        silent.filter_map(move |member| Some((name.to_owned(), member["client"].as_str()?.to_owned())))
-    });
-    clients.filter(|(_, address)| !address.is_empty() && !listed.contains(address.as_str())).collect()
-}
-
-/// Fills in the Raft id of each unreachable replica, so that it gets no second row as a missing
-/// voter. The id comes from the member lists of the other replicas. Failing that, it is the
-/// replica's broker id, which for a follower equals the Raft id.
-fn identify_unreachable(replicas: &mut [Value], broker_ids: &BTreeMap<String, Value>) {
-    let mut ids = broker_ids.clone();
-    ids.retain(|_, id| id.as_u64().is_some_and(|id| id > 0));
-    let members = replicas.iter().filter_map(|replica| replica["members"].as_array()).flatten();
-    ids.extend(members.filter_map(|member| Some((member["client"].as_str()?.to_owned(), member["raftId"].clone()))));
-    for replica in replicas.iter_mut().filter(|replica| replica["role"] == "unreachable") {
-        if let Some(id) = ids.get(replica["address"].as_str().unwrap_or_default()) {
-            replica["raftId"] = id.clone();
-        }
-    }
-}
-
-/// Returns a row for each voter that no name server lists at the moment, because it is down or cut
-/// off.
-fn missing(replicas: &[Value]) -> Vec<Value> {
-    let known: BTreeSet<(&str, u64)> = replicas
-        .iter()
-        .filter_map(|replica| Some((replica["brokerName"].as_str()?, replica["raftId"].as_u64()?)))
-        .collect();
-    let voters: BTreeSet<(&str, u64)> = replicas
-        .iter()
-        .filter_map(|replica| Some((replica["brokerName"].as_str()?, replica["voters"].as_array()?)))
-        .flat_map(|(name, voters)| voters.iter().filter_map(move |voter| Some((name, voter.as_u64()?))))
-        .collect();
-    voters
-        .difference(&known)
-        .map(|(name, raft_id)| json!({"brokerName": name, "raftId": raft_id, "role": "missing"}))
-        .collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    fn answered(status: Value) -> Replica {
+        Replica::answered("n:1".to_owned(), serde_json::from_value(status).unwrap())
+    }
+
+    fn missing() -> Replica {
+        Replica { broker_name: "a".to_owned(), raft_id: Some(3), address: None, state: State::Missing }
+    }
+
+    /// Scripts must see what a node of any release has sent: no field less, and no default.
+    #[test]
+    fn a_status_is_passed_on_as_it_was_sent() {
+        let mut sent = json!({"brokerName": "a", "raftId": 1, "peers": [{"raftId": 2, "zone": "z"}], "load": 0.5});
+        let shown = to_json(&answered(sent.clone()));
+        sent["address"] = json!("n:1");
+        assert_eq!(shown, sent);
+        assert_eq!(to_json(&missing()), json!({"brokerName": "a", "raftId": 3, "role": "missing"}));
+    }
 
     /// In the table of `admin raft status`, each latency must appear in its own column, and a node
     /// without measurements must get no row.
@@ -228,45 +162,18 @@ mod tests {
             "electionsWon": {"start": 1, "silence": 2}, "lastWon": {"term": 7, "reason": "silence"},
         });
         let replica = json!({"brokerName": "broker-a", "raftId": 2, "measures": measures});
-        let row = measures_row(&replica).unwrap();
+        let row = measures_row(&answered(replica)).unwrap();
         assert_eq!(row, ["broker-a", "2", "1 / 2", "2 / 4", "3 / 6", "-", "3", "silence, term 7"]);
-        assert_eq!(measures_row(&json!({"brokerName": "broker-a", "role": "unreachable"})), None);
-    }
-
-    /// A replica that is down must still appear in the table of `admin raft status`.
-    #[test]
-    fn a_voter_that_nobody_lists_has_a_line() {
-        let replicas = [
-            json!({"brokerName": "broker-a", "raftId": 1, "voters": [1, 2, 3]}),
-            json!({"brokerName": "broker-a", "raftId": 2, "voters": [1, 2, 3]}),
-        ];
-        assert_eq!(missing(&replicas), [json!({"brokerName": "broker-a", "raftId": 3, "role": "missing"})]);
-        assert!(missing(&[json!({"brokerName": "broker-a", "role": "unreachable"})]).is_empty());
+        assert_eq!(measures_row(&missing()), None);
     }
 
     /// The progress of a snapshot must be visible on both the receiver and the sender.
     #[test]
     fn a_snapshot_on_its_way_is_told_on_both_sides() {
         let taker = json!({"snapshot": {"bytes": 100 << 20, "missing": 60 << 20}, "peers": []});
-        assert_eq!(snapshot(&taker), "40 of 100 MiB");
+        assert_eq!(snapshot(&answered(taker)), "40 of 100 MiB");
         let giver = json!({"peers": [{"raftId": 2, "inSnapshot": false}, {"raftId": 3, "inSnapshot": true}]});
-        assert_eq!(snapshot(&giver), "for 3");
-        assert_eq!(snapshot(&json!({"role": "unreachable"})), "-");
-    }
-
-    /// A dead member that the name servers still list must get one row in `admin raft status`, not
-    /// two.
-    #[test]
-    fn an_unreachable_voter_is_not_missing_too() {
-        let members = json!([{"raftId": 1, "client": "n:1"}]);
-        let mut replicas = [
-            json!({"brokerName": "a", "address": "n:1", "role": "unreachable"}),
-            json!({"brokerName": "a", "address": "n:2", "role": "unreachable"}),
-            json!({"brokerName": "a", "raftId": 3, "voters": [1, 2, 3], "members": members}),
-        ];
-        let broker_ids = BTreeMap::from([("n:1".to_owned(), json!(0)), ("n:2".to_owned(), json!(2))]);
-        identify_unreachable(&mut replicas, &broker_ids);
-        assert_eq!((replicas[0]["raftId"].as_u64(), replicas[1]["raftId"].as_u64()), (Some(1), Some(2)));
-        assert!(missing(&replicas).is_empty());
+        assert_eq!(snapshot(&answered(giver)), "for 3");
+        assert_eq!(snapshot(&missing()), "-");
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use ledgermq_admin::nodes::status_at;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig, NodeIdentity, NodeSettings};
 use ledgermq_dledger::salvage::{Recovered, Survivor};
 use ledgermq_security::tls::Dialer;
@@ -14,7 +15,6 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::as_node::{NodeClient, dialer};
-use super::members::status_at;
 use crate::terminal;
 
 /// Arguments of `admin raft unsafe-recover`.
@@ -146,10 +146,10 @@ fn running_leader(config: &BrokerConfig, group: &GroupConfig) -> Result<Option<S
             let address = if is_namesrv {
                 client.listed_leader(&contact, &name).await?
             } else {
-                status_at(&*client, &name, &contact).await.ok()?["leaderAddress"].as_str()?.to_owned()
+                status_at(&*client, &name, &contact).await.ok()?.leader_address?
             };
             let status = status_at(&*client, &name, &address).await.ok()?;
-            (status["role"] == "leader" && status["birth"]["clusterId"] == cluster_id).then_some(address)
+            (status.is_leader() && status.birth?.cluster_id == cluster_id).then_some(address)
         }
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -7,8 +7,8 @@ use ledgermq_protocol::message::properties::name;
 use ledgermq_protocol::names;
 use serde_json::json;
 
-use super::Session;
 use super::message::by_id;
+use super::session::Session;
 use crate::terminal::say;
 
 /// Producer group used for resent messages.
@@ -94,7 +94,7 @@ pub(super) struct Resender {
 
 impl Resender {
     pub(super) fn new(session: &Session, group: Option<String>) -> Result<Self> {
-        Ok(Self { producer: session.client.producer(ProducerConfig::new(PRODUCER_GROUP))?, group })
+        Ok(Self { producer: session.cluster.client.producer(ProducerConfig::new(PRODUCER_GROUP))?, group })
     }
 
     pub(super) async fn send(&self, found: &FoundMessage) -> Result<SendReceipt> {

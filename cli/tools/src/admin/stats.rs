@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use ledgermq_admin::checkup::{Group, Member};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::checkup::{Group, Member};
-use super::{Session, moment};
+use super::moment;
+use super::session::Session;
 use crate::terminal::{Spare, grouped, say, show_narrow};
 
 /// Statistics of one broker, taken from its runtime info, which uses RocketMQ's key names.
@@ -57,10 +58,12 @@ impl Figures {
 /// Prints the statistics of all brokers.
 pub(super) async fn show(session: &Session) -> Result<()> {
     let (mut rows, mut entries) = (Vec::new(), Vec::new());
-    for Group { name: broker_name, members, .. } in session.checkup.groups(session.brokers().await?).await {
+    for Group { name: broker_name, members, .. } in
+        session.cluster.checkup.groups(session.cluster.brokers().await?).await
+    {
         for Member { address, .. } in members {
             let mut entry = json!({ "broker_name": broker_name, "address": address });
-            match session.admin.runtime_info(&address).await {
+            match session.cluster.admin.runtime_info(&address).await {
                 Ok(table) => {
                     let figures = Figures::of(&table);
                     rows.push(row(&broker_name, &address, &figures));

@@ -9,8 +9,9 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use serde_json::{Value, json};
 
+use super::existence;
 use super::prune::{PruneArgs, prune};
-use super::{Session, existence};
+use super::session::Session;
 use crate::terminal::{Spare, confirm, say, show_narrow};
 
 /// Subcommands of `admin subscription`.
@@ -94,8 +95,8 @@ pub(super) async fn run(session: &Session, command: SubscriptionCommand) -> Resu
 
 async fn list(session: &Session, only: Option<&str>) -> Result<()> {
     let mut groups: BTreeMap<String, Vec<(String, SubscriptionGroupConfig)>> = BTreeMap::new();
-    for broker_name in session.broker_names().await? {
-        for (group, config) in session.admin.subscription_groups(&broker_name).await? {
+    for broker_name in session.cluster.broker_names().await? {
+        for (group, config) in session.cluster.admin.subscription_groups(&broker_name).await? {
             if only.is_none_or(|only| only == group) {
                 groups.entry(group).or_default().push((broker_name.clone(), config));
             }
@@ -153,12 +154,12 @@ fn group_by_settings(configs: Vec<(String, SubscriptionGroupConfig)>) -> Vec<(Ve
 }
 
 async fn set(session: &Session, args: &SetArgs) -> Result<()> {
-    let broker_names = session.broker_names().await?;
+    let broker_names = session.cluster.broker_names().await?;
     for broker_name in &broker_names {
-        let known = session.admin.subscription_groups(broker_name).await?.remove(&args.group);
+        let known = session.cluster.admin.subscription_groups(broker_name).await?.remove(&args.group);
         let mut config = known.unwrap_or_else(|| SubscriptionGroupConfig::new(&args.group));
         args.change(&mut config);
-        session.admin.put_subscription_group(broker_name, &config).await?;
+        session.cluster.admin.put_subscription_group(broker_name, &config).await?;
     }
     if session.json {
         return list(session, Some(&args.group)).await;
@@ -181,12 +182,12 @@ async fn delete(session: &Session, args: &DeleteArgs) -> Result<()> {
 }
 
 async fn delete_one(session: &Session, group: &str, with_messages: bool) -> Result<()> {
-    for broker_name in session.broker_names().await? {
-        session.admin.delete_subscription_group(&broker_name, group).await?;
+    for broker_name in session.cluster.broker_names().await? {
+        session.cluster.admin.delete_subscription_group(&broker_name, group).await?;
     }
     if with_messages {
-        session.admin.delete_topic(&names::retry_topic(group)).await?;
-        session.admin.delete_topic(&names::dlq_topic(group)).await?;
+        session.cluster.admin.delete_topic(&names::retry_topic(group)).await?;
+        session.cluster.admin.delete_topic(&names::dlq_topic(group)).await?;
     }
     if session.json {
         say(json!({"group": group, "deleted": true}));

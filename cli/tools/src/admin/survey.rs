@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_admin::nodes::Asker;
 use ledgermq_bootstrap::config::{GROUPS_MAX, HostPort, JoinWord, RAFT_PORT, slots_of};
 use uuid::Uuid;
 
 use super::as_node::{NodeClient, without_timing};
 use super::join::{Invitation, ReportedMember};
 use super::joining::{Plan, PlannedReplica};
-use super::members::Asker;
 use super::order::Order;
 
 /// Maximum number of addresses that one survey asks.
@@ -46,23 +46,22 @@ impl Survey {
         let (mut addresses, mut failure) = (client.contacts().to_vec(), None);
         for n in 0..ASKED_MAX {
             let Some(address) = addresses.get(n) else { break };
-            let node = match client.raft_status(address).await {
+            let node = match client.node_status(address).await {
                 Ok(node) => node,
                 Err(error) => {
                     failure.get_or_insert_with(|| without_timing(error));
                     continue;
                 }
             };
-            for status in node["groups"].as_array().into_iter().flatten() {
-                names.extend(status["brokerName"].as_str().map(str::to_owned));
-                let Ok(group) = serde_json::from_value::<Invitation>(status.clone()) else { continue };
+            for status in node.groups {
+                names.insert(status.broker_name.clone());
+                let Some(group) = Invitation::of(&status) else { continue };
                 ensure!(group.cluster().0 == cluster_id, "a member's address leads to another cluster");
-                let client_address = status["clientAddress"].as_str().unwrap_or_default();
-                let replica = status["replica"].as_str().and_then(|id| id.parse::<Uuid>().ok());
-                survey.answered.extend(replica.map(|replica| (replica, client_address.to_owned())));
+                let replica = status.replica.parse::<Uuid>().ok();
+                survey.answered.extend(replica.map(|replica| (replica, status.client_address.clone())));
                 let new = group.members.iter().filter(|member| nodes.insert(canonical(&member.peer)));
                 addresses.extend(new.map(|member| member.client.clone()));
-                if status["role"] == "leader" {
+                if status.is_leader() {
                     survey.groups.insert(group.broker_name.clone(), group);
                 }
             }
@@ -217,7 +216,7 @@ mod tests {
         let group = json!({
             "group": Uuid::nil(), "brokerName": "broker-a", "highestRaftId": 3, "members": members, "birth": birth,
         });
-        let groups = [("broker-a".to_owned(), serde_json::from_value(group).unwrap())].into();
+        let groups = [("broker-a".to_owned(), Invitation::of(&serde_json::from_value(group).unwrap()).unwrap())].into();
         let answered = [(replicas[0], "a:1".to_owned()), (replicas[1], "moved:1".to_owned())].into();
         Survey { own: canonical(own), groups, answered }
     }

@@ -9,7 +9,8 @@ use ledgermq_protocol::json::object_map::QueueMap;
 use ledgermq_protocol::topic::TopicConfig;
 use serde_json::{Value, json};
 
-use super::{Session, existence, moment};
+use super::session::Session;
+use super::{existence, moment};
 use crate::terminal::{confirm, grouped, say, show_table};
 
 /// Default number of queues per broker name for a new topic.
@@ -90,7 +91,7 @@ impl TopicCommand {
 
 /// Runs the subcommand.
 pub(super) async fn run(session: &Session, command: TopicCommand) -> Result<()> {
-    let (admin, as_json) = (&session.admin, session.json);
+    let (admin, as_json) = (&session.cluster.admin, session.json);
     match command {
         TopicCommand::Status { name } => status(session, &name).await?,
         TopicCommand::Delete { names } => delete(session, &names).await?,
@@ -116,7 +117,7 @@ async fn delete(session: &Session, names: &[String]) -> Result<()> {
         confirm(format_args!("delete topic {} and all its messages", names.known.join(", ")), session.yes)?;
     }
     for name in &names.known {
-        session.admin.delete_topic(name).await?;
+        session.cluster.admin.delete_topic(name).await?;
         if session.json {
             say(json!({"topic": name, "deleted": true}));
         } else {
@@ -128,9 +129,9 @@ async fn delete(session: &Session, names: &[String]) -> Result<()> {
 
 /// Prints a topic's queue counts and leader on each broker name.
 async fn show(session: &Session, name: &str) -> Result<()> {
-    let route = session.admin.route(name).await?;
+    let route = session.cluster.admin.route(name).await?;
     let listed = route.data().broker_datas.iter().map(|broker| (broker.broker_name.clone(), broker.clone()));
-    let groups = session.checkup.groups(listed.collect()).await;
+    let groups = session.cluster.checkup.groups(listed.collect()).await;
     let mut rows = Vec::new();
     let mut entries = Vec::new();
     for queues in &route.data().queue_datas {
@@ -167,7 +168,7 @@ fn namespace(text: &str) -> Result<String, &'static str> {
 
 /// Creates a topic on each broker name that lacks it, and changes it on the others.
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
-    let admin = &session.admin;
+    let admin = &session.cluster.admin;
     let CreateArgs {
         name,
         queues,
@@ -179,7 +180,7 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
         dedup_window_bytes,
     } = args;
     if dedup && brokers.is_empty() {
-        brokers.extend(session.broker_names().await?.into_iter().next());
+        brokers.extend(session.cluster.broker_names().await?.into_iter().next());
     }
     let names_owner = namespace.is_some();
     let attributes = [
@@ -191,7 +192,7 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     ];
     let attributes = attributes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     let attributes: BTreeMap<String, String> = attributes.collect();
-    let wanted = if brokers.is_empty() { session.broker_names().await? } else { brokers.clone() };
+    let wanted = if brokers.is_empty() { session.cluster.broker_names().await? } else { brokers.clone() };
     let (mut most, mut having, mut lacking) = (None::<i32>, Vec::new(), Vec::new());
     for broker in wanted {
         let Some(now) = admin.topic_config(&broker, &name).await? else {
@@ -239,10 +240,10 @@ fn changed(now: &TopicConfig, queues: Option<i32>, attributes: &BTreeMap<String,
 }
 
 async fn status(session: &Session, name: &str) -> Result<()> {
-    let route = session.admin.route(name).await?;
+    let route = session.cluster.admin.route(name).await?;
     let (mut queues, mut rate) = (QueueMap::new(), 0.0);
     for of in &route.data().queue_datas {
-        let stats = session.admin.topic_stats(&of.broker_name, name).await?;
+        let stats = session.cluster.admin.topic_stats(&of.broker_name, name).await?;
         queues.extend(stats.offset_table);
         rate += stats.topic_put_tps;
     }

@@ -13,7 +13,8 @@ use ledgermq_protocol::names;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{Session, moment};
+use super::moment;
+use super::session::Session;
 use crate::terminal::{Spare, say, show_narrow};
 
 /// Maximum number of trace messages to read. Each may cover many messages.
@@ -121,7 +122,7 @@ fn steps_of<'a>(id: &str, traces: impl Iterator<Item = &'a str>) -> Vec<Step> {
 
 /// Runs the subcommand.
 pub(super) async fn run(session: &Session, args: &TraceArgs) -> Result<()> {
-    let found = session.admin.messages_with_key(&args.trace_topic, &args.id, 0..=i64::MAX, TRACES_MAX).await?;
+    let found = session.cluster.admin.messages_with_key(&args.trace_topic, &args.id, 0..=i64::MAX, TRACES_MAX).await?;
     let mut traces = Vec::new();
     for trace in &found {
         traces.push(String::from_utf8_lossy(&trace.message.body()?).into_owned());

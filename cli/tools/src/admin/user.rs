@@ -11,9 +11,9 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_security::{UserStatus, UserType, secret};
 use serde_json::{Value, json};
 
-use super::Session;
 use super::acl::entries::{self, UserEntry};
 use super::as_node::AsNode;
+use super::session::Session;
 use crate::identity;
 use crate::terminal::{confirm, say, show_table};
 
@@ -127,12 +127,12 @@ pub(super) async fn run(session: &Session, command: UserCommand) -> Result<()> {
 
 /// Returns the user with this name. Fails if there is none.
 pub(super) async fn existing(session: &Session, name: &str) -> Result<UserInfo> {
-    let user = session.admin.user(name).await?;
+    let user = session.cluster.admin.user(name).await?;
     user.with_context(|| format!("user {name} does not exist: `ledgermq admin user list` shows the users"))
 }
 
 async fn list(session: &Session) -> Result<()> {
-    let users = session.admin.users().await?;
+    let users = session.cluster.admin.users().await?;
     if session.json {
         say(users.iter().map(to_json).collect::<Value>());
     } else {
@@ -143,7 +143,7 @@ async fn list(session: &Session) -> Result<()> {
 
 async fn show(session: &Session, name: &str) -> Result<()> {
     let user = existing(session, name).await?;
-    let entries = entries::flattened(session.admin.acl(name).await?);
+    let entries = entries::flattened(session.cluster.admin.acl(name).await?);
     if session.json {
         let mut object = to_json(&user);
         object["entries"] = entries.iter().map(UserEntry::to_json).collect();
@@ -258,8 +258,8 @@ async fn save(
         out = Some(path);
     }
     let (done, saved) = match (saving, node) {
-        (Saving::Create, None) => ("created", session.admin.create_user(&user).await),
-        (Saving::Update, None) => ("changed", session.admin.update_user(&user).await),
+        (Saving::Create, None) => ("created", session.cluster.admin.create_user(&user).await),
+        (Saving::Update, None) => ("changed", session.cluster.admin.update_user(&user).await),
         (Saving::Create, Some(node)) => ("created", node.save_user(RequestCode::AUTH_CREATE_USER, &user).await),
         (Saving::Update, Some(node)) => ("changed", node.save_user(RequestCode::AUTH_UPDATE_USER, &user).await),
     };
@@ -290,7 +290,7 @@ async fn delete(session: &Session, name: &str) -> Result<()> {
     // intended user would silently keep its access.
     existing(session, name).await?;
     confirm(format_args!("delete the user {name} and its rights"), session.yes)?;
-    session.admin.delete_user(name).await?;
+    session.cluster.admin.delete_user(name).await?;
     if session.json {
         say(json!({ "user": name, "deleted": true }));
     } else {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::{AdminCommand, Session, answer, moment, wording};
+use super::session::Session;
+use super::{AdminCommand, answer, moment, wording};
 use crate::terminal::{Page, is_output_lost, note, say};
 
 /// Returns the `--watch` interval, if given. Fails if the command is not read-only.
@@ -24,9 +25,9 @@ pub(super) async fn watch(session: &Session, command: &AdminCommand, every: Dura
         }
         // Print warnings as part of the regular output: redrawing the screen would erase them from
         // standard error.
-        session.warnings(command).await.into_iter().for_each(if session.json { note } else { say });
+        command.warnings(session).await.into_iter().for_each(if session.json { note } else { say });
         if let Err(error) = Box::pin(answer(session, command.clone())).await {
-            let error = wording::reworded(error, &session.namesrv);
+            let error = wording::reworded(error, &session.cluster.namesrvs);
             if session.json {
                 say(serde_json::json!({ "error": format!("{error:#}") }));
             } else {

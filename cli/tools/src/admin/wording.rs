@@ -2,42 +2,25 @@
 //! the library's attempts and routes.
 
 use anyhow::anyhow;
+use ledgermq_admin::error::unwrapped;
+use ledgermq_admin::problem::{NamesrvFailure, Problem, is_about_tls};
 use ledgermq_client::{CallError, Cause, ClientConfig, ConfigError, RequestError, RouteProblem};
 
 use crate::identity::advice;
 
-pub(super) const NO_BROKER: &str = "the name server knows no broker: start the brokers, or check --namesrv";
-
-/// Describes why the request to the name server at `address` failed.
-pub(super) fn namesrv_problem(address: &str, error: &CallError) -> String {
-    let why = match error {
-        CallError::GaveUp {
-            cause: Cause::Request(request) | Cause::NoRoute(RouteProblem::Unreachable(request)),
-            ..
-        } => match request {
-            RequestError::Connect { why, .. } if is_about_tls(why) => why.to_string(),
-            RequestError::Connect { why, .. } => why.split(" (os error").next().unwrap_or_default().to_lowercase(),
-            _ => "no answer".to_owned(),
-        },
-        CallError::GaveUp { cause: Cause::Refused { remark, .. }, .. } | CallError::Refused { remark, .. } => {
-            return format!("the name server {address} refuses: {remark}");
-        }
-        other => other.to_string(),
+/// Describes a problem of the cluster, with advice if this program's options may be the cause.
+pub fn described(problem: &Problem) -> String {
+    let advice = match problem {
+        Problem::Namesrv(failure) if failure.refusal().is_none() => advice(&failure.error),
+        _ => None,
     };
-    let advice = advice(error).map(|advice| format!(". {advice}")).unwrap_or_default();
-    format!("cannot reach the name server {address} ({why}){advice}")
-}
-
-/// Whether the error text `why` describes a failed TLS handshake, which means that the server is
-/// running.
-fn is_about_tls(why: &str) -> bool {
-    why.contains("TLS")
+    advice.map_or_else(|| problem.to_string(), |advice| format!("{problem}. {advice}"))
 }
 
 /// Returns the error with its cause reworded for operators, if a rewording is known.
 pub fn reworded(error: anyhow::Error, namesrvs: &[String]) -> anyhow::Error {
     let namesrvs = ClientConfig::new(namesrvs).namesrvs;
-    let plain = error.chain().enumerate().find_map(|(at, cause)| Some((at, plain(cause, &namesrvs)?)));
+    let plain = error.chain().enumerate().find_map(|(at, cause)| Some((at, plain(unwrapped(cause), &namesrvs)?)));
     let Some((at, words)) = plain else { return error };
     let contexts: String = error.chain().take(at).map(|context| format!("{context}: ")).collect();
     anyhow!("{contexts}{words}")
@@ -64,7 +47,8 @@ fn plain(cause: &(dyn std::error::Error + 'static), namesrvs: &[String]) -> Opti
             ..
         } if !is_about_tls(why) => {
             let address = error.addr().filter(|address| namesrvs.iter().any(|namesrv| namesrv == address))?;
-            Some(format!("{}. Is it running? `--namesrv` chooses another", namesrv_problem(address, error)))
+            let problem = Problem::Namesrv(NamesrvFailure { address: address.to_owned(), error: error.clone() });
+            Some(format!("{}. Is it running? `--namesrv` chooses another", described(&problem)))
         }
         _ => None,
     }
@@ -82,7 +66,13 @@ mod tests {
             let why = "Connection refused (os error 111)".into();
             let cause = Cause::Request(RequestError::Connect { addr: addr.to_owned(), why });
             let error = CallError::GaveUp { cause, attempts: 45, elapsed_ms: 6_001, outcome_unknown };
-            format!("{:#}", reworded(anyhow::Error::new(error).context("topic T"), &["a:1;b:2".to_owned()]))
+            format!(
+                "{:#}",
+                reworded(
+                    anyhow::Error::new(ledgermq_admin::Error::Call(error)).context("topic T"),
+                    &["a:1;b:2".to_owned()]
+                )
+            )
         };
         assert_eq!(
             words("b:2", false),

@@ -1,12 +1,8 @@
 //! Adds advice to errors that other credentials or TLS settings would prevent. The servers' own
 //! error texts follow RocketMQ's wording and do not mention this program's options.
 
+use ledgermq_admin::error::unwrapped;
 use ledgermq_client::{CallError, Cause, PullError, RequestError, RouteProblem, SendError};
-
-/// Whether `error` arose because a server denied access.
-pub fn is_denied(error: &anyhow::Error) -> bool {
-    failed_call(error).is_some_and(CallError::is_denied)
-}
 
 /// Returns the text of `error`, with a line of advice if the user or TLS settings may be the cause.
 pub fn with_advice(error: &anyhow::Error) -> String {
@@ -17,7 +13,7 @@ pub fn with_advice(error: &anyhow::Error) -> String {
 }
 
 fn failed_call(error: &anyhow::Error) -> Option<&CallError> {
-    error.chain().find_map(|cause| match (cause.downcast_ref(), cause.downcast_ref()) {
+    error.chain().map(unwrapped).find_map(|cause| match (cause.downcast_ref(), cause.downcast_ref()) {
         (Some(SendError::Call(call)), _) | (_, Some(PullError::Call(call))) => Some(call),
         _ => cause.downcast_ref::<CallError>(),
     })

@@ -11,7 +11,8 @@ use ledgermq_protocol::names;
 use ledgermq_security::{Action, Decision, PolicyType, ResourceKind};
 use serde_json::{Value, json};
 
-use crate::admin::{Session, user};
+use crate::admin::session::Session;
+use crate::admin::user;
 use crate::terminal::{confirm, note, say, show_table};
 
 /// Arguments of `admin acl allow` and `admin acl deny`.
@@ -164,14 +165,14 @@ pub(in crate::admin) fn show(entries: &[UserEntry]) {
 
 async fn entries_of(session: &Session, name: &str) -> Result<Vec<UserEntry>> {
     user::existing(session, name).await?;
-    Ok(flattened(session.admin.acl(name).await?))
+    Ok(flattened(session.cluster.admin.acl(name).await?))
 }
 
 /// Prints the ACL entries of the user `name`, or of all users.
 pub(super) async fn list(session: &Session, name: Option<&str>) -> Result<()> {
     let entries = match name {
         Some(name) => entries_of(session, name).await?,
-        None => flattened(session.admin.acls().await?),
+        None => flattened(session.cluster.admin.acls().await?),
     };
     if session.json {
         say(entries.iter().map(UserEntry::to_json).collect::<Value>());
@@ -192,7 +193,7 @@ pub(super) async fn put(session: &Session, decision: Decision, args: &PutArgs) -
         source_ips: args.from.clone(),
     };
     let entries: Vec<EntryInfo> = args.resources.iter().map(entry).collect();
-    session.admin.put_acl_entries(&args.name, entries.clone()).await?;
+    session.cluster.admin.put_acl_entries(&args.name, entries.clone()).await?;
     for old in before.iter().filter(|old| old.is_custom() && args.resources.contains(&old.entry.resource)) {
         if !entries.contains(&old.entry) {
             note(format_args!("note: this replaces the entry {old}"));
@@ -209,7 +210,7 @@ pub(super) async fn remove(session: &Session, args: &RemoveArgs) -> Result<()> {
     let mut entries = entries_of(session, name).await?;
     if args.all {
         confirm(format_args!("remove all entries of the user {name}"), session.yes)?;
-        session.admin.delete_acl(name).await?;
+        session.cluster.admin.delete_acl(name).await?;
     } else {
         entries.retain(|it| args.resources.contains(&it.entry.resource));
         // Check that each entry exists. Brokers confirm the removal for any resource name, so a
@@ -221,7 +222,7 @@ pub(super) async fn remove(session: &Session, args: &RemoveArgs) -> Result<()> {
             );
         }
         for UserEntry { policy_type, entry, .. } in &entries {
-            session.admin.delete_acl_entry(name, policy_type, &entry.resource).await?;
+            session.cluster.admin.delete_acl_entry(name, policy_type, &entry.resource).await?;
         }
     }
     report(session, "no longer has", &entries);
@@ -242,7 +243,7 @@ pub(super) async fn test(session: &Session, args: TestArgs) -> Result<()> {
     let TestArgs { name, action, resource, from } = args;
     let access = format!("{action} on {resource} from {from}");
     let request = TestRequest { user: name.clone(), action: action.to_string(), resource, address: from };
-    let answer = session.admin.test_acl(&request).await?;
+    let answer = session.cluster.admin.test_acl(&request).await?;
     let entry = answer.entry.map(|entry| UserEntry::new(&name, answer.policy_type.as_deref(), entry));
     if session.json {
         let entry = entry.as_ref().map(UserEntry::to_json);

@@ -10,7 +10,8 @@ use ledgermq_protocol::acl::{AclStatus, Mode, ObservedRefusal};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::admin::{Session, moment};
+use crate::admin::moment;
+use crate::admin::session::Session;
 use crate::terminal::{Spare, grouped, note, say, show_narrow};
 
 /// A server of the cluster: a broker node or a name server.
@@ -40,17 +41,18 @@ impl Kind {
 /// cannot be matched up.
 async fn servers(session: &Session) -> Result<BTreeSet<Server>> {
     let first_address = |address: String| {
-        let admin = session.checkup.nodes.clone();
+        let admin = session.cluster.checkup.nodes.clone();
         async move {
             let replicas = admin.replicas(&address).await.unwrap_or_default();
             replicas.into_iter().map(|replica| replica.client_address).min().unwrap_or(address)
         }
     };
-    let groups = session.checkup.groups(session.brokers().await?).await;
+    let groups = session.cluster.checkup.groups(session.cluster.brokers().await?).await;
     let members = groups.into_iter().flat_map(|group| group.members);
     let asked: JoinSet<String> = members.map(|member| first_address(member.address)).collect();
     let nodes = asked.join_all().await.into_iter().map(|address| Server { kind: Kind::Node, address });
-    let namesrvs = session.namesrv.iter().map(|address| Server { kind: Kind::Namesrv, address: address.clone() });
+    let namesrvs =
+        session.cluster.namesrvs.iter().map(|address| Server { kind: Kind::Namesrv, address: address.clone() });
     Ok(nodes.chain(namesrvs).collect())
 }
 
@@ -66,7 +68,7 @@ where
 {
     let mut asked = JoinSet::new();
     for server in servers(session).await? {
-        let answer = ask(session.checkup.nodes.clone(), server.address.clone());
+        let answer = ask(session.cluster.checkup.nodes.clone(), server.address.clone());
         asked.spawn(async move { (server, answer.await) });
     }
     let answers = BTreeMap::from_iter(asked.join_all().await);
@@ -162,7 +164,7 @@ fn problem(kind: Kind, answer: &Result<AclStatus, CallError>, newest: &AclStatus
 /// Prints the requests that would have been refused if rights were enforced, summed over all
 /// servers.
 pub(super) async fn observed(session: &Session) -> Result<()> {
-    let mode = session.admin.acl_mode().await?;
+    let mode = session.cluster.admin.acl_mode().await?;
     // Servers record unauthorised requests only in ACL mode `observe`. In another mode, the empty
     // list would wrongly suggest that enforcing rights is safe.
     ensure!(

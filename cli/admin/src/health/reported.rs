@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use ledgermq_protocol::extension::key::PROBLEM_PREFIX;
 use tokio::task::JoinSet;
 
-use crate::admin::checkup::{Checkup, Group};
+use crate::checkup::{Checkup, Group};
+use crate::problem::Problem;
 
 /// Returns the problems that the leaders report in their runtime info.
-pub(super) async fn reported_problems(checkup: &Checkup, groups: &[Group]) -> Vec<String> {
+pub(super) async fn reported_problems(checkup: &Checkup, groups: &[Group]) -> Vec<Problem> {
     let ask = |group: &Group| {
         let (admin, name, address) = (checkup.nodes.clone(), group.name.clone(), group.leader()?.address.clone());
         Some(async move { (name, admin.runtime_info(&address).await) })
@@ -24,9 +25,9 @@ pub(super) async fn reported_problems(checkup: &Checkup, groups: &[Group]) -> Ve
     merged(reports)
 }
 
-/// Returns one line per problem, prefixed with the broker names that report it. A consumer group's
+/// Returns each problem once, with the broker names that report it. A consumer group's
 /// problem usually appears on all broker names.
-fn merged(reports: Vec<(String, String)>) -> Vec<String> {
+fn merged(reports: Vec<(String, String)>) -> Vec<Problem> {
     let mut lines: Vec<(Vec<String>, String)> = Vec::new();
     for (name, problem) in reports {
         match lines.iter_mut().find(|(_, known)| *known == problem) {
@@ -34,7 +35,7 @@ fn merged(reports: Vec<(String, String)>) -> Vec<String> {
             None => lines.push((vec![name], problem)),
         }
     }
-    lines.into_iter().map(|(names, problem)| format!("{}: {problem}", names.join(", "))).collect()
+    lines.into_iter().map(|(groups, text)| Problem::Reported { groups, text }).collect()
 }
 
 /// Returns the problems in a leader's runtime info, in numeric order of their keys.
@@ -58,6 +59,6 @@ mod tests {
     #[test]
     fn a_problem_of_several_broker_names_has_one_line() {
         let reports = [("a", "y"), ("a", "x"), ("b", "y")].map(|(name, problem)| (name.to_owned(), problem.to_owned()));
-        assert_eq!(merged(reports.to_vec()), ["a, b: y", "a: x"]);
+        assert_eq!(Vec::from_iter(merged(reports.to_vec()).iter().map(Problem::to_string)), ["a, b: y", "a: x"]);
     }
 }

@@ -1,16 +1,18 @@
-//! How the `raft` commands name a member: by its Raft id, or by an address of its node. A node's
-//! Raft ids can differ between groups, but its addresses are known to the operator.
+//! How an operator names a member: by its Raft id, or by an address of its node. A node's Raft
+//! ids can differ between groups, but its addresses are known to the operator.
 
 use std::fmt;
 use std::str::FromStr;
 
-use anyhow::{Result, bail};
 use ledgermq_bootstrap::config::HostPort;
-use serde_json::Value;
+use ledgermq_protocol::raft_status::{Member, RaftStatus};
+
+use crate::error::{Error, Result};
 
 /// A member of a Raft group, as the operator has named it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum MemberName {
+pub enum MemberName {
+    /// The member's Raft id.
     Id(u64),
     /// The member's Raft address or client address. The port may be left out after an IP address.
     At(HostPort),
@@ -38,28 +40,24 @@ impl fmt::Display for MemberName {
 
 impl MemberName {
     /// Returns the Raft id of the member in a leader's `status`.
-    pub(super) fn id(&self, status: &Value) -> Result<u64> {
-        match self.id_except(status, None)? {
-            Some(id) => Ok(id),
-            None => bail!("no member is at {self}: `ledgermq admin raft status` shows the members"),
-        }
+    pub fn id(&self, status: &RaftStatus) -> Result<u64> {
+        self.id_except(status, None)?.ok_or_else(|| Error::NoMemberAt(self.to_string()))
     }
 
     /// Like [`Self::id`], but an address never means the member `other`, and may have no member.
-    pub(super) fn id_except(&self, status: &Value, other: Option<u64>) -> Result<Option<u64>> {
+    pub fn id_except(&self, status: &RaftStatus, other: Option<u64>) -> Result<Option<u64>> {
         let wanted = match self {
             MemberName::Id(id) => return Ok(Some(*id)),
             MemberName::At(wanted) => wanted,
         };
         let is_wanted = |it: HostPort| it.host == wanted.host && (wanted.port.is_none() || it.port == wanted.port);
-        let is_there = |member: &&Value| {
-            ["peer", "client"].iter().filter_map(|key| HostPort::parse(member[*key].as_str()?)).any(is_wanted)
+        let is_there = |member: &&Member| {
+            [&member.peer, &member.client].iter().filter_map(|it| HostPort::parse(it)).any(is_wanted)
         };
-        let there = status["members"].as_array().into_iter().flatten().filter(is_there);
-        let ids: Vec<u64> =
-            there.filter_map(|member| member["raftId"].as_u64()).filter(|id| Some(*id) != other).collect();
+        let there = status.members.iter().filter(is_there);
+        let ids: Vec<u64> = there.map(|member| member.raft_id).filter(|id| Some(*id) != other).collect();
         if ids.len() > 1 {
-            bail!("the members {ids:?} are all at {self}: name one by its Raft id");
+            return Err(Error::SeveralMembersAt { address: self.to_string(), ids });
         }
         Ok(ids.first().copied())
     }
@@ -76,6 +74,7 @@ mod tests {
     fn an_address_names_one_member_or_fails() {
         let member = |(id, host)| json!({"raftId": id, "peer": format!("{host}:1"), "client": format!("{host}:2")});
         let status = json!({"members": ([(1, "MQ-1"), (2, "10.0.0.2"), (4, "10.0.0.3"), (5, "10.0.0.3")].map(member))});
+        let status = serde_json::from_value(status).unwrap();
         let name = |text: &str| text.parse::<MemberName>().unwrap();
         let id = |text: &str| name(text).id(&status).map_err(|error| error.to_string());
         assert_eq!(["7", "mq-1:1", "mq-1:2", "10.0.0.2"].map(id), [Ok(7), Ok(1), Ok(1), Ok(2)]);

@@ -7,15 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::Result;
-use ledgermq_client::{Admin, CallError, Client, ClientConfig};
+use ledgermq_client::{Admin, CallError, Client, ClientConfig, ConfigError};
+use ledgermq_protocol::raft_status::{NodeStatus, RaftStatus, role, standing};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{BrokerData, ClusterInfo, LEADER_ID};
-use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::wording::{NO_BROKER, namesrv_problem};
-use crate::identity::client_config;
+use crate::problem::{NamesrvFailure, Problem};
 
 /// Timeout for one server's response. It is short because a container health check has only a few
 /// seconds in total.
@@ -28,28 +26,34 @@ const UNHEARD_PAUSE: Duration = Duration::from_millis(300);
 
 /// A member's response to a status request.
 #[derive(Debug, Clone)]
-pub(super) enum Answer {
-    Status(Value),
+pub enum Answer {
+    /// The member reports its status.
+    Status(Box<RaftStatus>),
     /// The member is an Apache RocketMQ broker: it is running but does not support LedgerMQ's
     /// status request.
     Foreign,
     /// The member is running, but the user who runs the command may not read its status.
     Denied(CallError),
+    /// The member does not answer.
     Silence,
 }
 
 /// A member that is listed by a name server or known to its Raft group.
 #[derive(Debug, Clone)]
-pub(super) struct Member {
-    pub(super) address: String,
+pub struct Member {
+    /// The member's client address.
+    pub address: String,
     /// Broker id at the name server, if the member is listed there.
-    pub(super) listed_id: Option<i64>,
-    pub(super) raft_id: Option<u64>,
-    pub(super) answer: Answer,
+    pub listed_id: Option<i64>,
+    /// The member's Raft id, if it is known.
+    pub raft_id: Option<u64>,
+    /// What the member has answered.
+    pub answer: Answer,
 }
 
 impl Member {
-    pub(super) fn status(&self) -> Option<&Value> {
+    /// Returns the member's status, if the member has reported it.
+    pub fn status(&self) -> Option<&RaftStatus> {
         match &self.answer {
             Answer::Status(status) => Some(status),
             Answer::Foreign | Answer::Denied(_) | Answer::Silence => None,
@@ -58,14 +62,12 @@ impl Member {
 
     /// Returns the member's role as one word for a table. A leader that is not ready to serve is
     /// not shown as "leader".
-    pub(super) fn role(&self) -> &str {
+    pub fn role(&self) -> &str {
         match (&self.answer, self.listed_id) {
-            (Answer::Status(status), _) => {
-                let key = if status["standing"] == "voter" || status["role"] == "leader" { "role" } else { "standing" };
-                status[key].as_str().unwrap_or("unknown")
-            }
-            (Answer::Foreign | Answer::Denied(_), Some(LEADER_ID)) => "leader",
-            (Answer::Foreign | Answer::Denied(_), _) => "follower",
+            (Answer::Status(status), _) if status.standing == standing::VOTER || status.is_leader() => &status.role,
+            (Answer::Status(status), _) => &status.standing,
+            (Answer::Foreign | Answer::Denied(_), Some(LEADER_ID)) => role::LEADER,
+            (Answer::Foreign | Answer::Denied(_), _) => role::FOLLOWER,
             (Answer::Silence, Some(_)) => "unreachable",
             (Answer::Silence, None) => "missing",
         }
@@ -74,26 +76,30 @@ impl Member {
 
 /// A Raft group, which RocketMQ calls a broker name.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Group {
-    pub(super) cluster: String,
-    pub(super) name: String,
-    pub(super) members: Vec<Member>,
+pub struct Group {
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The broker name.
+    pub name: String,
+    /// The members, with the listed ones first.
+    pub members: Vec<Member>,
     /// Names of all groups that have a replica on the nodes that responded.
-    pub(super) hosted: BTreeSet<String>,
+    pub hosted: BTreeSet<String>,
     /// Raft ids of the members that answer, but that the leader does not hear. Only
     /// [`Checkup::find_unheard`] fills it.
-    pub(super) unheard: BTreeSet<u64>,
+    pub unheard: BTreeSet<u64>,
 }
 
 impl Group {
-    pub(super) fn leader(&self) -> Option<&Member> {
-        let leaders = self.members.iter().filter(|member| member.role() == "leader");
-        leaders.max_by_key(|member| member.status().and_then(|status| status["term"].as_u64()))
+    /// Returns the serving leader. Of several, the one with the latest term counts.
+    pub fn leader(&self) -> Option<&Member> {
+        let leaders = self.members.iter().filter(|member| member.role() == role::LEADER);
+        leaders.max_by_key(|member| member.status().map(|status| status.term))
     }
 
     /// Returns the "access denied" error if every member that answered refused to show its status.
     /// The Raft group's state is then unknown.
-    pub(super) fn denial(&self) -> Option<&CallError> {
+    pub fn denial(&self) -> Option<&CallError> {
         let denial = self.members.iter().find_map(|member| match &member.answer {
             Answer::Denied(denial) => Some(denial),
             _ => None,
@@ -103,65 +109,52 @@ impl Group {
 
     /// Returns the most up-to-date status: the leader's, or else the one with the highest applied
     /// index.
-    fn newest(&self) -> Option<&Value> {
-        let statuses = self.members.iter().filter_map(Member::status);
-        statuses.max_by_key(|status| (status["role"] == "leader", status["applied"].as_u64()))
+    fn newest(&self) -> Option<&RaftStatus> {
+        self.statuses().max_by_key(|status| (status.is_leader(), status.applied))
+    }
+
+    /// Returns the status of each member that has answered.
+    pub fn statuses(&self) -> impl Iterator<Item = &RaftStatus> {
+        self.members.iter().filter_map(Member::status)
     }
 
     /// Returns why the group accepts no messages, or `None` if it has a serving leader.
-    pub(super) fn outage(&self) -> Option<String> {
+    pub fn outage(&self) -> Option<Problem> {
         if self.leader().is_some() {
             return None;
         }
-        let name = &self.name;
-        let Some(voters) = self.newest().and_then(|status| status["voters"].as_array()) else {
-            let addresses: Vec<&str> = self.members.iter().map(|member| member.address.as_str()).collect();
-            return Some(format!("{name} has no leader that answers: check the nodes at {}", addresses.join(", ")));
+        let group = self.name.clone();
+        let Some(RaftStatus { voters, .. }) = self.newest() else {
+            let addresses = self.members.iter().map(|member| member.address.clone()).collect();
+            return Some(Problem::NoAnswer { group, addresses });
         };
-        let answers = |id: &Value| self.members.iter().filter_map(Member::status).any(|it| it["raftId"] == *id);
-        let silent: Vec<String> = voters.iter().filter(|id| !answers(id)).map(Value::to_string).collect();
-        let (all, answering, needed) = (voters.len(), voters.len() - silent.len(), voters.len() / 2 + 1);
-        let abstains = |id: &&Value| {
-            let mut statuses = self.members.iter().filter_map(Member::status);
-            statuses.any(|it| it["raftId"] == **id && it["role"] == "abstaining")
-        };
-        let abstaining: Vec<String> = voters.iter().filter(abstains).map(Value::to_string).collect();
+        let answers = |id: u64| self.statuses().any(|it| it.raft_id == id);
+        let abstains = |id: u64| self.statuses().any(|it| it.raft_id == id && it.role == role::ABSTAINING);
+        let silent: Vec<u64> = voters.iter().copied().filter(|id| !answers(*id)).collect();
+        let abstaining: Vec<u64> = voters.iter().copied().filter(|id| abstains(*id)).collect();
+        let (voters, answering, needed) = (voters.len(), voters.len() - silent.len(), voters.len() / 2 + 1);
         // While too many voters abstain, a majority is not enough: the election needs every voter.
         Some(if answering - abstaining.len() < needed && !abstaining.is_empty() && !silent.is_empty() {
-            format!(
-                "{name} has no majority and accepts no messages: raft ids {} abstain because they may have lost \
-                 entries, so start ALL voters; bring back raft ids {}",
-                abstaining.join(", "),
-                silent.join(", ")
-            )
+            Problem::TooManyAbstain { group, abstaining, silent }
         } else if answering < needed {
-            format!(
-                "{name} has no majority and accepts no messages: {answering} of {all} voters answered, {needed} are \
-                 needed; bring back raft ids {}",
-                silent.join(", ")
-            )
+            Problem::NoMajority { group, answering, voters, needed, silent }
         } else {
-            format!("{name} has no leader, though {answering} of {all} voters answer: see `admin raft status`")
+            Problem::NoLeader { group, answering, voters }
         })
     }
 
     /// Returns the members that are in the group's configuration but not yet in `members`.
     fn unlisted(&mut self) -> Vec<Member> {
-        let known = self.newest().and_then(|status| status["members"].as_array().cloned()).unwrap_or_default();
+        let known = self.newest().map(|status| status.members.clone()).unwrap_or_default();
         let mut unlisted = Vec::new();
         for entry in known {
-            let (raft_id, address) = (entry["raftId"].as_u64(), entry["client"].as_str().unwrap_or_default());
+            let (raft_id, address) = (Some(entry.raft_id), entry.client);
             // An unresponsive member that is listed as the leader has no known Raft id: match it by
             // address.
             let is_it = |it: &&mut Member| it.raft_id == raft_id || (it.raft_id.is_none() && it.address == address);
             match self.members.iter_mut().find(is_it) {
                 Some(member) => member.raft_id = raft_id,
-                None => unlisted.push(Member {
-                    address: address.to_owned(),
-                    listed_id: None,
-                    raft_id,
-                    answer: Answer::Silence,
-                }),
+                None => unlisted.push(Member { address, listed_id: None, raft_id, answer: Answer::Silence }),
             }
         }
         unlisted
@@ -171,7 +164,7 @@ impl Group {
     async fn ask(&mut self, admin: &Admin, members: Vec<Member>) {
         let ask = |member: Member| {
             let admin = admin.clone();
-            async move { (admin.raft_status(&member.address).await, member) }
+            async move { (admin.node_status(&member.address).await, member) }
         };
         let asked: JoinSet<_> = members.into_iter().map(ask).collect();
         for (node, member) in asked.join_all().await {
@@ -182,19 +175,18 @@ impl Group {
 
     /// Adds a member. `node` is the status response of the member's node, which covers all groups
     /// on that node.
-    fn add(&mut self, mut member: Member, node: Result<Value, CallError>) {
+    fn add(&mut self, mut member: Member, node: Result<NodeStatus, CallError>) {
         match node {
             Ok(node) => {
-                for status in node["groups"].as_array().into_iter().flatten() {
-                    let Some(name) = status["brokerName"].as_str() else { continue };
-                    if status["standing"] != "removed" {
-                        self.hosted.insert(name.to_owned());
+                for status in node.groups {
+                    if status.standing != standing::REMOVED {
+                        self.hosted.insert(status.broker_name.clone());
                     }
                     // A new member may run at the address of a dead one. So accept the status only
                     // if the Raft id matches, or if a name server lists the member at this address.
-                    let raft_id = status["raftId"].as_u64();
-                    if name == self.name && (member.listed_id.is_some() || member.raft_id == raft_id) {
-                        (member.raft_id, member.answer) = (raft_id, Answer::Status(status.clone()));
+                    let raft_id = Some(status.raft_id);
+                    if status.broker_name == self.name && (member.listed_id.is_some() || member.raft_id == raft_id) {
+                        (member.raft_id, member.answer) = (raft_id, Answer::Status(Box::new(status)));
                     }
                 }
             }
@@ -214,29 +206,30 @@ impl Group {
 pub struct Checkup {
     /// One client per name server, with that server's address.
     namesrvs: Vec<(String, Admin)>,
-    pub(super) nodes: Admin,
+    /// Asks single nodes.
+    pub nodes: Admin,
 }
 
 impl Checkup {
-    /// Creates a checkup that asks these name servers.
-    pub fn new(namesrvs: &[String]) -> Result<Checkup> {
-        let admin = |config: ClientConfig| {
-            let config = config.with_deadline(ANSWER_TIMEOUT).with_attempts_max(1).with_route_watch(false);
+    /// Creates a checkup with the name servers, the user and the TLS settings of `config`.
+    pub fn new(config: &ClientConfig) -> Result<Checkup, ConfigError> {
+        let admin = |namesrvs: &[String]| {
+            let mut config = config.clone().with_deadline(ANSWER_TIMEOUT).with_attempts_max(1).with_route_watch(false);
+            config.namesrvs = namesrvs.to_vec();
             Client::new(config).map(|client| client.admin())
         };
-        let all = client_config(namesrvs);
-        let each = all.namesrvs.iter().map(|address| Ok((address.clone(), admin(client_config([address]))?)));
-        Ok(Checkup { namesrvs: each.collect::<Result<_>>()?, nodes: admin(all)? })
+        let each = config.namesrvs.iter().map(|address| Ok((address.clone(), admin(std::slice::from_ref(address))?)));
+        Ok(Checkup { namesrvs: each.collect::<Result<_, ConfigError>>()?, nodes: admin(&config.namesrvs)? })
     }
 
     /// Queries all name servers. Each task yields the address and its view of the cluster.
-    pub(super) fn ask_namesrvs(&self) -> JoinSet<(String, Result<ClusterInfo, CallError>)> {
+    pub(crate) fn ask_namesrvs(&self) -> JoinSet<(String, Result<ClusterInfo, CallError>)> {
         let ask = |(address, admin): (String, Admin)| async move { (address, admin.cluster().await) };
         self.namesrvs.iter().cloned().map(ask).collect()
     }
 
     /// Returns the listed groups with all their members, sorted by group name.
-    pub(super) async fn groups(&self, listed: BTreeMap<String, BrokerData>) -> Vec<Group> {
+    pub async fn groups(&self, listed: BTreeMap<String, BrokerData>) -> Vec<Group> {
         let asked: JoinSet<_> = listed.into_values().map(|listed| self.clone().group(listed)).collect();
         let mut groups = asked.join_all().await;
         groups.sort_by(|a, b| a.name.cmp(&b.name));
@@ -244,10 +237,8 @@ impl Checkup {
     }
 
     /// Fills [`Group::unheard`]. It takes a second if a leader does not hear a member that answers.
-    pub(super) async fn find_unheard(&self, groups: &mut [Group]) {
-        let is_unheard = |leader: &Value, id: u64| {
-            leader["peers"].as_array().into_iter().flatten().any(|peer| peer["raftId"] == id && peer["active"] == false)
-        };
+    pub async fn find_unheard(&self, groups: &mut [Group]) {
+        let is_unheard = |leader: &RaftStatus, id: u64| leader.peer(id).is_some_and(|peer| !peer.active);
         for group in groups.iter_mut() {
             let Some(leader) = group.leader().and_then(Member::status) else { continue };
             let answering = group.members.iter().filter(|it| it.status().is_some()).filter_map(|it| it.raft_id);
@@ -260,9 +251,8 @@ impl Checkup {
             tokio::time::sleep(UNHEARD_PAUSE).await;
             for group in groups.iter_mut().filter(|group| !group.unheard.is_empty()) {
                 let Some(leader) = group.leader() else { continue };
-                let Ok(node) = self.nodes.raft_status(&leader.address).await else { continue };
-                let mut replicas = node["groups"].as_array().into_iter().flatten();
-                if let Some(leader) = replicas.find(|it| it["brokerName"] == group.name && it["role"] == "leader") {
+                let Ok(node) = self.nodes.node_status(&leader.address).await else { continue };
+                if let Some(leader) = node.groups.iter().find(|it| it.broker_name == group.name && it.is_leader()) {
                     group.unheard.retain(|id| is_unheard(leader, *id));
                 }
             }
@@ -282,31 +272,31 @@ impl Checkup {
         group
     }
 
-    /// Returns a description of each Raft group that has no serving leader, to explain why commands
+    /// Returns a problem for each Raft group that has no serving leader, to explain why commands
     /// may hang, fail or show stale figures. The list is also empty if the user may not read the
     /// groups' status.
-    pub async fn outages(&self) -> Vec<String> {
+    pub async fn outages(&self) -> Vec<Problem> {
         let (mut views, mut problems) = (self.ask_namesrvs(), Vec::new());
         let listed = loop {
             match views.join_next().await.and_then(Result::ok) {
                 Some((_, Ok(view))) => break view.broker_addr_table,
                 Some((_, Err(error))) if error.is_denied() => return Vec::new(),
-                Some((address, Err(error))) => problems.push(namesrv_problem(&address, &error)),
+                Some((address, Err(error))) => problems.push(Problem::Namesrv(NamesrvFailure { address, error })),
                 None => return problems,
             }
         };
         if listed.is_empty() {
-            return vec![NO_BROKER.to_owned()];
+            return vec![Problem::NoBroker];
         }
         let asked: JoinSet<_> = listed.into_values().map(|listed| self.clone().outage(listed)).collect();
-        let mut outages: Vec<String> = asked.join_all().await.into_iter().flatten().collect();
-        outages.sort();
+        let mut outages: Vec<Problem> = asked.join_all().await.into_iter().flatten().collect();
+        outages.sort_by_cached_key(Problem::to_string);
         outages
     }
 
     /// Returns why a Raft group accepts no messages, or `None` if it does. Asks the leader that the
     /// name server lists first, so that a hanging follower does not delay every command.
-    async fn outage(self, listed: BrokerData) -> Option<String> {
+    async fn outage(self, listed: BrokerData) -> Option<Problem> {
         if let Some(address) = listed.leader_addr() {
             let mut group = Group { name: listed.broker_name.clone(), ..Group::default() };
             let leader = Member {
@@ -341,7 +331,7 @@ mod tests {
             });
             let address = format!("n:{raft_id}");
             let member = Member { address, listed_id: Some(*listed_id), raft_id: None, answer: Answer::Silence };
-            group.add(member, Ok(json!({ "groups": [status] })));
+            group.add(member, Ok(serde_json::from_value(json!({ "groups": Vec::from_iter(status) })).unwrap()));
         }
         let unlisted = group.unlisted();
         group.members.extend(unlisted);
@@ -361,16 +351,17 @@ mod tests {
     /// The warning about a Raft group that accepts no messages must give the reason.
     #[test]
     fn a_missing_majority_is_named() {
-        let alone = group(&[(0, 2, Some("candidate"))]).outage().unwrap();
+        let alone = group(&[(0, 2, Some("candidate"))]).outage().unwrap().to_string();
         assert!(alone.contains("no majority") && alone.contains("1 of 3") && alone.ends_with("1, 3"), "{alone}");
-        let electing = group(&[(0, 2, Some("leader_not_ready")), (3, 3, Some("follower"))]).outage().unwrap();
+        let electing =
+            group(&[(0, 2, Some("leader_not_ready")), (3, 3, Some("follower"))]).outage().unwrap().to_string();
         assert!(electing.contains("no leader, though 2 of 3"), "{electing}");
-        let waiting = group(&[(2, 2, Some("abstaining")), (3, 3, Some("candidate"))]).outage().unwrap();
+        let waiting = group(&[(2, 2, Some("abstaining")), (3, 3, Some("candidate"))]).outage().unwrap().to_string();
         assert!(
             waiting.contains("ids 2 abstain") && waiting.ends_with("ALL voters; bring back raft ids 1"),
             "{waiting}"
         );
-        assert!(group(&[(0, 1, None)]).outage().unwrap().ends_with("check the nodes at n:1"));
-        assert_eq!(group(&[(0, 1, None), (2, 2, Some("leader"))]).outage(), None);
+        assert!(group(&[(0, 1, None)]).outage().unwrap().to_string().ends_with("check the nodes at n:1"));
+        assert!(group(&[(0, 1, None), (2, 2, Some("leader"))]).outage().is_none());
     }
 }

@@ -1,15 +1,17 @@
-//! Judges the answers of the name servers and of each Raft group's members.
+//! Checks a cluster: judges the answers of the name servers and of each Raft group's members.
+
+mod listings;
+mod reported;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_client::CallError;
-use serde_json::Value;
+use ledgermq_protocol::raft_status::{Peer, RaftStatus, role, standing};
 
-use super::listings::{Gap, Listings};
-use super::reported::reported_problems;
-use super::rivals::rivals;
-use crate::admin::checkup::{Answer, Checkup, Group, Member};
-use crate::admin::wording::{NO_BROKER, namesrv_problem};
+use self::listings::{Gap, Listings};
+use self::reported::reported_problems;
+use crate::checkup::{Answer, Checkup, Group, Member};
+use crate::problem::{NamesrvFailure, Problem, Trouble};
 
 /// Bytes of the leader's log that a member may lack and still count as caught up. Under full load,
 /// a healthy member lacks a few rounds of 8 MiB at most.
@@ -19,38 +21,42 @@ const LAG_BYTES_MAX: u64 = 32 << 20;
 const UNAPPLIED_MAX: u64 = 10_000;
 
 /// The result of one check of the cluster.
-#[derive(Default)]
-pub(super) struct Findings {
-    pub(super) errors: Vec<String>,
-    pub(super) warnings: Vec<String>,
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// The problems because of which clients are not served.
+    pub errors: Vec<Problem>,
+    /// The problems of a cluster that serves, but is degraded.
+    pub warnings: Vec<Problem>,
     /// Whether every group has a leader, and every member does its part.
-    pub(super) has_all_members: bool,
-    /// Numbers of the Raft groups and of their members.
-    pub(super) groups: usize,
-    pub(super) replicas: usize,
+    pub has_all_members: bool,
+    /// Number of Raft groups.
+    pub groups: usize,
+    /// Number of the members of all groups.
+    pub replicas: usize,
 }
 
 impl Findings {
     /// Queries all name servers and Raft members. `needs_all` makes a member's trouble an error.
     /// Fails if the user lacks the right to query them, so that a healthy cluster is not reported
     /// as broken.
-    pub(super) async fn examine(checkup: &Checkup, needs_all: bool) -> Result<Findings, CallError> {
+    pub async fn examine(checkup: &Checkup, needs_all: bool) -> Result<Findings, CallError> {
         let mut findings = Findings::default();
-        let (mut views, mut silent, mut denial) = (BTreeMap::new(), BTreeSet::new(), None);
+        let (mut views, mut silent, mut denial) = (BTreeMap::new(), BTreeMap::new(), None);
         for (address, view) in checkup.ask_namesrvs().join_all().await {
             match view {
                 Ok(view) => drop(views.insert(address, view.broker_addr_table)),
                 Err(error) => {
-                    silent.insert(namesrv_problem(&address, &error));
-                    denial = denial.or(Some(error).filter(CallError::is_denied));
+                    denial = denial.or(Some(error.clone()).filter(CallError::is_denied));
+                    let problem = Problem::Namesrv(NamesrvFailure { address, error });
+                    silent.insert(problem.to_string(), problem);
                 }
             }
         }
         if views.is_empty() {
-            findings.errors.extend(silent);
+            findings.errors.extend(silent.into_values());
             return denial.map_or(Ok(findings), Err);
         }
-        findings.warnings.extend(silent);
+        findings.warnings.extend(silent.into_values());
         let listed: BTreeMap<_, _> = views.values().flat_map(|view| view.clone()).collect();
         let mut groups = checkup.groups(listed).await;
         if let Some(denial) = groups.iter().find_map(Group::denial) {
@@ -68,19 +74,19 @@ impl Findings {
 
     /// Records the members of a group that clients cannot find.
     fn judge_routes(&mut self, group: &Group, listings: &Listings, needs_all: bool) {
-        let (name, mend) = (&group.name, "that node's log says why it cannot register");
-        let ignorant = listings.ignorant_of(group);
-        self.warnings.extend(ignorant.map(|namesrv| format!("the name server {namesrv} does not know {name}")));
-        for Gap { member: Member { address, .. }, namesrvs, is_total } in listings.gaps(group) {
+        let unknown_to =
+            |namesrv: &String| Problem::GroupUnknownTo { group: group.name.clone(), namesrv: namesrv.clone() };
+        self.warnings.extend(listings.ignorant_of(group).map(unknown_to));
+        for Gap { member, namesrvs, is_total } in listings.gaps(group) {
+            let leads = group.leader().is_some_and(|leader| leader.address == member.address);
+            let (group, address) = (group.name.clone(), member.address.clone());
             if is_total {
-                let leads = group.leader().is_some_and(|leader| leader.address == *address);
-                let role = if leads { "leader" } else { "member" };
-                let problem = format!("{name}: no name server lists the {role} at {address}: {mend}");
+                let problem = Problem::MemberUnlisted { group, address, leads };
                 if leads || needs_all { &mut self.errors } else { &mut self.warnings }.push(problem);
                 self.has_all_members = false;
             } else {
-                let namesrvs = namesrvs.join(" and ");
-                self.warnings.push(format!("{name}: the member at {address} is not listed by {namesrvs}: {mend}"));
+                let namesrvs = namesrvs.into_iter().map(str::to_owned).collect();
+                self.warnings.push(Problem::MemberUnknownTo { group, address, namesrvs });
             }
         }
     }
@@ -88,15 +94,12 @@ impl Findings {
     fn judge(&mut self, groups: &[Group], needs_all: bool) {
         (self.groups, self.replicas) = (groups.len(), groups.iter().map(|group| group.members.len()).sum());
         if groups.is_empty() {
-            self.errors.push(NO_BROKER.to_owned());
-            let birth = "a new node registers only after its birth: `admin health HOST:5557` says for whom it waits";
-            self.errors.push(birth.to_owned());
+            self.errors.extend([Problem::NoBroker, Problem::MayBeUnborn]);
         }
         self.errors.extend(groups.iter().filter_map(Group::outage));
         let hosted: BTreeSet<&String> = groups.iter().flat_map(|group| &group.hosted).collect();
         let unlisted = hosted.into_iter().filter(|name| groups.iter().all(|group| group.name != **name));
-        self.errors
-            .extend(unlisted.map(|name| format!("no name server lists {name}: start a majority of its members")));
+        self.errors.extend(unlisted.map(|name| Problem::GroupUnlisted { group: name.clone() }));
         self.has_all_members = self.errors.is_empty();
         self.errors.extend(groups.iter().flat_map(rivals));
         for group in groups {
@@ -105,101 +108,97 @@ impl Findings {
     }
 
     fn judge_members(&mut self, group: &Group, needs_all: bool) {
-        let (name, mut lacks, mut troubled) = (&group.name, Vec::new(), BTreeSet::new());
+        let (mut lacks, mut troubled) = (Vec::new(), BTreeSet::new());
         for member in &group.members {
-            let id = member.raft_id.map_or("the member".to_owned(), |id| format!("member {id}"));
-            // A member's address may be empty: a Raft group learns the addresses of its initial
-            // members only after its first election.
-            let place = if member.address.is_empty() { String::new() } else { format!(" at {}", member.address) };
+            let problem = |trouble| Problem::Member {
+                group: group.name.clone(),
+                raft_id: member.raft_id,
+                address: member.address.clone(),
+                trouble,
+            };
             if let Some(trouble) = trouble(member, group) {
-                lacks.push(format!("{name}: {id}{place} {trouble}"));
+                lacks.push(problem(trouble));
                 troubled.extend(member.raft_id);
             }
-            if let Some(room) = member.status().and_then(|status| status["lowDisk"].as_str()) {
-                self.warnings.push(format!("{name}: {id}{place} lacks disk space: {room}"));
-            }
-            if let Some(loss) = member.status().and_then(|status| status["deletedEarly"].as_str()) {
-                self.warnings.push(format!(
-                    "{name}: {id}{place} has deleted messages early, because the disks were full: {loss}. Free some \
-                     space, or set retention_forced = false to refuse sends instead"
-                ));
+            if let Some(status) = member.status() {
+                self.warnings.extend(status.low_disk.clone().map(Trouble::LowDisk).map(problem));
+                self.warnings.extend(status.deleted_early.clone().map(Trouble::DeletedEarly).map(problem));
             }
             // Such a member still votes and replicates, so it must not hold up a rolling upgrade.
-            if as_peer(member, group)["clockWrong"] == true {
-                self.warnings.push(format!("{name}: {id}{place} has a clock that differs from the others: run NTP"));
+            if as_peer(member, group).is_some_and(|peer| peer.clock_wrong) {
+                self.warnings.push(problem(Trouble::WrongClock));
             }
         }
         let leader = group.leader().and_then(Member::status);
-        if leader.is_some_and(|status| status["joint"] == true) {
-            lacks.push(format!("{name} is in the middle of a change of its members"));
+        if leader.is_some_and(|status| status.joint) {
+            lacks.push(Problem::ChangingMembers { group: group.name.clone() });
         }
         self.has_all_members &= lacks.is_empty();
         if needs_all { &mut self.errors } else { &mut self.warnings }.extend(lacks);
         if let Some(status) = leader {
-            self.judge_leader(name, status, &troubled);
+            self.judge_leader(group.name.clone(), status, &troubled);
         }
     }
 
-    /// Records the problems of the Raft group `name` that show in its leader's `status`. `troubled`
-    /// has the Raft ids of the members that do not do their part.
-    fn judge_leader(&mut self, name: &str, status: &Value, troubled: &BTreeSet<u64>) {
-        if let Some(reason) = status["sendsRefused"].as_str() {
-            self.errors.push(format!("{name} accepts no messages: {reason}"));
+    /// Records the problems of a Raft group that show in its leader's `status`. `troubled` has the
+    /// Raft ids of the members that do not do their part.
+    fn judge_leader(&mut self, group: String, status: &RaftStatus, troubled: &BTreeSet<u64>) {
+        if let Some(reason) = status.sends_refused.clone() {
+            self.errors.push(Problem::SendsRefused { group: group.clone(), reason });
         }
-        let ids = |key: &str| status[key].as_array().into_iter().flatten().filter_map(Value::as_u64);
-        let (voters, sound) = (ids("voters").count(), ids("voters").filter(|id| !troubled.contains(id)).count());
+        let (voters, sound) = (status.voters.len(), status.voters.iter().filter(|id| !troubled.contains(id)).count());
         let needed = voters / 2 + 1;
-        if voters == 1 && ids("learners").next().is_some() {
-            self.warnings.push(format!(
-                "{name} has only one voter, so its messages depend on one node: make its learners voters with \
-                 `admin raft promote`"
-            ));
-        } else if voters == 1 && status["highestRaftId"].as_u64() > Some(1) {
-            self.warnings
-                .push(format!("{name} has only one voter left, so its messages depend on one node: add nodes"));
+        if voters == 1 && !status.learners.is_empty() {
+            self.warnings.push(Problem::OneVoterWithLearners { group });
+        } else if voters == 1 && status.highest_raft_id > 1 {
+            self.warnings.push(Problem::OneVoterLeft { group });
         } else if voters > 1 && sound <= needed {
-            self.warnings.push(format!(
-                "{name} has no voter to spare: {sound} of {voters} are sound, and {needed} are needed; stop no node \
-                 of this group"
-            ));
+            self.warnings.push(Problem::NoSpareVoter { group, sound, voters, needed });
         }
     }
 }
 
-/// Returns the leader's view of a member, or `null`.
-fn as_peer<'a>(member: &Member, group: &'a Group) -> &'a Value {
-    let peers = group.leader().and_then(Member::status).and_then(|leader| leader["peers"].as_array());
-    peers.into_iter().flatten().find(|peer| peer["raftId"].as_u64() == member.raft_id).unwrap_or(&Value::Null)
+/// Returns one error for each node that runs under the group's name, but belongs to another group.
+/// `unsafe-recover` leaves such nodes behind. Clients that call them are not served, or wrongly.
+fn rivals(group: &Group) -> Vec<Problem> {
+    let reported = group.statuses().flat_map(|status| &status.rivals);
+    let by_address = BTreeMap::from_iter(reported.map(|rival| (&rival.address, rival)));
+    by_address.into_values().map(|rival| Problem::Rival { group: group.name.clone(), rival: rival.clone() }).collect()
+}
+
+/// Returns the leader's view of a member.
+fn as_peer<'a>(member: &Member, group: &'a Group) -> Option<&'a Peer> {
+    group.leader()?.status()?.peer(member.raft_id?)
 }
 
 /// Returns why a member does not do its part in the group, if so.
-fn trouble(member: &Member, group: &Group) -> Option<String> {
+fn trouble(member: &Member, group: &Group) -> Option<Trouble> {
     let status = match &member.answer {
-        Answer::Status(status) if status["standing"] == "removed" => return None,
+        Answer::Status(status) if status.standing == standing::REMOVED => return None,
         Answer::Status(status) => status,
         Answer::Foreign => return None,
-        Answer::Denied(denial) => return Some(format!("denies access: {denial}")),
-        Answer::Silence => return Some("does not answer".to_owned()),
+        Answer::Denied(denial) => return Some(Trouble::Denied(denial.clone())),
+        Answer::Silence => return Some(Trouble::Silent),
     };
-    let number = |of: &Value, key: &str| of[key].as_u64().unwrap_or_default();
     let as_peer = as_peer(member, group);
-    let unapplied = number(status, "commit").saturating_sub(number(status, "applied"));
-    Some(if status["role"] == "abstaining" {
-        "abstains from elections until it has caught up, because it may have lost entries".to_owned()
-    } else if let Some(reason) = status["unfit"].as_str() {
-        format!("is unfit to lead: {reason}")
-    } else if status["belowReserve"] == true {
-        "has less free disk space than its reserve, so sends need the other members".to_owned()
-    } else if status["snapshot"].is_object() || as_peer["inSnapshot"] == true {
-        "is catching up from a snapshot".to_owned()
-    } else if group.leader().is_some() && status["leader"].is_null() {
-        "does not hear the leader".to_owned()
+    let (lag_bytes, unapplied) =
+        (as_peer.map_or(0, |peer| peer.lag_bytes), status.commit.saturating_sub(status.applied));
+    Some(if status.role == role::ABSTAINING {
+        Trouble::Abstains
+    } else if let Some(reason) = &status.unfit {
+        Trouble::Unfit(reason.clone())
+    } else if status.below_reserve {
+        Trouble::BelowReserve
+    } else if status.snapshot.is_some() || as_peer.is_some_and(|peer| peer.in_snapshot) {
+        Trouble::InSnapshot
+    } else if group.leader().is_some() && status.leader.is_none() {
+        Trouble::HearsNoLeader
     } else if member.raft_id.is_some_and(|id| group.unheard.contains(&id)) {
-        "runs, but the leader does not hear it: check the network between their Raft ports".to_owned()
-    } else if number(as_peer, "lagBytes") > LAG_BYTES_MAX {
-        format!("lags {} MiB behind the leader", number(as_peer, "lagBytes") >> 20)
+        Trouble::Unheard
+    } else if lag_bytes > LAG_BYTES_MAX {
+        Trouble::Lags { bytes: lag_bytes }
     } else if unapplied > UNAPPLIED_MAX {
-        format!("has {unapplied} entries left to apply")
+        Trouble::Unapplied { entries: unapplied }
     } else {
         return None;
     })
@@ -208,28 +207,31 @@ fn trouble(member: &Member, group: &Group) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use ledgermq_protocol::route::BrokerData;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     /// Builds the group `a`. Its members have the Raft ids 1, 2, …, and `null` is a silent member.
     fn group(statuses: Vec<Value>) -> Group {
-        let member = |(mut status, id): (Value, u64)| {
+        let member = |(status, id): (Value, u64)| {
             let answer = if status.is_null() {
                 Answer::Silence
             } else {
-                status["raftId"] = id.into();
-                Answer::Status(status)
+                Answer::Status(Box::new(RaftStatus { raft_id: id, ..serde_json::from_value(status).unwrap() }))
             };
             Member { address: format!("n:{id}"), listed_id: None, raft_id: Some(id), answer }
         };
         Group { name: "a".to_owned(), members: statuses.into_iter().zip(1..).map(member).collect(), ..Group::default() }
     }
 
+    fn joined(problems: &[Problem]) -> String {
+        problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("|")
+    }
+
     fn judged(group: Group, needs_all: bool) -> (String, String, bool) {
         let mut findings = Findings::default();
         findings.judge(&[group], needs_all);
-        (findings.errors.join("|"), findings.warnings.join("|"), findings.has_all_members)
+        (joined(&findings.errors), joined(&findings.warnings), findings.has_all_members)
     }
 
     /// A member that answers may still be of no use, and stopping another node would then stop the
@@ -272,7 +274,7 @@ mod tests {
         assert_eq!((&*errors, has_all), ("no name server lists b: start a majority of its members", false));
         let mut findings = Findings::default();
         findings.judge(&[], false);
-        assert!(findings.errors[1].contains("birth") && !findings.has_all_members);
+        assert!(findings.errors[1].to_string().contains("birth") && !findings.has_all_members);
     }
 
     /// Raft may be in order while clients cannot find the leader.
@@ -286,7 +288,7 @@ mod tests {
                 listings.add(namesrv, &[("a".to_owned(), BrokerData { broker_addrs, ..BrokerData::default() })].into());
             }
             findings.judge_routes(&group, &listings, false);
-            (findings.errors.join("|"), findings.warnings.join("|"))
+            (joined(&findings.errors), joined(&findings.warnings))
         };
         // The second name server lists the leader only at a later look.
         let later = judged(&[("s1", &["n:2", "n:1"]), ("s2", &["n:2"]), ("s2", &["n:1"])]);

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ledgermq_protocol::raft_status::standing;
 use ledgermq_protocol::route::BrokerData;
 
-use crate::admin::checkup::{Checkup, Group, Member};
+use crate::checkup::{Checkup, Group, Member};
 
 /// Number of further looks at name servers that lack a voter, and the pause before each. A former
 /// leader is unlisted until its next heartbeat, which takes up to a second.
@@ -62,7 +63,7 @@ impl Listings {
             let is_total = namesrvs.len() == routes.clone().count();
             (!namesrvs.is_empty()).then_some(Gap { member, namesrvs, is_total })
         };
-        let is_voter = |member: &&Member| member.status().is_some_and(|status| status["standing"] == "voter");
+        let is_voter = |member: &&Member| member.status().is_some_and(|status| status.standing == standing::VOTER);
         group.members.iter().filter(is_voter).filter_map(gap).collect()
     }
 }

@@ -1,0 +1,263 @@
+//! Changes the members or the leader of a Raft group.
+//!
+//! Each change finds the leader by asking the replicas, and retries if the leader changes. A change
+//! is complete when the leader's applied membership shows it, so an interrupted change can safely
+//! be repeated. Each change returns the leader's status afterwards.
+
+use std::time::{Duration, Instant};
+
+use ledgermq_client::Admin;
+use ledgermq_protocol::membership::{MembershipChange, Newcomer};
+use ledgermq_protocol::raft_status::{Member, RaftStatus};
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+
+use crate::error::{Error, Result};
+use crate::member_name::MemberName;
+use crate::nodes::{Asker, LEADER_TIMEOUT, POLL_INTERVAL, leader, status_at};
+
+/// Lag, in bytes of log, that a learner must stay below to be promoted.
+const LAG_MAX: u64 = 4 << 20;
+
+/// Time for which a learner must stay below `LAG_MAX` before it is promoted.
+const CAUGHT_UP_FOR: Duration = Duration::from_secs(3);
+
+/// Maximum number of consecutive status polls in which a learner may appear inactive. A healthy
+/// learner can appear so briefly, because the leader resets its followers' "recently active" flags
+/// twice a second.
+const INACTIVE_POLLS_MAX: u32 = 4;
+
+/// Returns the Raft id of each named member.
+pub async fn ids(admin: &Admin, group: &str, names: &[MemberName]) -> Result<Vec<u64>> {
+    ids_in(&leader(admin, group).await?.1, names)
+}
+
+fn ids_in(status: &RaftStatus, names: &[MemberName]) -> Result<Vec<u64>> {
+    names.iter().map(|name| name.id(status)).collect()
+}
+
+/// Transfers the leadership of `group` to member `to`, or to a member of the leader's choice.
+pub async fn hand_over(admin: &Admin, group: &str, to: Option<u64>) -> Result<RaftStatus> {
+    let (address, RaftStatus { term: before, .. }) = leader(admin, group).await?;
+    admin.transfer_leadership(&address, to).await.map_err(Error::of_order)?;
+    let until = Instant::now() + LEADER_TIMEOUT;
+    loop {
+        let (_, status) = leader(admin, group).await?;
+        // Wait for a new term only if no target was named: the term does not change if `to` is
+        // already the leader.
+        if to.map_or(status.term > before, |to| status.raft_id == to) {
+            return Ok(status);
+        }
+        if Instant::now() >= until {
+            return Err(Error::NotHandedOver { group: group.to_owned(), leader: status.raft_id });
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Changes a member's Raft address `peer`, its address for clients, or both.
+pub async fn move_member(
+    admin: &Admin,
+    group: &str,
+    name: &MemberName,
+    peer: Option<String>,
+    client: Option<String>,
+) -> Result<RaftStatus> {
+    let (_, now) = leader(admin, group).await?;
+    let id = name.id(&now)?;
+    let old = now.member(id).cloned().ok_or_else(|| Error::NoMemberToMove { group: group.to_owned(), id })?;
+    let wanted = Member { peer: peer.unwrap_or(old.peer), client: client.unwrap_or(old.client), ..old };
+    let Member { raft_id, replica, peer, client } = wanted.clone();
+    let moves = vec![Newcomer { raft_id, replica, peer, client }];
+    let done = |now: &RaftStatus| now.member(id) == Some(&wanted);
+    change(admin, group, &MembershipChange { moves, ..MembershipChange::default() }, done).await
+}
+
+/// Adds the running replica at `address` as a learner, unless it is already a member. Also returns
+/// its Raft id.
+pub async fn add_learner(admin: &Admin, group: &str, address: &str) -> Result<(u64, RaftStatus)> {
+    let unknown = |error| Error::NewNodeUnknown { address: address.to_owned(), source: Box::new(error) };
+    let RaftStatus { raft_id, replica, peer_address: peer, client_address: client, .. } =
+        status_at(admin, group, address).await.map_err(unknown)?;
+    let learners = vec![Newcomer { raft_id, replica: replica.clone(), peer, client }];
+    let known = |now: &RaftStatus| now.member(raft_id).is_some_and(|it| it.replica == replica);
+    Ok((raft_id, change(admin, group, &MembershipChange { learners, ..MembershipChange::default() }, known).await?))
+}
+
+/// Adds a replica that does not run yet as a learner, unless it is one already. Also returns its
+/// Raft id. If another replica takes the next Raft id first, the call fails and may be repeated.
+pub async fn add_new_learner(
+    admin: &impl Asker,
+    group: &str,
+    replica: &str,
+    peer: &str,
+    client: &str,
+) -> Result<(u64, RaftStatus)> {
+    let id_in = |now: &RaftStatus| now.members.iter().find(|it| it.replica == replica).map(|own| own.raft_id);
+    let raft_id = leader(admin, group).await?.1.highest_raft_id.saturating_add(1);
+    let new = Newcomer { raft_id, replica: replica.to_owned(), peer: peer.to_owned(), client: client.to_owned() };
+    let asked = MembershipChange { learners: vec![new], ..MembershipChange::default() };
+    let status = change(admin, group, &asked, |now| id_in(now).is_some()).await?;
+    let id = id_in(&status).expect("the change is done");
+    // A voter has stored a vote and entries, so its folder must not be created again.
+    if status.learners.contains(&id) { Ok((id, status)) } else { Err(Error::HasVoted(id)) }
+}
+
+/// Promotes learners to voters once they have caught up. `two_voters` permits a group of exactly
+/// two voters, which stops when either fails.
+pub async fn promote(
+    admin: &Admin,
+    group: &str,
+    ids: &[u64],
+    timeout: Duration,
+    two_voters: bool,
+) -> Result<RaftStatus> {
+    wait_until_caught_up(admin, group, ids, timeout).await?;
+    let asked = MembershipChange { promote: ids.to_vec(), two_voters, ..MembershipChange::default() };
+    change(admin, group, &asked, |now| ids.iter().all(|id| is_voter(now, *id))).await
+}
+
+/// A planned removal of members, which cannot be undone.
+#[derive(Debug, Clone)]
+pub struct Removal {
+    group: String,
+    /// The Raft ids of the members that leave.
+    pub ids: Vec<u64>,
+    /// Those of the ids that have left already. They are no error, so a removal can be repeated.
+    pub gone: Vec<u64>,
+}
+
+impl Removal {
+    /// Looks the members up, and changes nothing.
+    pub async fn plan(admin: &Admin, group: &str, names: &[MemberName]) -> Result<Removal> {
+        let (_, now) = leader(admin, group).await?;
+        let (group, ids) = (group.to_owned(), ids_in(&now, names)?);
+        if let Some(&id) = ids.iter().find(|id| !(1..=now.highest_raft_id).contains(id)) {
+            return Err(Error::NeverMember { group, id });
+        }
+        Ok(Removal { group, gone: ids.iter().copied().filter(|id| !is_member(&now, *id)).collect(), ids })
+    }
+
+    /// Removes the members in one membership change. `two_voters` is as for [`promote`].
+    pub async fn execute(&self, admin: &Admin, two_voters: bool) -> Result<RaftStatus> {
+        let asked = MembershipChange { remove: self.ids.clone(), two_voters, ..MembershipChange::default() };
+        change(admin, &self.group, &asked, |now| !self.ids.iter().any(|id| is_member(now, *id))).await
+    }
+}
+
+/// Returns the Raft id of the member `old` that `new` is to replace, for [`replace_member`].
+pub async fn replaced_id(admin: &Admin, group: &str, old: &MemberName, new: &str) -> Result<u64> {
+    // The new replica may run at the old one's address, and may be a member already.
+    let new = match new.parse() {
+        Ok(id) => Some(id),
+        Err(_) => status_at(admin, group, new).await.ok().map(|status| status.raft_id),
+    };
+    let (_, now) = leader(admin, group).await?;
+    old.id_except(&now, new)?.ok_or_else(|| Error::NoOtherMemberAt(old.to_string()))
+}
+
+/// Replaces member `old` with `new`, which is a learner's Raft id or the client address of a new
+/// node.
+pub async fn replace_member(admin: &Admin, group: &str, old: u64, new: &str, timeout: Duration) -> Result<RaftStatus> {
+    let new = match new.parse() {
+        Ok(id) => id,
+        Err(_) => add_learner(admin, group, new).await?.0,
+    };
+    let done = |now: &RaftStatus| is_voter(now, new) && !is_member(now, old);
+    let (_, now) = leader(admin, group).await?;
+    if !done(&now) {
+        if !is_member(&now, old) {
+            return Err(Error::NoMemberToReplace { group: group.to_owned(), id: old });
+        }
+        wait_until_caught_up(admin, group, &[new], timeout).await?;
+    }
+    let asked = MembershipChange { promote: vec![new], remove: vec![old], ..MembershipChange::default() };
+    change(admin, group, &asked, done).await
+}
+
+/// Makes learner `new` a voter once it has caught up. The same membership change removes the
+/// members `old`.
+pub async fn seat(admin: &impl Asker, group: &str, new: u64, old: &[u64], timeout: Duration) -> Result<RaftStatus> {
+    let (_, now) = leader(admin, group).await?;
+    let promote = Vec::from_iter((!is_voter(&now, new)).then_some(new));
+    if !promote.is_empty() {
+        wait_until_caught_up(admin, group, &promote, timeout).await?;
+    }
+    let remove = old.iter().copied().filter(|id| is_member(&now, *id)).collect();
+    let done = |now: &RaftStatus| is_voter(now, new) && !old.iter().any(|id| is_member(now, *id));
+    change(admin, group, &MembershipChange { promote, remove, two_voters: true, ..MembershipChange::default() }, done)
+        .await
+}
+
+fn is_voter(status: &RaftStatus, id: u64) -> bool {
+    !status.joint && status.voters.contains(&id)
+}
+
+fn is_member(status: &RaftStatus, id: u64) -> bool {
+    status.joint || status.voters.contains(&id) || status.learners.contains(&id)
+}
+
+/// Sends a membership change to the leader, retrying until `done` holds for the leader's status.
+async fn change(
+    admin: &impl Asker,
+    group: &str,
+    asked: &MembershipChange,
+    done: impl Fn(&RaftStatus) -> bool,
+) -> Result<RaftStatus> {
+    let until = Instant::now() + LEADER_TIMEOUT;
+    loop {
+        let (address, status) = leader(admin, group).await?;
+        if done(&status) {
+            return Ok(status);
+        }
+        match admin.change_membership(&address, asked).await {
+            Ok(_) => continue,
+            // Fail at once: retrying cannot fix an invalid parameter.
+            Err(error) if error.code() == Some(ResponseCode::INVALID_PARAMETER) => return Err(Error::of_order(error)),
+            Err(error) if Instant::now() >= until => return Err(Error::of_order(error)),
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// Waits until the learners have stayed within `LAG_MAX` of the leader for `CAUGHT_UP_FOR`.
+async fn wait_until_caught_up(admin: &impl Asker, group: &str, learners: &[u64], timeout: Duration) -> Result<()> {
+    let until = Instant::now() + timeout;
+    let mut near_since = None;
+    let mut silent = 0;
+    loop {
+        let (_, status) = leader(admin, group).await?;
+        let mut why = None;
+        let mut heard = true;
+        for id in learners {
+            if !is_member(&status, *id) {
+                return Err(Error::NoMemberToPromote { group: group.to_owned(), id: *id });
+            }
+            let peer = status.peer(*id);
+            let lag = peer.map(|peer| peer.lag_bytes);
+            heard &= peer.is_some_and(|peer| peer.active);
+            if lag.is_none_or(|lag| lag >= LAG_MAX) || peer.is_none_or(|peer| peer.matched == 0) {
+                why = Some(match lag {
+                    Some(lag) => format!("{id} lacks {} MiB of log", lag >> 20),
+                    None => format!("the leader does not know how far the log of {id} reaches"),
+                });
+            }
+        }
+        silent = if heard { 0 } else { silent + 1 };
+        if silent > INACTIVE_POLLS_MAX {
+            why = Some("a learner does not answer the leader".to_owned());
+        }
+        match &why {
+            None => {
+                if near_since.get_or_insert_with(Instant::now).elapsed() >= CAUGHT_UP_FOR {
+                    return Ok(());
+                }
+            }
+            Some(_) => near_since = None,
+        }
+        if Instant::now() >= until {
+            let why = why.unwrap_or_else(|| "the lag has not stayed low for long enough".to_owned());
+            return Err(Error::NotCaughtUp { waited: timeout, why });
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
