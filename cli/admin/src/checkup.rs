@@ -206,8 +206,7 @@ impl Group {
 pub struct Checkup {
     /// One client per name server, with that server's address.
     namesrvs: Vec<(String, Admin)>,
-    /// Asks single nodes.
-    pub nodes: Admin,
+    pub(crate) nodes: Admin,
 }
 
 impl Checkup {

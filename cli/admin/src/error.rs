@@ -3,7 +3,8 @@
 use std::error::Error as StdError;
 use std::time::Duration;
 
-use ledgermq_client::{CallError, ConfigError, PullError, SendError};
+use ledgermq_client::{CallError, ConfigError, PullError, SendError, UnpackError};
+use ledgermq_protocol::acl::Mode;
 
 use crate::problem::Problem;
 
@@ -20,6 +21,8 @@ pub enum Error {
     Pull(#[from] PullError),
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    Unpack(#[from] UnpackError),
     /// A node has refused an operator's request. The remark alone says why.
     #[error("{remark}")]
     Refused { code: i32, remark: String },
@@ -75,6 +78,66 @@ pub enum Error {
     NoLeaderToAsk,
     #[error("no half message {0} waits for a decision: it was already committed or rolled back, or never existed")]
     NoHalfMessage(String),
+
+    // Topics and messages.
+    #[error("{}", missing(noun, names))]
+    Missing { noun: &'static str, names: Vec<String> },
+    #[error("topic {topic} has no message with the ID {id}")]
+    NoMessage { topic: String, id: String },
+    #[error("topic {0} has no such queue")]
+    NoQueue(String),
+    #[error("cannot create a consumer to read the topic's queues")]
+    NoReader(#[source] ConfigError),
+    #[error("cannot decompress the body")]
+    NotDecompressed(#[source] UnpackError),
+    #[error("cannot resend message {id}")]
+    NotResent { id: String, source: SendError },
+
+    // Consumer groups.
+    #[error(
+        "group {group} does not exist or has not consumed anything{}",
+        topic.as_ref().map_or(String::new(), |topic| format!(" in {topic}"))
+    )]
+    NoOffsets { group: String, topic: Option<String> },
+    #[error("{count} brokers have topic {topic}: name one")]
+    SeveralBrokers { topic: String, count: usize },
+    #[error("{0} is not a queue with an offset: write BROKER:QUEUE=OFFSET")]
+    NotQueueOffset(String),
+    #[error(
+        "prune needs level 2 of the data format, but {0} runs a release that is too old for that level; see \
+         `ledgermq admin upgrade`"
+    )]
+    TooOldToPrune(String),
+    #[error("cannot list the unused consumer groups of {broker_name}")]
+    UnusedUnknown { broker_name: String, source: CallError },
+    #[error("prune stopped at {broker_name}; run it again to delete the remaining unused consumer groups")]
+    PruneStopped { broker_name: String, source: CallError },
+
+    // Users and rights.
+    #[error("user {0} does not exist: `ledgermq admin user list` shows the users")]
+    NoUser(String),
+    #[error("user {user} has no entry for {resource}: `ledgermq admin acl list {user}` shows its entries")]
+    NoEntry { user: String, resource: String },
+    #[error("{0:?} is not Pub, Sub, Create, Update, Delete, Get or All")]
+    NotAction(String),
+    #[error("write Topic:NAME, Group:NAME, Cluster:NAME or '*'")]
+    NotResource,
+    #[error("a retry topic has the rights of its consumer group: write Group:{0}")]
+    RetryTopicResource(String),
+    #[error("{group} is not among the Raft groups of this cluster, which are: {}", known.join(", "))]
+    NotOrderingGroup { group: String, known: Vec<String> },
+    #[error(
+        "servers record the requests that they would refuse only in the ACL mode `observe`, but the current mode is \
+         {0}"
+    )]
+    NotObserving(Mode),
+}
+
+fn missing(noun: &str, names: &[String]) -> String {
+    match names {
+        [name] => format!("{noun} {name} does not exist"),
+        _ => format!("{noun}s {} do not exist", names.join(", ")),
+    }
 }
 
 impl Error {

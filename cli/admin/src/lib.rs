@@ -13,7 +13,12 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
-//! health, upgrade, history        judges the cluster; raises its data format level; past terms
+//! rights, dead_letters, reset     ACL entries; messages that were given up; moves a group's offsets
+//! topics, consumer_groups, prune  lists, changes and deletes them
+//! resend, trace, lag, clients     sends a message again; its way; what is not consumed; who is connected
+//! users, messages, existence      finds users and messages; tells names that exist from typos
+//! health, stats, namesrvs         judges the cluster; figures of brokers; compares name servers
+//! upgrade, history                raises the data format level; past Raft terms
 //! members, transactions           changes members and leaders; decides half messages
 //! replicas, member_name           the status of all replicas; a member by its id or address
 //! cluster, nodes                  the clients of one cluster; finds a group's leader
@@ -25,17 +30,32 @@
 #![forbid(unsafe_code)]
 
 pub mod checkup;
+pub mod clients;
 mod cluster;
+pub mod consumer_groups;
+pub mod dead_letters;
 pub mod error;
+pub mod existence;
 pub mod health;
 pub mod history;
+pub mod lag;
 mod member_name;
 pub mod members;
+pub mod messages;
+pub mod namesrvs;
 pub mod nodes;
 pub mod problem;
+pub mod prune;
 pub mod replicas;
+pub mod resend;
+pub mod reset;
+pub mod rights;
+pub mod stats;
+pub mod topics;
+pub mod trace;
 pub mod transactions;
 pub mod upgrade;
+pub mod users;
 mod verbatim;
 
 pub use cluster::Cluster;

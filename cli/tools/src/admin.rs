@@ -14,7 +14,6 @@ mod config;
 pub(crate) mod create;
 mod dead_letters;
 mod delayed;
-mod existence;
 mod health;
 mod history;
 pub mod join;

@@ -9,14 +9,16 @@ mod servers;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::Subcommand;
-use ledgermq_protocol::acl::{Mode, UserInfo};
+use ledgermq_admin::rights;
+use ledgermq_admin::users::clash;
+use ledgermq_protocol::acl::Mode;
 use ledgermq_security::Decision;
 use ledgermq_security::plain_acl::{self, Conversion};
 use serde_json::{Value, json};
 
-use self::entries::{PutArgs, RemoveArgs, TestArgs, UserEntry};
+use self::entries::{PutArgs, RemoveArgs, TestArgs};
 use super::session::Session;
 use super::user;
 use crate::terminal::{confirm, say};
@@ -132,10 +134,10 @@ async fn import(session: &Session, file: &Path, dry_run: bool) -> Result<()> {
     } else {
         session.cluster.admin.import_acl(&import).await?;
     }
-    let (users, entries) = (import.users, entries::flattened(import.acls));
+    let (users, entries) = (import.users, rights::flattened(import.acls));
     if session.json {
         let users: Value = users.iter().map(user::to_json).collect();
-        let entries: Value = entries.iter().map(UserEntry::to_json).collect();
+        let entries: Value = entries.iter().map(entries::to_json).collect();
         say(json!({ "dry_run": dry_run, "users": users, "entries": entries, "notes": notes }));
         return Ok(());
     }
@@ -149,27 +151,8 @@ async fn import(session: &Session, file: &Path, dry_run: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns a note if a user of an import exists already.
-fn clash(new: &UserInfo, existing: &[UserInfo]) -> Option<String> {
-    let old = existing.iter().find(|old| old.username == new.username)?;
-    let is_alike = user::type_of(old) == user::type_of(new) && user::is_enabled(old) && old.certificate_names.is_none();
-    // The existing user's password is known only if the caller is a Super user.
-    let effect = match &old.password {
-        None if is_alike => "the import fails if its password differs",
-        Some(_) if is_alike && old.password == new.password => "the import only adds its entries",
-        _ => "it differs, so the import will fail",
-    };
-    Some(format!("the user {} exists already: {effect}", new.username))
-}
-
 async fn move_ordering(session: &Session, group: &str) -> Result<()> {
-    let groups = session.cluster.broker_names().await?;
-    ensure!(
-        groups.iter().any(|name| name == group),
-        "{group} is not among the Raft groups of this cluster, which \
-        are: {}",
-        groups.join(", ")
-    );
+    rights::check_ordering_group(&session.cluster, group).await?;
     let what = format!("let {group} order all changes of users and rights, and drop changes that it has not copied");
     confirm(what, session.yes)?;
     session.cluster.admin.move_acl_ordering(group).await?;

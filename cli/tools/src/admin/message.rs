@@ -1,21 +1,15 @@
 //! `ledgermq admin message`: finds, shows, traces and resends messages.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use ledgermq_client::{FoundMessage, MessageQueue, PullConsumer, PullConsumerConfig};
-use ledgermq_protocol::names;
-use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_admin::messages::{self, Start, Wanted};
+use ledgermq_client::FoundMessage;
 use serde_json::{Value, json};
 
 use super::session::Session;
 use super::shown::{self, BodyAs};
 use super::{moment, resend, trace};
 use crate::terminal::{say, show_table};
-
-/// Maximum number of messages per pull request.
-const PULL_MAX: u32 = 64;
 
 /// Subcommands of `admin message`.
 #[derive(Debug, Clone, Subcommand)]
@@ -115,18 +109,8 @@ pub(super) async fn run(session: &Session, command: MessageCommand) -> Result<()
     }
 }
 
-/// Looks up a message in `topic` by its unique key or offset id.
-pub(super) async fn by_id(session: &Session, topic: &str, id: &str) -> Result<FoundMessage> {
-    match session.cluster.admin.message(topic, id).await {
-        Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => {
-            bail!("topic {topic} has no message with the ID {id}")
-        }
-        found => Ok(found?),
-    }
-}
-
 async fn show(session: &Session, args: &ShowArgs) -> Result<()> {
-    let found = by_id(session, &args.topic, &args.id).await?;
+    let found = messages::by_id(&session.cluster, &args.topic, &args.id).await?;
     let groups = session.cluster.admin.consumed_by(&found).await?;
     if session.json {
         let mut entry = shown::entry(&found, args.body);
@@ -153,24 +137,10 @@ async fn find(session: &Session, args: &FindArgs) -> Result<()> {
 }
 
 async fn print(session: &Session, args: &PrintArgs) -> Result<()> {
-    let reader = reader(session)?;
-    let mut queues = reader.queues(&args.topic).await?;
-    queues.retain(|queue| args.broker.as_ref().is_none_or(|broker| *broker == queue.broker_name));
-    queues.retain(|queue| args.queue.is_none_or(|id| id == queue.queue_id));
-    ensure!(!queues.is_empty(), "topic {} has no such queue: check --broker and --queue", args.topic);
     let time_ms = args.time.as_ref().map(|time| moment::parse(time, moment::now_ms())).transpose()?;
-    let mut found = Vec::new();
-    for queue in &queues {
-        let from = match (args.offset, time_ms) {
-            (Some(offset), _) => offset,
-            (None, Some(time_ms)) => reader.offset_at(queue, time_ms).await?,
-            (None, None) => reader.min_offset(queue).await?,
-        };
-        found.extend(read(&reader, queue, from, i64::MAX, args.max).await?);
-    }
-    // Each queue returned up to `max` messages: keep the oldest `max` overall.
-    found.sort_by_key(|it| (it.message.store_timestamp_ms(), it.message.physical_offset()));
-    found.truncate(args.max as usize);
+    let start = args.offset.map(Start::Offset).or(time_ms.map(Start::TimeMs)).unwrap_or(Start::Oldest);
+    let wanted = Wanted { broker_name: args.broker.clone(), queue: args.queue, start, max: args.max };
+    let found = messages::browse(&session.cluster, &args.topic, &wanted).await?;
     report(session, &found, args.body);
     Ok(())
 }
@@ -183,34 +153,4 @@ fn report(session: &Session, found: &[FoundMessage], body: BodyAs) {
     } else {
         shown::list(found, body);
     }
-}
-
-/// Returns a pull consumer in the consumer group that RocketMQ's tools use.
-pub(super) fn reader(session: &Session) -> Result<PullConsumer> {
-    let config = PullConsumerConfig::new(names::TOOLS_CONSUMER_GROUP);
-    session.cluster.client.pull_consumer(config).context("cannot create a consumer to read the topic's queues")
-}
-
-/// Reads up to `max` messages of a queue, from offset `from` up to but excluding `to`, or to the
-/// queue's end.
-pub(super) async fn read(
-    reader: &PullConsumer,
-    queue: &MessageQueue,
-    from: i64,
-    to: i64,
-    max: u32,
-) -> Result<Vec<FoundMessage>> {
-    let mut found = Vec::new();
-    let mut next = from;
-    while found.len() < max as usize && next < to {
-        let left = (max - found.len() as u32).min(PULL_MAX);
-        let pulled = reader.pull(queue, next, left, Duration::ZERO).await?;
-        if pulled.messages.is_empty() && pulled.next_offset <= next {
-            break;
-        }
-        next = pulled.next_offset;
-        let wanted = pulled.messages.into_iter().filter(|message| message.queue_offset() < to);
-        found.extend(wanted.map(|message| FoundMessage { broker_name: queue.broker_name.clone(), message }));
-    }
-    Ok(found)
 }

@@ -4,14 +4,12 @@
 //! Before it changes any offset, the tool prints an undo command that restores the old offsets. The
 //! undo command needs no saved file and works from any machine.
 
-use std::str::FromStr;
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
-use ledgermq_client::{ResetEffect, ResetTo};
+use ledgermq_admin::reset::{QueueOffset, Reset, Target, way_back};
+use ledgermq_client::ResetEffect;
 use serde_json::{Value, json};
 
-use super::message::by_id;
 use super::moment;
 use super::progress::{self, ShowArgs};
 use super::session::Session;
@@ -109,56 +107,18 @@ pub(super) struct CloneArgs {
     dry_run: bool,
 }
 
-/// A consumer group's offset in one queue.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct QueueOffset {
-    broker_name: String,
-    queue: u32,
-    offset: u64,
-}
-
-impl std::fmt::Display for QueueOffset {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}={}", self.broker_name, self.queue, self.offset)
-    }
-}
-
-impl FromStr for QueueOffset {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let parts = || {
-            let (queue, offset) = text.rsplit_once('=')?;
-            let (broker_name, queue) = queue.rsplit_once(':')?;
-            Some(Self { broker_name: broker_name.to_owned(), queue: queue.parse().ok()?, offset: offset.parse().ok()? })
-        };
-        parts().with_context(|| format!("{text} is not a queue with an offset: write BROKER:QUEUE=OFFSET"))
-    }
-}
-
 impl ResetArgs {
-    async fn target(&self, session: &Session) -> Result<ResetTo> {
+    fn target(&self) -> Result<Target> {
         if let Some(id) = &self.message_id {
-            by_id(session, &self.topic, id).await?;
-            return Ok(ResetTo::Message(id.clone()));
+            return Ok(Target::Message(id.clone()));
         }
         if let Some((offset, queue)) = self.offset.zip(self.queue) {
-            let broker_name = match &self.broker {
-                Some(name) => name.clone(),
-                None => {
-                    let route = session.cluster.admin.route(&self.topic).await?;
-                    match &route.data().queue_datas[..] {
-                        [only] => only.broker_name.clone(),
-                        several => bail!("{} brokers have topic {}: name one with --broker", several.len(), self.topic),
-                    }
-                }
-            };
-            return Ok(ResetTo::Offset { broker_name, queue, offset });
+            return Ok(Target::Queue { broker_name: self.broker.clone(), queue, offset });
         }
         match self.time.as_deref() {
-            Some("now") => Ok(ResetTo::End),
-            Some("first") => Ok(ResetTo::Time(0)),
-            Some(time) => Ok(ResetTo::Time(moment::parse(time, moment::now_ms())?)),
+            Some("now") => Ok(Target::End),
+            Some("first") => Ok(Target::TimeMs(0)),
+            Some(time) => Ok(Target::TimeMs(moment::parse(time, moment::now_ms())?)),
             None => bail!("give --time, --offset or --message-id"),
         }
     }
@@ -168,92 +128,41 @@ impl ResetArgs {
 pub(super) async fn run(session: &Session, command: OffsetCommand) -> Result<()> {
     match command {
         OffsetCommand::Show(args) => progress::show(session, &args).await,
-        OffsetCommand::Reset(args) => {
-            let to = args.target(session).await?;
-            put(session, (&args.group, &args.topic), &[to], args.dry_run).await
-        }
+        OffsetCommand::Reset(args) => put(session, (&args.group, &args.topic), args.target()?, args.dry_run).await,
         OffsetCommand::Set(args) => {
-            let places = kept(session, &args.topic, args.places).await?;
-            put(session, (&args.group, &args.topic), &places, args.dry_run).await
+            put(session, (&args.group, &args.topic), Target::Offsets(args.places), args.dry_run).await
         }
         OffsetCommand::Clone(args) => {
-            // A dry-run reset reports the source group's current offsets without changing them.
-            let of_source =
-                session.cluster.admin.reset_offsets_with_effects(&args.from, &args.topic, &ResetTo::End, true).await?;
-            let places: Vec<QueueOffset> = of_source.iter().filter_map(before).collect();
-            ensure!(
-                !places.is_empty(),
-                "group {} does not exist or has not consumed anything in {}",
-                args.from,
-                args.topic
-            );
-            let places = kept(session, &args.topic, places).await?;
-            put(session, (&args.group, &args.topic), &places, args.dry_run).await
+            put(session, (&args.group, &args.topic), Target::Group(args.from), args.dry_run).await
         }
     }
-}
-
-/// Returns the first message that the group had not consumed before the reset, or `None` if it had
-/// no offset in that queue. The offset itself lies behind the unacknowledged popped messages.
-fn before(reset: &ResetEffect) -> Option<QueueOffset> {
-    let (broker_name, queue) = (reset.offsets.broker_name.clone(), reset.offsets.queue);
-    Some(QueueOffset { broker_name, queue, offset: reset.first_unconsumed? })
-}
-
-/// Converts queue offsets into the targets of an offset reset. An offset whose message was deleted
-/// by retention becomes the queue's minimum offset.
-async fn kept(session: &Session, topic: &str, places: Vec<QueueOffset>) -> Result<Vec<ResetTo>> {
-    let mut first = std::collections::BTreeMap::new();
-    let mut names: Vec<&str> = places.iter().map(|place| place.broker_name.as_str()).collect();
-    names.sort_unstable();
-    names.dedup();
-    for name in names {
-        let stats = session.cluster.admin.topic_stats(name, topic).await?;
-        let queues = stats.offset_table.into_iter();
-        first.extend(queues.map(|(queue, ends)| ((queue.broker_name, queue.queue_id), ends.min_offset)));
-    }
-    let to = places.into_iter().map(|QueueOffset { broker_name, queue, offset }| {
-        let min = first.get(&(broker_name.clone(), queue as i32)).copied().unwrap_or(0);
-        ResetTo::Offset { broker_name, queue, offset: offset.max(min.max(0) as u64) }
-    });
-    Ok(to.collect())
 }
 
 /// Resets a group's offsets: shows the changes, prints the undo command, asks for confirmation and
 /// applies them.
-async fn put(session: &Session, (group, topic): (&str, &str), to: &[ResetTo], dry_run: bool) -> Result<()> {
-    let resets = async |dry_run| {
-        let mut resets = Vec::new();
-        for to in to {
-            resets.extend(session.cluster.admin.reset_offsets_with_effects(group, topic, to, dry_run).await?);
-        }
-        anyhow::Ok(resets)
-    };
-    let planned = resets(true).await?;
+async fn put(session: &Session, (group, topic): (&str, &str), to: Target, dry_run: bool) -> Result<()> {
+    let reset = Reset::plan(&session.cluster, group, topic, to).await?;
     if !session.json {
-        show(&planned);
+        show(&reset.preview);
     }
     if dry_run {
-        report(session, &planned, true, None);
+        report(session, &reset.preview, true, None);
         return Ok(());
     }
-    let undo = undo(&session.cluster.namesrvs, group, topic, &planned);
+    let undo = undo(&session.cluster.namesrvs, group, topic, &reset.preview);
     if let Some(undo) = &undo {
         // Print the undo command on stderr and before the change, so that it is available even if
         // this command is interrupted.
         note(format_args!("to undo this, run: {undo}"));
     }
     confirm(format_args!("move consumer group {group} to these offsets"), session.yes)?;
-    report(session, &resets(false).await?, false, undo);
+    report(session, &reset.execute(&session.cluster).await?, false, undo);
     Ok(())
 }
 
 /// Returns the command that restores the old offsets, or `None` if there is nothing to restore.
-/// Queues in which the group had no offset cannot be restored.
 fn undo(namesrv: &[String], group: &str, topic: &str, resets: &[ResetEffect]) -> Option<String> {
-    let changes = |reset: &&ResetEffect| reset.offsets.from != Some(reset.offsets.to) || reset.dropped > 0;
-    let moved = resets.iter().filter(changes).filter_map(before);
-    let places: Vec<String> = moved.map(|place| place.to_string()).collect();
+    let places: Vec<String> = way_back(resets).iter().map(QueueOffset::to_string).collect();
     // Quote the undo command's arguments for the shell. `|` and `;` are the only shell
     // metacharacters that they can contain.
     let quoted = |text: &str| if text.contains(['|', ';']) { format!("'{text}'") } else { text.to_owned() };

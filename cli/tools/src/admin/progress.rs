@@ -1,12 +1,8 @@
 //! `ledgermq admin offset show`: shows the progress of consumer groups, as a summary or per queue.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::Args;
-use ledgermq_protocol::json::object_map::QueueMap;
-use ledgermq_protocol::names;
-use ledgermq_protocol::stats::{ConsumeStatsList, OffsetWrapper};
+use ledgermq_admin::lag::{self, Sum};
 use serde_json::{Value, json};
 
 use super::moment;
@@ -25,17 +21,6 @@ pub(super) struct ShowArgs {
     topic: Option<String>,
 }
 
-/// Summary of a consumer group's progress.
-#[derive(Debug, Clone, Default, PartialEq)]
-struct Sum {
-    /// Number of topics in which the group has committed offsets.
-    topics: usize,
-    /// Number of messages not yet consumed.
-    lag: i64,
-    /// Messages consumed per second.
-    rate: f64,
-}
-
 /// Runs `admin offset show`.
 pub(super) async fn show(session: &Session, args: &ShowArgs) -> Result<()> {
     match &args.group {
@@ -45,11 +30,7 @@ pub(super) async fn show(session: &Session, args: &ShowArgs) -> Result<()> {
 }
 
 async fn show_all(session: &Session) -> Result<()> {
-    let mut lists = Vec::new();
-    for broker_name in session.cluster.broker_names().await? {
-        lists.push(session.cluster.admin.progress_of_all(&broker_name).await?);
-    }
-    let sums = sums(&lists);
+    let sums = lag::of_all(&session.cluster).await?;
     if session.json {
         let entry = |(group, sum): (&String, &Sum)| json!({"group": group, "topics": sum.topics, "lag": sum.lag, "messages_per_second": sum.rate});
         say(sums.iter().map(entry).collect::<Value>());
@@ -66,48 +47,9 @@ async fn show_all(session: &Session) -> Result<()> {
     Ok(())
 }
 
-/// Sums each group's progress over all broker names. System groups are omitted.
-fn sums(lists: &[ConsumeStatsList]) -> BTreeMap<String, Sum> {
-    let mut topics: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
-    for (group, all) in lists.iter().flat_map(|list| &list.consume_stats_list).flatten() {
-        if names::is_system_group(group) {
-            continue;
-        }
-        let sum = sums.entry(group.clone()).or_default();
-        for stats in all {
-            sum.lag += stats.offset_table.values().map(lag).sum::<i64>();
-            sum.rate += stats.consume_tps;
-            topics
-                .entry(group.clone())
-                .or_default()
-                .extend(stats.offset_table.keys().map(|queue| queue.topic.as_str()));
-        }
-    }
-    for (group, topics) in topics {
-        sums.entry(group).or_default().topics = topics.len();
-    }
-    sums
-}
-
-/// Returns the number of messages in a queue that the group has not consumed yet.
-fn lag(place: &OffsetWrapper) -> i64 {
-    place.broker_offset - place.consumer_offset
-}
-
 async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result<()> {
-    let (mut places, mut rate) = (QueueMap::new(), 0.0);
-    for broker_name in session.cluster.broker_names().await? {
-        let stats = session.cluster.admin.progress(&broker_name, group, topic).await?;
-        places.extend(stats.offset_table);
-        rate += stats.consume_tps;
-    }
-    ensure!(
-        !places.is_empty(),
-        "group {group} does not exist or has not consumed anything{}",
-        topic.map_or(String::new(), |it| format!(" in {it}"))
-    );
-    let total: i64 = places.values().map(lag).sum();
+    let progress = lag::of_group(&session.cluster, group, topic).await?;
+    let (places, rate, total) = (&progress.queues, progress.rate, progress.lag());
     if session.json {
         let queues = places.iter().map(|(queue, place)| {
             json!({
@@ -117,7 +59,7 @@ async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result
                 "broker_offset": place.broker_offset,
                 "consumer_offset": place.consumer_offset,
                 "in_hand": place.pull_offset - place.consumer_offset,
-                "lag": lag(place),
+                "lag": lag::of_queue(place),
                 "last_consumed_ms": place.last_timestamp,
             })
         });
@@ -135,7 +77,7 @@ async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result
             queue.queue_id.to_string(),
             place.broker_offset.to_string(),
             place.consumer_offset.to_string(),
-            lag(place).to_string(),
+            lag::of_queue(place).to_string(),
             moment::written(place.last_timestamp),
         ]
     });
@@ -144,31 +86,4 @@ async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result
     show_narrow(&heading, &rows.collect::<Vec<_>>(), spare);
     say(format_args!("{} messages behind, {rate:.1} consumed per second", grouped(total.max(0) as u64)));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use ledgermq_protocol::json::object_map::MessageQueue;
-    use ledgermq_protocol::stats::ConsumeStats;
-
-    /// A consumer group's lag and rate must be summed over all broker names. In its number of
-    /// topics, a topic on two broker names must count once.
-    #[test]
-    fn groups_are_summed_over_broker_names() {
-        let on = |broker_name: &str, group: &str, behind: i64| {
-            let queue = MessageQueue { broker_name: broker_name.into(), queue_id: 0, topic: "T".into() };
-            let place = OffsetWrapper { broker_offset: 10 + behind, consumer_offset: 10, ..OffsetWrapper::default() };
-            let stats = ConsumeStats { consume_tps: 1.5, offset_table: [(queue, place)].into() };
-            let consume_stats_list = vec![[(group.to_owned(), vec![stats])].into()];
-            ConsumeStatsList { consume_stats_list, ..ConsumeStatsList::default() }
-        };
-        let idle = ConsumeStatsList {
-            consume_stats_list: vec![[("new".to_owned(), Vec::new())].into()],
-            ..ConsumeStatsList::default()
-        };
-        let lists = [on("a", "g", 3), on("b", "g", 4), on("a", names::TOOLS_CONSUMER_GROUP, 9), idle];
-        let expected = [("g", Sum { topics: 1, lag: 7, rate: 3.0 }), ("new", Sum::default())];
-        assert_eq!(sums(&lists), expected.map(|(group, sum)| (group.to_owned(), sum)).into());
-    }
 }

@@ -1,15 +1,12 @@
 //! `ledgermq admin subscription`: manages the settings of consumer groups. Each broker name stores
 //! its own copy; these commands change all copies.
 
-use std::collections::BTreeMap;
-
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use ledgermq_protocol::names;
+use ledgermq_admin::consumer_groups::{self, Change, Deletion};
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use serde_json::{Value, json};
 
-use super::existence;
 use super::prune::{PruneArgs, prune};
 use super::session::Session;
 use crate::terminal::{Spare, confirm, say, show_narrow};
@@ -40,7 +37,7 @@ impl SubscriptionCommand {
 }
 
 /// Arguments of `admin subscription set`.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Args)]
 pub(super) struct SetArgs {
     /// Consumer group to create or change
     group: String,
@@ -59,17 +56,6 @@ pub(super) struct SetArgs {
     /// Whether the group consumes each queue in order
     #[arg(long, value_name = "BOOL")]
     ordered: Option<bool>,
-}
-
-impl SetArgs {
-    /// Changes `config` according to the options given on the command line.
-    fn change(&self, config: &mut SubscriptionGroupConfig) {
-        config.retry_max_times = self.tries.unwrap_or(config.retry_max_times);
-        config.retry_queue_nums = self.retry_queues.unwrap_or(config.retry_queue_nums);
-        config.consume_enable = self.consume.unwrap_or(config.consume_enable);
-        config.consume_broadcast_enable = self.broadcast.unwrap_or(config.consume_broadcast_enable);
-        config.consume_message_orderly = self.ordered.unwrap_or(config.consume_message_orderly);
-    }
 }
 
 /// Arguments of `admin subscription delete`.
@@ -94,18 +80,7 @@ pub(super) async fn run(session: &Session, command: SubscriptionCommand) -> Resu
 }
 
 async fn list(session: &Session, only: Option<&str>) -> Result<()> {
-    let mut groups: BTreeMap<String, Vec<(String, SubscriptionGroupConfig)>> = BTreeMap::new();
-    for broker_name in session.cluster.broker_names().await? {
-        for (group, config) in session.cluster.admin.subscription_groups(&broker_name).await? {
-            if only.is_none_or(|only| only == group) {
-                groups.entry(group).or_default().push((broker_name.clone(), config));
-            }
-        }
-    }
-    if let Some(only) = only {
-        ensure!(!groups.is_empty(), "consumer group {only} does not exist");
-    }
-    let groups = groups.into_values().flat_map(group_by_settings);
+    let groups = consumer_groups::list(&session.cluster, only).await?.into_iter();
     if session.json {
         let entry = |(brokers, config): (Vec<String>, SubscriptionGroupConfig)| {
             json!({
@@ -140,27 +115,10 @@ async fn list(session: &Session, only: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Groups the broker names by their settings for one consumer group. A single entry means that all
-/// agree.
-fn group_by_settings(configs: Vec<(String, SubscriptionGroupConfig)>) -> Vec<(Vec<String>, SubscriptionGroupConfig)> {
-    let mut different: Vec<(Vec<String>, SubscriptionGroupConfig)> = Vec::new();
-    for (broker_name, config) in configs {
-        match different.iter_mut().find(|(_, known)| *known == config) {
-            Some((brokers, _)) => brokers.push(broker_name),
-            None => different.push((vec![broker_name], config)),
-        }
-    }
-    different
-}
-
 async fn set(session: &Session, args: &SetArgs) -> Result<()> {
-    let broker_names = session.cluster.broker_names().await?;
-    for broker_name in &broker_names {
-        let known = session.cluster.admin.subscription_groups(broker_name).await?.remove(&args.group);
-        let mut config = known.unwrap_or_else(|| SubscriptionGroupConfig::new(&args.group));
-        args.change(&mut config);
-        session.cluster.admin.put_subscription_group(broker_name, &config).await?;
-    }
+    let SetArgs { tries, retry_queues, consume, broadcast, ordered, .. } = *args;
+    let change = Change { tries, retry_queues, consume, broadcast, ordered };
+    let broker_names = consumer_groups::save(&session.cluster, &args.group, &change).await?;
     if session.json {
         return list(session, Some(&args.group)).await;
     }
@@ -171,49 +129,16 @@ async fn set(session: &Session, args: &SetArgs) -> Result<()> {
 async fn delete(session: &Session, args: &DeleteArgs) -> Result<()> {
     let DeleteArgs { groups, with_messages } = args;
     let what = if *with_messages { "its offsets, retries and dead letters" } else { "its offsets" };
-    let groups = existence::consumer_groups(session, groups, *with_messages).await?;
-    if !groups.known.is_empty() {
-        confirm(format_args!("delete consumer group {} and {what}", groups.known.join(", ")), session.yes)?;
+    let deletion = Deletion::plan(&session.cluster, groups, *with_messages).await?;
+    if !deletion.groups.known.is_empty() {
+        confirm(format_args!("delete consumer group {} and {what}", deletion.groups.known.join(", ")), session.yes)?;
     }
-    for group in &groups.known {
-        delete_one(session, group, *with_messages).await?;
-    }
-    groups.check()
-}
-
-async fn delete_one(session: &Session, group: &str, with_messages: bool) -> Result<()> {
-    for broker_name in session.cluster.broker_names().await? {
-        session.cluster.admin.delete_subscription_group(&broker_name, group).await?;
-    }
-    if with_messages {
-        session.cluster.admin.delete_topic(&names::retry_topic(group)).await?;
-        session.cluster.admin.delete_topic(&names::dlq_topic(group)).await?;
-    }
-    if session.json {
-        say(json!({"group": group, "deleted": true}));
-    } else {
-        say(format_args!("{group} is deleted"));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Changing one setting of a consumer group must keep its other settings. If its settings
-    /// differ between brokers, the list must show that.
-    #[test]
-    fn only_what_is_named_changes_and_differences_are_seen() {
-        let mut config = SubscriptionGroupConfig { retry_queue_nums: 3, ..SubscriptionGroupConfig::new("g") };
-        let before = config.clone();
-        SetArgs { group: "g".into(), ..SetArgs::default() }.change(&mut config);
-        assert_eq!(config, before);
-        SetArgs { tries: Some(2), consume: Some(false), ..SetArgs::default() }.change(&mut config);
-        assert_eq!(config, SubscriptionGroupConfig { retry_max_times: 2, consume_enable: false, ..before.clone() });
-
-        let on = |name: &str, config: &SubscriptionGroupConfig| (name.to_owned(), config.clone());
-        let found = group_by_settings(vec![on("a", &before), on("b", &config), on("c", &before)]);
-        assert_eq!(found, [(vec!["a".to_owned(), "c".to_owned()], before), (vec!["b".to_owned()], config)]);
-    }
+    let report = |group: &str| {
+        if session.json {
+            say(json!({"group": group, "deleted": true}));
+        } else {
+            say(format_args!("{group} is deleted"));
+        }
+    };
+    Ok(deletion.execute(&session.cluster, report).await?)
 }

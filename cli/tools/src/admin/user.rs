@@ -6,12 +6,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
+use ledgermq_admin::rights::flattened;
+use ledgermq_admin::users::{Deletion, existing, is_enabled, type_of};
 use ledgermq_protocol::acl::{Password, UserInfo};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_security::{UserStatus, UserType, secret};
 use serde_json::{Value, json};
 
-use super::acl::entries::{self, UserEntry};
+use super::acl::entries;
 use super::as_node::AsNode;
 use super::session::Session;
 use crate::identity;
@@ -125,12 +127,6 @@ pub(super) async fn run(session: &Session, command: UserCommand) -> Result<()> {
     }
 }
 
-/// Returns the user with this name. Fails if there is none.
-pub(super) async fn existing(session: &Session, name: &str) -> Result<UserInfo> {
-    let user = session.cluster.admin.user(name).await?;
-    user.with_context(|| format!("user {name} does not exist: `ledgermq admin user list` shows the users"))
-}
-
 async fn list(session: &Session) -> Result<()> {
     let users = session.cluster.admin.users().await?;
     if session.json {
@@ -142,11 +138,11 @@ async fn list(session: &Session) -> Result<()> {
 }
 
 async fn show(session: &Session, name: &str) -> Result<()> {
-    let user = existing(session, name).await?;
-    let entries = entries::flattened(session.cluster.admin.acl(name).await?);
+    let user = existing(&session.cluster, name).await?;
+    let entries = flattened(session.cluster.admin.acl(name).await?);
     if session.json {
         let mut object = to_json(&user);
-        object["entries"] = entries.iter().map(UserEntry::to_json).collect();
+        object["entries"] = entries.iter().map(entries::to_json).collect();
         say(object);
     } else {
         show_users(&[user]);
@@ -174,14 +170,6 @@ pub(super) fn to_json(user: &UserInfo) -> Value {
         "enabled": is_enabled(user),
         "certificate_names": user.certificate_names.as_deref().unwrap_or_default(),
     })
-}
-
-pub(super) fn type_of(user: &UserInfo) -> &str {
-    user.user_type.as_deref().unwrap_or(UserType::Normal.word())
-}
-
-pub(super) fn is_enabled(user: &UserInfo) -> bool {
-    user.user_status.as_deref() != Some(UserStatus::Disabled.word())
 }
 
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
@@ -286,11 +274,9 @@ async fn save(
 }
 
 async fn delete(session: &Session, name: &str) -> Result<()> {
-    // Check that the user exists. Brokers confirm the deletion of any name, so after a typo the
-    // intended user would silently keep its access.
-    existing(session, name).await?;
+    let deletion = Deletion::plan(&session.cluster, name).await?;
     confirm(format_args!("delete the user {name} and its rights"), session.yes)?;
-    session.cluster.admin.delete_user(name).await?;
+    deletion.execute(&session.cluster).await?;
     if session.json {
         say(json!({ "user": name, "deleted": true }));
     } else {

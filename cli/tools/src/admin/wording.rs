@@ -1,8 +1,8 @@
-//! Rewords the client library's errors for the command line. Operators know `--namesrv`, but not
-//! the library's attempts and routes.
+//! Rewords the libraries' errors for the command line. Operators know `--namesrv`, but not the
+//! client's attempts and routes.
 
 use anyhow::anyhow;
-use ledgermq_admin::error::unwrapped;
+use ledgermq_admin::error::{Error, unwrapped};
 use ledgermq_admin::problem::{NamesrvFailure, Problem, is_about_tls};
 use ledgermq_client::{CallError, Cause, ClientConfig, ConfigError, RequestError, RouteProblem};
 
@@ -34,6 +34,11 @@ fn plain(cause: &(dyn std::error::Error + 'static), namesrvs: &[String]) -> Opti
         } else {
             format!("--namesrv or NAMESRV_ADDR is {value:?}: {mend}")
         });
+    }
+    match cause.downcast_ref() {
+        Some(error @ Error::NoQueue(_)) => return Some(format!("{error}: check --broker and --queue")),
+        Some(error @ Error::SeveralBrokers { .. }) => return Some(format!("{error} with --broker")),
+        _ => {}
     }
     match cause.downcast_ref::<CallError>()? {
         CallError::NoRoute(problem) => Some(problem.to_string()),
@@ -68,10 +73,7 @@ mod tests {
             let error = CallError::GaveUp { cause, attempts: 45, elapsed_ms: 6_001, outcome_unknown };
             format!(
                 "{:#}",
-                reworded(
-                    anyhow::Error::new(ledgermq_admin::Error::Call(error)).context("topic T"),
-                    &["a:1;b:2".to_owned()]
-                )
+                reworded(anyhow::Error::new(Error::Call(error)).context("topic T"), &["a:1;b:2".to_owned()])
             )
         };
         assert_eq!(

@@ -1,0 +1,134 @@
+//! Sends a stored message again, to all consumer groups or to one.
+
+use ledgermq_client::{FoundMessage, Message, Producer, ProducerConfig, ReceivedMessage, SendReceipt};
+use ledgermq_protocol::message::properties::name;
+use ledgermq_protocol::names;
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::messages::by_id;
+
+/// Producer group used for resent messages.
+const PRODUCER_GROUP: &str = "ledgermq-resend";
+
+/// Properties that brokers and clients set for the original delivery. A resent message must not
+/// inherit them.
+const DELIVERY_PROPERTIES: &[&str] = &[
+    name::UNIQ_KEY,
+    name::WAIT,
+    name::DELAY,
+    name::TIMER_DELAY_SEC,
+    name::TIMER_DELAY_MS,
+    name::TIMER_DELIVER_MS,
+    name::TIMER_OUT_MS,
+    name::RETRY_TOPIC,
+    name::REAL_TOPIC,
+    name::REAL_QID,
+    name::TRAN_MSG,
+    name::PGROUP,
+    name::TRANSACTION_CHECK_TIMES,
+    name::CHECK_IMMUNITY_TIME_IN_SECONDS,
+    name::TRANSACTION_ID,
+    name::MIN_OFFSET,
+    name::MAX_OFFSET,
+    name::ORIGIN_MESSAGE_ID,
+    name::RECONSUME_TIME,
+    name::MAX_RECONSUME_TIMES,
+    name::POP_CK,
+    name::FIRST_POP_TIME,
+    name::MSG_REGION,
+    name::TRACE_ON,
+    name::CLUSTER,
+    name::DLQ_ORIGIN_TOPIC,
+    name::DLQ_ORIGIN_MESSAGE_ID,
+    name::INNER_NUM,
+    name::INNER_BASE,
+    name::CRC32,
+];
+
+/// A message that was sent again.
+#[derive(Debug, Clone)]
+pub struct Resent {
+    /// The id by which the original was named.
+    pub id: String,
+    /// The id under which consumers see the copy.
+    pub sent_as: String,
+    /// The offset id of the copy.
+    pub offset_id: String,
+    /// The topic in which consumers see the copy.
+    pub topic: String,
+}
+
+/// Sends the messages of `topic` with these ids again, to the consumer group `group` or to all
+/// groups. Passes each sent message to `on_sent`.
+pub async fn by_ids(
+    cluster: &Cluster,
+    topic: &str,
+    ids: &[String],
+    group: Option<&str>,
+    mut on_sent: impl FnMut(Resent),
+) -> Result<()> {
+    let again = Resender::new(cluster, group.map(str::to_owned))?;
+    for id in ids {
+        let found = by_id(cluster, topic, id).await?;
+        let SendReceipt { unique_key, offset_id, .. } = again.send(&found).await?;
+        let sent_as = if group.is_some() { found.message.id().into_owned() } else { unique_key };
+        on_sent(Resent { id: id.clone(), sent_as, offset_id, topic: first_topic(&found.message).to_owned() });
+    }
+    Ok(())
+}
+
+/// Producer that resends stored messages.
+pub(crate) struct Resender {
+    producer: Producer,
+    /// The only consumer group to resend to, or `None` for all groups.
+    group: Option<String>,
+}
+
+impl Resender {
+    pub(crate) fn new(cluster: &Cluster, group: Option<String>) -> Result<Self> {
+        Ok(Self { producer: cluster.client.producer(ProducerConfig::new(PRODUCER_GROUP))?, group })
+    }
+
+    pub(crate) async fn send(&self, found: &FoundMessage) -> Result<SendReceipt> {
+        let message = copy(&found.message, self.group.as_deref())?;
+        // A gRPC consumer polls only the broker names that have its topic. So a copy for one group
+        // stays with the original, if the retry topic is there.
+        let retry_queues = match self.group {
+            Some(_) => self.producer.queues(message.topic()).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let sent = match retry_queues.iter().find(|queue| queue.broker_name == found.broker_name) {
+            Some(queue) => self.producer.send_to(&message, queue).await,
+            None => self.producer.send(&message).await,
+        };
+        sent.map_err(|source| Error::NotResent { id: found.message.id().into_owned(), source })
+    }
+}
+
+/// Returns the topic from which a retried or dead-lettered message was consumed. For any other
+/// message, returns its own topic: an application may have forwarded it with stale properties.
+pub fn first_topic(message: &ReceivedMessage) -> &str {
+    let first = message.property(name::RETRY_TOPIC).or_else(|| message.property(name::DLQ_ORIGIN_TOPIC));
+    first.filter(|_| names::is_group_topic(message.topic())).unwrap_or(message.topic())
+}
+
+/// Builds the copy to send. Without `group`, it is a new message in the original topic. With
+/// `group`, it keeps its id and goes to that group's retry topic.
+fn copy(original: &ReceivedMessage, group: Option<&str>) -> Result<Message> {
+    let body = original.body().map_err(Error::NotDecompressed)?.into_owned();
+    let topic = first_topic(original);
+    let message = match group {
+        None => Message::new(topic, body),
+        Some(group) => {
+            let id = original.id();
+            let origin = original.property(name::ORIGIN_MESSAGE_ID).map_or_else(|| original.offset_id(), str::to_owned);
+            Message::new(names::retry_topic(group), body)
+                .with_property(name::UNIQ_KEY, id)
+                .with_property(name::RETRY_TOPIC, topic)
+                .with_property(name::ORIGIN_MESSAGE_ID, origin)
+        }
+    };
+    let kept = original.properties().filter(|(name, _)| !DELIVERY_PROPERTIES.contains(name));
+    Ok(kept.fold(message.with_flag(original.flag()), |message, (name, value)| message.with_property(name, value)))
+}
