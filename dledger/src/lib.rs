@@ -5,6 +5,15 @@
 //! [`StateMachine`], which applies committed frames, and a [`Stamper`], which turns each proposal
 //! into payload bytes, given all earlier proposals.
 //!
+//! # Example
+//!
+//! `dledger/examples/counter.rs` replicates a counter on three nodes, and stops their leader. It
+//! takes its [`Stamper`] from [`plain`], and writes only a [`StateMachine`].
+//!
+//! ```sh
+//! cargo run -p ledgermq-dledger --example counter
+//! ```
+//!
 //! # Layers
 //!
 //! A module may import only from modules in its own row of this table or in the rows below.

@@ -1,5 +1,5 @@
-//! Runs the examples of the client library as a reader would, against our cluster and against
-//! Apache RocketMQ.
+//! Runs the examples of the libraries as a reader would. The client's examples run against our
+//! cluster and against Apache RocketMQ.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::alone::build_dir;
-use ledgermq_tests::cluster::{Cluster, report};
+use ledgermq_tests::cluster::{Cluster, claim_ports, report};
 use ledgermq_tests::peer::START_PATIENCE;
 use ledgermq_tests::program;
 use ledgermq_tests::rocketmq::Rocketmq;
@@ -33,17 +33,19 @@ const EXAMPLES: [(&str, &[&str]); 11] = [
 /// Timeout of one example, in seconds.
 const TIME_MAX: &str = "60";
 
+/// Returns the command that runs an example, with a timeout.
+fn example(name: &str) -> Result<Command> {
+    let path = build_dir()?.join("examples").join(name);
+    ensure!(path.try_exists()?, "{} is missing: build it by `cargo build --workspace --examples`", path.display());
+    let mut command = Command::new("timeout");
+    command.arg(TIME_MAX).arg(path).env_remove("NAMESRV");
+    Ok(command)
+}
+
 /// Runs one example and checks its output. The first example gets the name server as an argument,
 /// the others through `NAMESRV`.
 fn run(number: usize, name: &str, words: &[&str], namesrv: &str, brokers: usize) -> Result<()> {
-    let path = build_dir()?.join("examples").join(name);
-    ensure!(
-        path.try_exists()?,
-        "{} is missing: build it by `cargo build -p ledgermq-client --examples`",
-        path.display()
-    );
-    let mut command = Command::new("timeout");
-    command.arg(TIME_MAX).arg(path).env_remove("NAMESRV");
+    let mut command = example(name)?;
     if number == 0 {
         command.args(["--namesrv", namesrv])
     } else {
@@ -99,4 +101,17 @@ fn every_example_does_so_with_apache_rocketmq() {
     // Allow a long warm-up: on a busy machine, RocketMQ's new JVM loads classes for longer than the
     // examples wait for a response.
     run_all(rocketmq.namesrv(), 1, START_PATIENCE);
+}
+
+/// The example of `dledger` must count on under a new leader, and the old leader must catch up.
+#[test]
+fn the_replicated_counter_survives_the_stop_of_its_leader() {
+    let (first_port, _ports) = claim_ports().unwrap();
+    let said = program::words(&program::run(example("counter").unwrap().arg(first_port.to_string())).unwrap());
+    report(&said);
+    let values: Vec<_> = said.lines().filter_map(|line| line.strip_prefix("the counter is ")).collect();
+    assert_eq!(values, ["40 on 3 nodes", "42 on 2 nodes", "42 on 3 nodes"], "{said}");
+    let leaders: Vec<_> = said.lines().filter_map(|line| Some(line.split_once(" leads")?.0)).collect();
+    let [first, second] = leaders[..] else { panic!("{said}") };
+    assert!(first != second && said.contains(&format!("stopped the leader, {first}")), "{said}");
 }
