@@ -37,6 +37,11 @@ pub fn with_tls() -> Result<Command> {
     built("go-tls", &Path::new(PROJECT).join("tls")).map(Command::new)
 }
 
+/// Returns the command that runs `tests/go/h2spec`, without arguments.
+pub fn h2spec() -> Result<Command> {
+    built("go-h2spec", &Path::new(PROJECT).join("h2spec")).map(Command::new)
+}
+
 /// Returns the command that runs the Go test client's `program`, without options. The client stores
 /// the offsets of broadcasting groups in `scratch`.
 pub(crate) fn command(program: &str, scratch: &Path) -> Result<Command> {

@@ -36,6 +36,7 @@ mod grpc_failover;
 mod grpc_idle;
 mod grpc_spanning;
 mod grpc_upgrade;
+mod h2spec;
 mod host_names;
 mod house;
 mod interfaces;
