@@ -59,6 +59,46 @@ pub const HOLD_MAX: Duration = Duration::from_secs(60);
 /// response.
 pub const HOLD_FORWARDED_MAX: Duration = Duration::from_secs(5);
 
+/// How a pop or a NOTIFICATION is served, beyond what RocketMQ's header says. All options are off
+/// for a Remoting consumer.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PopOptions {
+    /// Whether popped messages become visible again soon if their consumer has left before the
+    /// response. Otherwise they wait for their whole invisible time.
+    pub(crate) gives_back: bool,
+    /// Whether tags are compared by their text too. Otherwise only their hashes are, and the client
+    /// compares the text.
+    pub(crate) compares_tag_text: bool,
+    /// Whether the pop is ordered if its consumer group's settings say so.
+    pub(crate) follows_group_order: bool,
+    /// Whether a message gets all of its group's retries, however many they are.
+    pub(crate) uses_all_retries: bool,
+    /// Whether a message wakes only one of a group's waiting NOTIFICATIONs, as it does with pops. A
+    /// follower sends one for each waiting consumer. Waking them all would make every message cost
+    /// three requests for each idle consumer.
+    pub(crate) notifies_one: bool,
+    /// Whether the pop also takes its topic's messages from the consumer group's retry topic.
+    pub(crate) reads_retries: bool,
+    /// Whether an ordered response must hold the messages of one queue.
+    pub(crate) wants_one_queue: bool,
+}
+
+impl PopOptions {
+    /// Reads the options from the fields that the gRPC gateway adds to a request.
+    pub(crate) fn of(request: &RemotingCommand) -> Self {
+        let is_grpc = request.ext.contains(field::GRPC_CONSUMER);
+        Self {
+            gives_back: is_grpc,
+            compares_tag_text: is_grpc,
+            follows_group_order: is_grpc,
+            uses_all_retries: is_grpc,
+            notifies_one: is_grpc,
+            reads_retries: is_grpc && request.ext.contains(field::WITH_RETRIES),
+            wants_one_queue: request.ext.contains(field::ONE_QUEUE),
+        }
+    }
+}
+
 /// A pop request that is being served or is parked.
 #[derive(Debug)]
 pub struct ParkedPop {
@@ -66,15 +106,10 @@ pub struct ParkedPop {
     /// Whether this is RocketMQ's NOTIFICATION request, which only asks whether messages are
     /// available.
     pub(crate) tells: bool,
-    /// Whether the consumer is a gRPC client.
-    pub(crate) is_grpc: bool,
-    /// Whether the pop also takes its topic's messages from the consumer group's retry topic.
-    pub(crate) reads_retries: bool,
-    /// Whether an ordered response must hold the messages of one queue.
-    pub(crate) wants_one_queue: bool,
     /// Whether this is a NOTIFICATION with which a node waits for all its consumers of a
     /// subscription.
     pub(crate) is_watch: bool,
+    pub(crate) options: PopOptions,
     pub(crate) filter: Arc<Filter>,
     pub(crate) responder: Responder,
     pub(crate) until: Instant,
@@ -93,23 +128,9 @@ impl ParkedPop {
         let most = if responder.forwarded().is_some() { HOLD_FORWARDED_MAX } else { HOLD_MAX };
         let hold = Duration::from_millis(u64::try_from(pop.poll_ms).unwrap_or(0)).min(most);
         let until = Instant::now() + if responder.is_oneway() { Duration::ZERO } else { hold };
-        let is_grpc = request.ext.get(field::GRPC_CONSUMER).is_some();
-        let reads_retries = is_grpc && request.ext.get(field::WITH_RETRIES).is_some();
         let filter = Arc::new(Filter::Tags(TagFilter::All));
-        let wants_one_queue = request.ext.get(field::ONE_QUEUE).is_some();
         let is_watch = tells && request.ext.get(field::WATCH).is_some();
-        Self {
-            pop,
-            tells,
-            is_grpc,
-            reads_retries,
-            wants_one_queue,
-            is_watch,
-            filter,
-            responder,
-            until,
-            woken_for: None,
-        }
+        Self { pop, tells, is_watch, options: PopOptions::of(request), filter, responder, until, woken_for: None }
     }
 
     /// Whether any of the new messages may match this pop's filter.

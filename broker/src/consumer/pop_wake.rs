@@ -48,7 +48,7 @@ impl ParkedRequests<ParkedPop> {
     /// Wakes one pop of a gRPC consumer, which then takes in the new messages of its consumer
     /// group's retry topic.
     pub(crate) fn wake_retry_reader(&self, group: &Arc<str>) {
-        self.wake_one_rival(group, |parked| parked.reads_retries);
+        self.wake_one_rival(group, |parked| parked.options.reads_retries);
     }
 
     fn wake_notifications(&self, topic: &TopicKey, queue: u32, wanted: impl Fn(&ParkedPop) -> bool) {

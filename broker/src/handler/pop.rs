@@ -149,7 +149,7 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
                 // Wait for capacity on the connection: the client's other requests may have large
                 // responses too.
                 let _turn = connection.answer_turn().await;
-                if parked.is_grpc && connection.has_ended() {
+                if parked.options.gives_back && connection.has_ended() {
                     return handed.give_back(&replica);
                 }
                 return handed.answer(&replica, parked);
@@ -185,7 +185,7 @@ async fn attempt(
         Box::pin(pop_start::start(replica, &asked.group, &asked.topic)).await?;
     }
     let mut failure = None;
-    if let Some(retries) = pending_retries(replica, asked, parked.reads_retries) {
+    if let Some(retries) = pending_retries(replica, asked, parked.options.reads_retries) {
         // Boxing this rare work keeps the task of every other pop small.
         match Box::pin(take_retries(replica, retries, parked)).await {
             Ok(PopOutcome::Nothing | PopOutcome::Full) => {}
@@ -240,7 +240,7 @@ async fn checked(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<PopQuery,
 }
 
 fn check(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<PopQuery, Refusal> {
-    let pop = &parked.pop;
+    let (pop, options) = (&parked.pop, parked.options);
     let illegal = |remark: String| Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
     require_still_sub(replica, &parked.responder, &pop.topic, &pop.consumer_group)?;
     let group = may_consume(replica, &pop.consumer_group)?;
@@ -262,10 +262,10 @@ fn check(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<PopQuery, Refusal
         None => Arc::new(Filter::Tags(TagFilter::All)),
     };
     let member_filters = replica.member_filters(&pop.consumer_group, topic.key(), &filter);
-    let is_exact = parked.is_grpc && matches!(*filter, Filter::Tags(TagFilter::Codes(_)));
+    let is_exact = options.compares_tag_text && matches!(*filter, Filter::Tags(TagFilter::Codes(_)));
     let is_fifo_group = group.as_ref().is_some_and(|group| group.consume_message_orderly);
     let group_name = pop.consumer_group.as_str().into();
-    if parked.is_grpc
+    if options.follows_group_order
         && !is_fifo_group
         && topic.settings().is_fifo()
         && let Some(problem) = replica.clients.unordered.note(replica.tables(), &group_name, &topic, Instant::now())
@@ -280,9 +280,9 @@ fn check(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<PopQuery, Refusal
         exact_tags: pop.expression.as_ref().filter(|_| is_exact).cloned(),
         member_filters,
         messages_max,
-        ordered: pop.order == Some(true) || parked.is_grpc && is_fifo_group,
+        ordered: pop.order == Some(true) || options.follows_group_order && is_fifo_group,
         attempt: pop.attempt_id.as_deref().map_or(0, hash_attempt_id),
-        tries_max: tries_max(group.map_or(JAVA_TRIES as i32, |group| group.retry_max_times), parked.is_grpc),
+        tries_max: tries_max(group.map_or(JAVA_TRIES as i32, |group| group.retry_max_times), options.uses_all_retries),
         only_again: false,
         retried_topic: None,
         account: Some(Arc::clone(&parked.responder.connection().answers)),
@@ -295,11 +295,11 @@ fn hash_attempt_id(id: &str) -> u64 {
 }
 
 /// Returns the maximum number of deliveries: one plus the group's retries. With 16 or more retries,
-/// Remoting consumers get one delivery less. Otherwise the Java client would acknowledge the last
-/// delivery itself, and the message would never become a dead letter.
-fn tries_max(retry_max_times: i32, is_grpc: bool) -> u32 {
+/// there is one delivery less unless `uses_all_retries` is set. Java's Remoting client would
+/// acknowledge the last delivery itself, and the message would never become a dead letter.
+fn tries_max(retry_max_times: i32, uses_all_retries: bool) -> u32 {
     match u32::try_from(retry_max_times) {
-        Ok(retries) if is_grpc || retries < JAVA_TRIES => retries + 1,
+        Ok(retries) if uses_all_retries || retries < JAVA_TRIES => retries + 1,
         Ok(retries) => retries,
         Err(_) => u32::MAX,
     }
@@ -313,7 +313,7 @@ async fn take(
 ) -> Result<PopOutcome, Outcome<Answer>> {
     settle(replica, &asked.group).await;
     let patience = parked.until.max(Instant::now() + TURN_WAIT);
-    let (mut waited, is_one_queue) = (None, asked.ordered && parked.wants_one_queue);
+    let (mut waited, is_one_queue) = (None, asked.ordered && parked.options.wants_one_queue);
     for _ in 0..LOOKS_MAX {
         let look = search_queues(replica, asked, is_one_queue, waited.take()).await.map_err(refused)?;
         if look.found.is_empty() {
@@ -610,11 +610,8 @@ fn park(replica: &Arc<Replica>, asked: &PopQuery, mut parked: ParkedPop) -> Opti
     }
     let key = QueueKey { incarnation: asked.topic.incarnation(), queue_id: parked.pop.queue_id };
     let connection = Arc::clone(parked.responder.connection());
-    let (tells, reads_retries) = (parked.tells, parked.reads_retries);
-    // A message wakes only one of a group's waiting gRPC consumers. A follower sends one
-    // NOTIFICATION for each waiting consumer. Waking them all would make every message cost three
-    // requests for each idle consumer.
-    let rivals = (!tells || parked.is_grpc).then(|| Arc::clone(&asked.group));
+    let (tells, reads_retries) = (parked.tells, parked.options.reads_retries);
+    let rivals = (!tells || parked.options.notifies_one).then(|| Arc::clone(&asked.group));
     // After parking the pop, check again for messages: a message that arrived between the search
     // and the parking has not woken the pop.
     //

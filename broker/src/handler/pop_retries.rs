@@ -96,7 +96,7 @@ pub fn wake(replica: &Replica, key: &GroupQueue) {
             offsets.iter().filter(is_visible).take(MESSAGES_MAX as usize).count()
         });
         let queue = QueueKey { incarnation: topic.incarnation(), queue_id: ANY_QUEUE };
-        pops.wake_rivals(queue, &key.group, count, |parked: &ParkedPop| parked.reads_retries, |_| {});
+        pops.wake_rivals(queue, &key.group, count, |parked: &ParkedPop| parked.options.reads_retries, |_| {});
     }
 }
 

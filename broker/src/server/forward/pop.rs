@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use ledgermq_dledger::RaftId;
 use ledgermq_net::link::LinkError;
-use ledgermq_protocol::extension::{code, field};
+use ledgermq_protocol::extension::code;
 use ledgermq_protocol::message::record::Records;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::{NotificationResponse, PopMessage, PopMessageResponse};
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::{Forwarder, PAUSE, is_pop_without_room};
 use crate::connection::responder::Responder;
-use crate::consumer::parked::HOLD_MAX;
+use crate::consumer::parked::{HOLD_MAX, PopOptions};
 use crate::handler::pop::GIVEN_BACK_MS;
 use crate::handler::receipts::{PopReceipt, Receipts};
 
@@ -56,10 +56,12 @@ pub(super) fn give_back_request(
     answer: &RemotingCommand,
     responder: &Responder,
 ) -> Option<RemotingCommand> {
-    if request.code != RequestCode::POP_MESSAGE || !responder.connection().has_ended() {
+    if request.code != RequestCode::POP_MESSAGE
+        || !responder.connection().has_ended()
+        || !PopOptions::of(request).gives_back
+    {
         return None;
     }
-    request.ext.get(field::GRPC_CONSUMER)?;
     let group = request.header::<PopMessage>().ok()?.consumer_group;
     let popped_ms = answer.header::<PopMessageResponse>().ok()?.popped_ms.unsigned_abs();
     let records: Vec<_> = Records::new(&answer.body).map_while(Result::ok).collect();
