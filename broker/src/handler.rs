@@ -41,7 +41,7 @@ pub mod offset;
 mod one_group;
 pub(crate) mod parse;
 pub mod peek;
-pub(crate) mod permission;
+pub mod permission;
 pub mod pop;
 mod pop_look;
 pub mod pop_moves;

@@ -209,6 +209,11 @@ pub mod field {
     /// "node" for a node's own request, and absent for an anonymous client. The field is trusted
     /// only on a connection between nodes.
     pub const FORWARDED_USER: &str = "ledgermq_forwarded_user";
+    /// In the refusal of a [`FORWARDED`] request: the cause that the response code does not name.
+    /// It is "access_denied", "body_too_large", "delay_too_long" or "other", and an unknown value
+    /// counts as "other". The forwarding member chooses a gRPC client's code by it, and removes it
+    /// for a Remoting client. Older releases omit the field.
+    pub const REASON: &str = "ledgermq_reason";
     /// The [`crate::acl::TableVersion`] of the sender's table of users. It appears in
     /// [`super::code::LEDGER_ACL_SYNC`]. A name server that checks rights also adds it to its
     /// responses to heartbeats and registrations.

@@ -11,10 +11,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use ledgermq_broker::handler::transaction_id::TransactionId;
-use ledgermq_broker::replica::{Replica, wall_clock_ms};
+use ledgermq_broker::replica::wall_clock_ms;
 use ledgermq_grpc::pb::{self, Code, MessageType};
 use ledgermq_protocol::message::batch::{BatchElement, encode_element};
 use ledgermq_protocol::message::id::parse_offset_id;
+use ledgermq_protocol::message::record::MAX_BODY_LEN;
 use ledgermq_protocol::message::sys_flag;
 use ledgermq_protocol::remoting::command::{RemotingCommand, SerializeType};
 use ledgermq_protocol::remoting::ext_fields::ExtFields;
@@ -96,16 +97,18 @@ async fn store(
     resource: Option<&pb::Resource>,
     mut messages: Vec<Checked<'_>>,
 ) -> Result<pb::SendMessageResponse, Failure> {
-    let bytes_max = check_limits(group.replica(), &messages)?;
     if messages[0].is_compressed {
         let bodies = messages.iter().map(|message| message.body.clone()).collect();
+        let bytes_max = group.replica().config().rules().message_max_bytes;
         // Boxing this future keeps the futures of sends that need no conversion small.
         let converted = Box::pin(body::to_zlib(bodies, bytes_max)).await?;
         messages.iter_mut().zip(converted).for_each(|(message, body)| message.body = body);
     }
     let command = names::in_namespace(command_of(call, topic, queue_id, &messages), resource);
-    if command.body.len() as u64 > bytes_max {
-        let text = format!("a batch with its properties cannot exceed the max {bytes_max}: split it");
+    // The leader checks the operator's limits. A request above the highest of them may not fit into
+    // the frame that forwards it.
+    if command.body.len() > MAX_BODY_LEN {
+        let text = format!("a message body or a batch of {} bytes exceeds message_max_bytes", command.body.len());
         return Err(Failure::new(Code::MessageBodyTooLarge, text));
     }
     let handles = match messages[0].kind {
@@ -125,22 +128,6 @@ async fn store(
         add_handle(&mut entries[0], handles, (topic, messages[0].kind), &answer).ok_or_else(malformed)?;
     }
     Ok(pb::SendMessageResponse { status: Some(pb::Status::ok()), entries })
-}
-
-/// Checks the limits that an operator can set, and returns the maximum size of a body. The Remoting
-/// send handler checks them too, but its response code does not say which limit is exceeded.
-fn check_limits(replica: &Replica, messages: &[Checked<'_>]) -> Result<u64, Failure> {
-    let rules = replica.config().rules();
-    if messages.iter().any(|message| message.body.len() as u64 > rules.message_max_bytes) {
-        let text = format!("message body cannot exceed the max {}", rules.message_max_bytes);
-        return Err(Failure::new(Code::MessageBodyTooLarge, text));
-    }
-    let due_ms = messages[0].delivery_ms.and_then(|ms| u64::try_from(ms).ok());
-    if due_ms.is_some_and(|due_ms| due_ms.saturating_sub(replica.log.time_ms()) > rules.delay_max_ms) {
-        let text = format!("the max delay time of message is too large, max is {}", rules.delay_max_ms);
-        return Err(Failure::new(Code::IllegalDeliveryTime, text));
-    }
-    Ok(rules.message_max_bytes)
 }
 
 /// Builds the Remoting request that stores the messages. The body of a single message is not

@@ -74,7 +74,9 @@ impl Responder {
     pub fn in_process(connection: Arc<Connection>, request: &RemotingCommand, claim: Claim) -> Self {
         let header_bytes = || request.ext.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
         let claim = if claim.bytes() == 0 { Claim::of_allowance(OVERHEAD_BYTES + header_bytes()) } else { claim };
-        Self::new(connection, request, claim)
+        let mut responder = Self::new(connection, request, claim);
+        responder.is_from_gateway = true;
+        responder
     }
 }
 

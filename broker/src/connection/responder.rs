@@ -34,6 +34,8 @@ pub struct Responder {
     version: i32,
     /// Details of the forwarding, if another member of the Raft group forwarded the request.
     forwarded: Option<Forwarded>,
+    /// Whether this node's gRPC gateway has made the request.
+    pub(super) is_from_gateway: bool,
     /// Identity of the client that sent the request. Anonymous until the dispatcher has
     /// authenticated it.
     caller: Caller,
@@ -64,6 +66,7 @@ impl Responder {
             language: request.language,
             version: request.version,
             forwarded,
+            is_from_gateway: false,
             caller: Caller::Anonymous,
             claim,
             pool,
@@ -121,6 +124,12 @@ impl Responder {
         self.language != Language::Rust && self.forwarded.is_none()
     }
 
+    /// Whether a refusal gets the field [`field::REASON`]. Only a gateway needs it, here or on the
+    /// member that forwarded the request. Remoting clients do not expect the field.
+    fn takes_reasons(&self) -> bool {
+        self.is_from_gateway || self.forwarded.is_some()
+    }
+
     /// Returns an empty response with `code`, to be filled in and passed to [`Self::send`].
     pub fn command(&self, code: i32) -> RemotingCommand {
         RemotingCommand::response(code, self.opaque, self.serialize)
@@ -149,6 +158,9 @@ impl Responder {
     pub fn relay(self, mut answer: RemotingCommand) {
         answer.opaque = self.opaque;
         answer.serialize = self.serialize;
+        if answer.code != ResponseCode::SUCCESS && !self.takes_reasons() {
+            answer.ext.remove(field::REASON);
+        }
         self.send(answer);
     }
 
@@ -184,6 +196,9 @@ impl Responder {
     /// Builds the response that tells the sender of a refusal.
     pub(crate) fn error_response(&self, refusal: Refusal) -> RemotingCommand {
         let mut answer = self.command(refusal.code).with_remark(refusal.remark);
+        if self.takes_reasons() {
+            answer.ext.insert(field::REASON, refusal.reason.name());
+        }
         if let Some(leader) = refusal.leader {
             answer.ext.insert(field::LEADER, &leader.address);
             answer.ext.insert_display(field::TERM, leader.term);

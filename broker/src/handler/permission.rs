@@ -8,7 +8,7 @@ use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
 use ledgermq_security::{Action, Caller, Mode, Need};
-use ledgermq_state::stamp::{Refusal, unreadable};
+use ledgermq_state::stamp::{Reason, Refusal, unreadable};
 
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
@@ -56,6 +56,7 @@ fn authorize(replica: &Replica, caller: &Caller, responder: &Responder, need: Ne
 }
 
 /// Converts a refusal by access control into the error type that handlers use.
-pub(crate) fn refusal(refused: ledgermq_security::Refusal) -> Refusal {
-    Refusal::new(refused.code(), refused.remark())
+pub fn refusal(refused: ledgermq_security::Refusal) -> Refusal {
+    let reason = if refused.is_not_ready() { Reason::Other } else { Reason::AccessDenied };
+    Refusal::new(refused.code(), refused.remark()).because(reason)
 }

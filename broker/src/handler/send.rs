@@ -15,9 +15,9 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::{SendMessage, SendMessageResponse};
 use ledgermq_protocol::remoting::request_code::RequestCode;
-use ledgermq_state::stamp::{Item, Refusal};
+use ledgermq_state::stamp::{Item, Reason, Refusal};
 use ledgermq_state::transaction;
-use ledgermq_state::wait::{Delay, Wait, level_asked};
+use ledgermq_state::wait::{Delay, DelayError, Wait, level_asked};
 
 use super::batch;
 use super::parse::bad_field;
@@ -135,7 +135,10 @@ fn requested_delay(replica: &Replica, target: &Target, properties: &mut String) 
     {
         replica.warn_of_send(&target.topic, Surprise::MissingDelayLevel(level));
     }
-    delay.map_err(|error| illegal(error.to_string()))
+    delay.map_err(|error| match error {
+        DelayError::TooLong { .. } => illegal(error.to_string()).because(Reason::DelayTooLong),
+        DelayError::NotANumber { .. } => illegal(error.to_string()),
+    })
 }
 
 /// Returns a message's priority, which selects its queue. For delayed, transactional and ordered

@@ -5,7 +5,7 @@ use ledgermq_protocol::message::{record, sys_flag};
 use ledgermq_protocol::names::{self, NameError};
 use ledgermq_protocol::remoting::headers::send::SendMessage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_state::stamp::Refusal;
+use ledgermq_state::stamp::{Reason, Refusal};
 use ledgermq_state::system_topics;
 
 use crate::replica::Replica;
@@ -56,9 +56,8 @@ pub(super) fn check_body(replica: &Replica, topic: &str, len: usize) -> Result<(
         replica.config().rules().message_max_bytes
     };
     if len as u64 > limit {
-        return Err(illegal(format!(
-            "message body of {len} bytes is too large: the limit (message_max_bytes) is {limit}"
-        )));
+        let remark = format!("message body of {len} bytes is too large: the limit (message_max_bytes) is {limit}");
+        return Err(illegal(remark).because(Reason::BodyTooLarge));
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub use budget::{GROUP_TOPICS_MAX, QUEUES_MAX, SUBSCRIPTION_GROUPS_MAX, TOPICS_M
 pub use item::{Answer, AutoCreate, Item, SendItem, SendReceipt};
 pub use offset_buffer::{BUFFERED_OFFSETS_MAX, COMMIT_INTERVAL_MS, OffsetBuffer};
 pub use pop::{HANDED_OUT_MAX, MODES_MAX};
-pub use refusal::{LeaderHint, Refusal, unreadable};
+pub use refusal::{LeaderHint, Reason, Refusal, unreadable};
 pub use stamper::{BrokerStamper, LOCKS_MAX, OFFSETS_MAX, RECORDS_PER_ITEM_MAX};
 
 pub use timers::{Purpose, TimerItem, TimerMove};

@@ -39,8 +39,6 @@ pub(super) struct Checked<'a> {
     pub(super) message_group: Option<&'a str>,
     /// Creation time by the producer's clock, in ms since 1970.
     pub(super) born_ms: Option<i64>,
-    /// Requested time of delivery, in ms since 1970.
-    pub(super) delivery_ms: Option<i64>,
     pub(super) is_compressed: bool,
     pub(super) properties: String,
     pub(super) body: Bytes,
@@ -75,8 +73,7 @@ pub(super) fn check<'a>(message: &'a pb::Message, client_id: &str) -> Result<Che
         }
         push(&mut all, name::SHARDING_KEY, group)?;
     }
-    let delivery_ms = system.delivery_timestamp.as_ref().map(timestamp_ms);
-    if let Some(delivery_ms) = delivery_ms {
+    if let Some(delivery_ms) = system.delivery_timestamp.as_ref().map(timestamp_ms) {
         push(&mut all, name::TIMER_DELIVER_MS, &delivery_ms.to_string())?;
     }
     if let Some(priority) = system.priority.filter(|_| kind == MessageType::Priority) {
@@ -100,7 +97,6 @@ pub(super) fn check<'a>(message: &'a pb::Message, client_id: &str) -> Result<Che
         kind,
         message_group,
         born_ms: system.born_timestamp.as_ref().map(timestamp_ms),
-        delivery_ms,
         is_compressed: system.body_encoding() == pb::Encoding::Gzip,
         properties: all,
         body: message.body.clone(),

@@ -8,8 +8,11 @@ use ledgermq_broker::replica::wall_clock_ms;
 use ledgermq_grpc::message_group::queue_index;
 use ledgermq_grpc::pb::{self, Code, MessageType};
 use ledgermq_grpc::time::timestamp;
+use ledgermq_protocol::extension::{Forwarded, field};
+use ledgermq_protocol::message::record::MAX_BODY_LEN;
 use ledgermq_protocol::message::{properties, sys_flag};
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::fixture::*;
 use super::grpc_client::{GrpcClient, Headers};
@@ -153,6 +156,34 @@ async fn bad_sends_are_refused_with_their_codes() {
         assert_eq!(refusal(&producer, vec![message]).await, code);
     }
     assert!(cluster.nodes[0].replicas[0].tables().topic("Missing").is_none());
+    cluster.stop().await;
+}
+
+/// The leader must tell a forwarding member which limit a send exceeds. That member's gRPC client
+/// gets the limit's own code, and no Remoting client may see the field.
+#[tokio::test]
+async fn the_reason_of_a_refusal_reaches_only_grpc_clients() {
+    let cluster = Cluster::start_with(3, |config| config.message_max_bytes = 4_096).await;
+    add_topic(&cluster, "T", "MIXED").await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let producer = cluster.grpc(follower).await;
+    let of_size = |bytes| pb::Message { body: vec![1; bytes].into(), ..message("T", "m", |_| {}) };
+    assert_eq!(refusal(&producer, vec![of_size(4_097)]).await, Code::MessageBodyTooLarge);
+    assert_eq!(refusal(&producer, vec![of_size(MAX_BODY_LEN + 1)]).await, Code::MessageBodyTooLarge);
+    assert_eq!(refusal(&producer, vec![delayed("m", 7_200_000)]).await, Code::IllegalDeliveryTime);
+
+    let large = || send_request("T", 0, &[1; 4_097], "");
+    for node in [leader, follower] {
+        let answer = cluster.client(node).await.ask(large()).await;
+        assert_eq!((answer.code, answer.ext.get(field::REASON)), (ResponseCode::MESSAGE_ILLEGAL, None));
+    }
+    let mut member = cluster.client(leader).await;
+    let term = cluster.nodes[leader].replicas[0].role().term;
+    let mark = Forwarded { client: member.address(), term, wait_ms: 1_000 }.to_string();
+    for (request, reason) in [(large(), "body_too_large"), (send_request("T", 99, b"m", ""), "other")] {
+        let answer = member.ask(request.with_ext(field::FORWARDED, &mark)).await;
+        assert_eq!(answer.ext.get(field::REASON), Some(reason), "{answer:?}");
+    }
     cluster.stop().await;
 }
 
