@@ -1,4 +1,15 @@
 //! `ledgermq`: the single executable. Parses the flags, sets up logging and runs a subcommand.
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! broker, namesrv         the two server commands
+//! node                    the life of a broker process
+//! telemetry, open_files   logs and their export; the limit on open files
+//! examples, version       texts for `--help` and `--version`
+//! ```
 
 #![forbid(unsafe_code)]
 

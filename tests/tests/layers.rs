@@ -1,22 +1,25 @@
-//! The imports of `broker` and `dledger` point only to lower layers, and their files form no large
-//! import cycle.
+//! The imports of every crate point only to lower layers, and its files form no large import cycle.
 //!
-//! The header of each crate's `lib.rs` lists the layers, from the top down, in the first `text`
+//! The header of a crate's root file lists the layers, from the top down, in the first `text`
 //! block below the heading `# Layers`. A line names the top-level modules of one layer, separated
 //! by commas. Text after two spaces is a description. Modules of one layer may import each other,
 //! but not in a cycle.
 
+mod crates;
 mod graph;
 mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
+use crates::Crate;
 use graph::{Arrow, Graph};
 
 /// Maximum number of files in an import cycle. A parent file and its children may share types, but
 /// a larger cycle has no place to start reading.
 const CIRCLE_FILES_MAX: usize = 10;
+
+/// The crates whose modules have one rank, such as one gRPC call each. They list no layers.
+const FLAT: [&str; 5] = ["broker/gateway", "broker/node", "broker/sim", "dledger/sim", "tests"];
 
 /// Returns each top-level module named in the header of `lib.rs`, with its layer. The top layer
 /// is 0.
@@ -93,34 +96,37 @@ fn violations(read: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
             _ => {}
         }
     }
-    let list = |arrows: Vec<&Arrow>| arrows.iter().map(|arrow| format!("\n    {arrow}")).collect::<String>();
     for (names, inside) in circles(&sideways, |arrow| (&arrow.from.top_level, &arrow.to.top_level)) {
         found.push(format!("modules of one layer form a circle: {}{}", names.join(", "), list(inside)));
     }
-    for (files, inside) in circles(&Vec::from_iter(&arrows), |arrow| (&arrow.from.file, &arrow.to.file)) {
-        if files.len() > CIRCLE_FILES_MAX {
-            let (count, files) = (files.len(), files.join(", "));
-            found
-                .push(format!("{count} files form a circle, the limit is {CIRCLE_FILES_MAX}: {files}{}", list(inside)));
-        }
-    }
+    found.extend(large_circles(&arrows));
     found
 }
 
-fn assert_layered(folder: &str) {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
-    let found = violations(&|file| std::fs::read_to_string(src.join(file)).ok());
-    assert!(found.is_empty(), "in {folder} (the header of lib.rs lists the layers):\n{}", found.join("\n"));
+fn list(arrows: Vec<&Arrow>) -> String {
+    arrows.iter().map(|arrow| format!("\n    {arrow}")).collect()
+}
+
+/// One message for each import cycle of more than [`CIRCLE_FILES_MAX`] files.
+fn large_circles(arrows: &[Arrow]) -> Vec<String> {
+    let circles = circles(&Vec::from_iter(arrows), |arrow| (&arrow.from.file, &arrow.to.file));
+    let describe = |(files, inside): (Vec<&str>, _)| {
+        let (count, files) = (files.len(), files.join(", "));
+        format!("{count} files form a circle, the limit is {CIRCLE_FILES_MAX}: {files}{}", list(inside))
+    };
+    circles.into_iter().filter(|(files, _)| files.len() > CIRCLE_FILES_MAX).map(describe).collect()
 }
 
 #[test]
-fn the_imports_of_the_broker_point_downwards() {
-    assert_layered("broker/src");
-}
-
-#[test]
-fn the_imports_of_dledger_point_downwards() {
-    assert_layered("dledger/src");
+fn the_imports_of_every_crate_point_downwards() {
+    let mut found = Vec::new();
+    for member in Crate::all() {
+        let read = |file: &str| member.read(file);
+        let is_flat = FLAT.contains(&member.folder.as_str());
+        let broken = if is_flat { large_circles(&Graph::read(&read).arrows()) } else { violations(&read) };
+        found.extend(broken.into_iter().map(|rule| format!("{}/src: {rule}", member.folder)));
+    }
+    assert!(found.is_empty(), "the header of each lib.rs lists the layers:\n{}", found.join("\n"));
 }
 
 /// Returns the layering violations in a sample crate with three layers: `high`, then `left` and
@@ -130,7 +136,7 @@ fn violations_with(files: &[(&str, &str)]) -> Vec<String> {
                   mod high; mod left; mod right; mod low; pub use high::*; pub use high::Top as Alias;";
     let plain = [
         ("lib.rs", lib_rs),
-        ("high/mod.rs", "mod inner; pub use self::inner::Top; use crate::low::Bottom;"),
+        ("high.rs", "mod inner; pub use self::inner::Top; use crate::low::Bottom;"),
         ("high/inner.rs", "pub struct Top;"),
         ("left.rs", "pub struct Left;"),
         ("right.rs", "pub struct Right(crate::left::Left);"),
@@ -161,7 +167,7 @@ fn an_upward_arrow_is_found_however_it_is_written() {
 #[test]
 fn a_path_through_a_higher_module_is_an_upward_arrow() {
     let found = violations_with(&[("left.rs", "pub struct Left(crate::high::Bottom);")]);
-    assert_eq!(found, ["left.rs:1 -> high/mod.rs (Bottom): `high` is above `left`"]);
+    assert_eq!(found, ["left.rs:1 -> high.rs (Bottom): `high` is above `left`"]);
 }
 
 #[test]

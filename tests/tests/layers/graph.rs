@@ -74,6 +74,10 @@ impl Graph {
         self.modules[ROOT].children.keys().map(String::as_str).collect()
     }
 
+    pub(super) fn files(&self) -> BTreeSet<&str> {
+        self.modules.iter().map(|module| module.place.file.as_str()).collect()
+    }
+
     pub(super) fn arrows(&self) -> Vec<Arrow> {
         let (mut seen, mut arrows) = (BTreeSet::new(), Vec::new());
         for (index, module) in self.modules.iter().enumerate() {
@@ -131,10 +135,8 @@ impl Graph {
         if body[0].text == "{" {
             return self.parse(index, body, read);
         }
-        let (source, file) = [format!("{stem}.rs"), format!("{stem}/mod.rs")]
-            .into_iter()
-            .find_map(|file| Some((read(&file)?, file)))
-            .unwrap_or_else(|| panic!("module {stem} has no file"));
+        let file = format!("{stem}.rs");
+        let source = read(&file).unwrap_or_else(|| panic!("module {stem} has no file"));
         self.modules[index].place.file = file;
         self.parse(index, &product_tokens(&source), read);
     }
