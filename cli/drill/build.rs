@@ -1,5 +1,5 @@
-//! Passes the optimisation level to this crate, so that `ledgermq bench` can warn about an
-//! unoptimised build.
+//! Passes the optimisation level to this crate, so that the benchmarks and the drills can mark
+//! the figures of an unoptimised build.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

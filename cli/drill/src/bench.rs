@@ -65,7 +65,7 @@ enum BenchCommand {
 
 /// Runs the subcommand. The exit status is 0 if all messages were sent and read correctly.
 pub fn run(args: BenchArgs) -> Result<ExitCode> {
-    if matches!(env!("OPT_LEVEL"), "0" | "1") {
+    if !crate::profile::is_optimised() {
         tracing::warn!("this build is not optimised, so its figures are too low: build with `cargo build --release`");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();

@@ -11,6 +11,7 @@
 //! grpc                      a small gRPC client
 //! dev                       a cluster of child processes on this machine
 //! failure, proc             the kinds of failed calls; a process's use of processor and memory
+//! profile                   whether this build is optimised
 //! ```
 
 #![forbid(unsafe_code)]
@@ -21,4 +22,5 @@ pub mod drill;
 mod failure;
 mod grpc;
 mod proc;
+mod profile;
 mod sender;

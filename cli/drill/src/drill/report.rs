@@ -275,6 +275,9 @@ impl Report {
             );
             rows.push(("client resource use".into(), text));
         }
+        if !crate::profile::is_optimised() {
+            rows.push(("speed".into(), "the next three rows are of an unoptimised build, not of the product".into()));
+        }
         rows.push(("send latency".into(), latency_cell(self.send)));
         rows.push(("end-to-end latency".into(), latency_cell(self.end_to_end)));
         rows.push(("messages per second".into(), grouped(self.per_second.round() as u64)));
@@ -480,6 +483,7 @@ mod tests {
         assert_eq!(report.json()["curves"], serde_json::json!({ "a": [2] }));
         assert_eq!(report.json()["curve_step_ms"], 100);
         let table = report.table();
+        assert_eq!(table.contains("unoptimised build"), !crate::profile::is_optimised(), "{table}");
         for row in
             ["acknowledged", "consumed", "lost", "duplicated", "out of order", "longest silence, kill 1", "GREEN"]
         {
