@@ -15,12 +15,15 @@ from pathlib import Path
 # A test's full name consists of the names of its modules and of its function.
 MODULE = re.compile(r"\bmod (\w+)")
 TEST = re.compile(r"#\[(?:tokio::)?test\b.*?\bfn (\w+)", re.DOTALL)
+# If a macro names a module or a test, any word of its file may be such a name.
+GENERATED = re.compile(r"\bmod \$|test\]\s*(?:async )?fn \$")
 
 
 def words_below(folder: Path) -> set[str]:
     """Returns the names of the modules and the tests in a folder."""
     texts = [file.read_text() for file in folder.rglob("*.rs")]
-    return {word for text in texts for pattern in (MODULE, TEST) for word in pattern.findall(text)}
+    words = {word for text in texts for pattern in (MODULE, TEST) for word in pattern.findall(text)}
+    return words | {word for text in texts if GENERATED.search(text) for word in re.findall(r"\w+", text)}
 
 
 def can_occur(name: str, words: set[str]) -> bool:
