@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ledgermq_client::{Client, ClientConfig, Message, NewTopic, ProducerConfig, PullConsumerConfig, ResetTo};
 
+#[path = "shared/demo.rs"]
 mod demo;
 
 #[tokio::main]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ledgermq_client::{Client, ClientConfig, GroupConsumerConfig, Message, NewTopic, ProducerConfig, StartAt};
 
+#[path = "shared/demo.rs"]
 mod demo;
 
 const MESSAGES: usize = 100;

@@ -12,6 +12,7 @@ use ledgermq_client::{
 };
 use tokio::sync::mpsc;
 
+#[path = "shared/demo.rs"]
 mod demo;
 
 const STEPS: [&str; 4] = ["created", "paid", "packed", "shipped"];

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ledgermq_client::{Client, ClientConfig, Message, NewTopic, ProducerConfig};
 
+#[path = "shared/demo.rs"]
 mod demo;
 
 #[tokio::main]

@@ -14,6 +14,7 @@ use ledgermq_client::{
 };
 use tokio::sync::mpsc;
 
+#[path = "shared/demo.rs"]
 mod demo;
 
 const MESSAGES: usize = 100;

@@ -10,6 +10,7 @@ use ledgermq_client::{
     Client, ClientConfig, Delivery, Message, NewTopic, ProducerConfig, PushConsumerConfig, StartAt, Verdict,
 };
 
+#[path = "shared/demo.rs"]
 mod demo;
 
 #[tokio::main]

@@ -12,6 +12,7 @@ use ledgermq_client::{
     Client, ClientConfig, Decision, Message, NewTopic, ProducerConfig, PullConsumerConfig, ReceivedMessage,
 };
 
+#[path = "shared/demo.rs"]
 mod demo;
 
 /// Stand-in for a database: whether each order is paid, by message id.

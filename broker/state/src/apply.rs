@@ -28,6 +28,7 @@ mod snapshot;
 mod timers;
 
 #[cfg(feature = "testing")]
+#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 pub mod harness;
 #[cfg(test)]
 mod tests;

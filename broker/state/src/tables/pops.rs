@@ -103,6 +103,11 @@ impl Pops {
     pub fn len(&self) -> usize {
         self.len
     }
+
+    /// Whether every popped message is acknowledged.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
 }
 
 impl QueuePops {
@@ -129,6 +134,11 @@ impl QueuePops {
     /// Returns the number of unacknowledged messages.
     pub fn len(&self) -> usize {
         self.by_offset.len()
+    }
+
+    /// Whether every popped message is acknowledged.
+    pub fn is_empty(&self) -> bool {
+        self.by_offset.is_empty()
     }
 }
 
