@@ -1,7 +1,7 @@
 //! One replica of a broker group, as the handlers see it: the log handle, the applied state, and
 //! in-memory state about clients.
 //!
-//! [`ledgermq_node`] creates the replica, and handlers get a reference to it. Its four parts show
+//! The node creates the replica, and handlers get a reference to it. Its four parts show
 //! what a handler touches: [`Log`], [`AppliedState`], [`Clients`] and [`Disk`]. [`Replica`] itself
 //! has the methods that need several parts. It decides nothing about messages.
 

@@ -46,7 +46,7 @@ const BUFFER_STEP_BYTES: usize = 64 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// Interval over which the arrival rate of an incomplete frame is measured
-/// ([`RequestBudget::evicts`]).
+/// (`RequestBudget::evicts`).
 pub const PACE_TIME: Duration = Duration::from_secs(1);
 
 /// The first bytes of a TLS handshake. They reach the frame decoder only on a node that has no TLS

@@ -1,7 +1,7 @@
 //! Hands the leadership of a group to another member.
 //!
 //! No request fails because of a leadership hand-over. While it runs, the
-//! [gate](crate::replica::gate::Gate) holds new requests back, and afterwards
+//! `Gate` holds new requests back, and afterwards
 //! [`crate::server::forward`] forwards them to the new leader.
 
 use std::cmp::Reverse;

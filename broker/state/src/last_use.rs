@@ -66,7 +66,7 @@ impl LastUses {
         returned
     }
 
-    /// Returns the consumer groups that have been unused for [`QUIET_MS`] and are not yet marked as
+    /// Returns the consumer groups that have been unused for `QUIET_MS` and are not yet marked as
     /// unused. For a group with no recorded use, that period starts now.
     pub fn quiet(&self, tables: &Tables, now_ms: u64) -> Vec<String> {
         // Compare the times with `abs_diff`, because the clock may have been set back since the

@@ -2,7 +2,7 @@
 //!
 //! Each submodule has the options, tables and wording of one subject, such as topics or offsets.
 //! The logic is in [`ledgermq_admin`]. Commands that are hard to undo ask for confirmation
-//! ([`crate::terminal::confirm`]). Read-only commands can be repeated periodically ([`watch`]).
+//! (`terminal::confirm`). Read-only commands can be repeated periodically (`watch`).
 
 mod acl;
 pub mod alias;

@@ -2,7 +2,7 @@
 //!
 //! A value comes from the last of these sources that sets it: the default, the file, the
 //! environment, a command-line option. [`Sources`] merges them and remembers each value's origin,
-//! so that an error names the line or the variable. The keys come from the types ([`Shape`]).
+//! so that an error names the line or the variable. The keys come from the types (`Shape`).
 
 mod file;
 mod key_files;

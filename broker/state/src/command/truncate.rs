@@ -5,7 +5,7 @@ use prost::Message;
 use super::{CommandError, well_formed};
 
 /// Deletes all messages before the frame `index`, which is the first frame of a segment. Only the
-/// leader decides this (see [`ledgermq_node`], retention), so all replicas keep the same messages.
+/// leader decides this ([`crate::retention`]), so all replicas keep the same messages.
 /// Has no effect if an earlier command named a later position.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct TruncatePrefix {
