@@ -62,3 +62,44 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use member_name::MemberName;
 pub use verbatim::Verbatim;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ledgermq_client::ClientConfig;
+    use ledgermq_protocol::half_messages::OperatorDecision;
+
+    use super::*;
+
+    /// A server awaits these calls in tasks that move between threads. A call that is not `Send`
+    /// fails to compile here. No call is run.
+    #[tokio::test]
+    async fn the_calls_can_move_between_threads() {
+        let cluster = &Cluster::new(&ClientConfig::new(["127.0.0.1:1"])).unwrap();
+        let (admin, time) = (&cluster.admin, Duration::ZERO);
+        let calls = async {
+            health::Findings::examine(&cluster.checkup, false).await?;
+            history::list(cluster, None).await?;
+            members::Removal::plan(admin, "", &[]).await?.execute(admin, false).await?;
+            members::replace_member(admin, "", 1, "", time).await?;
+            members::hand_over(admin, "", None).await?;
+            upgrade::Raise::plan(admin).await?.execute(admin, |_, _| {}).await?;
+            transactions::decide(admin, &[], OperatorDecision::Resume, |_, _| {}).await?;
+            topics::Deletion::plan(cluster, &[]).await?.execute(cluster, |_| {}).await?;
+            topics::save(cluster, "", topics::Change::default()).await?;
+            topics::placements(cluster, "").await?;
+            consumer_groups::Deletion::plan(cluster, &[], true).await?.execute(cluster, |_| {}).await?;
+            prune::Prune::plan(cluster, time).await?.execute(cluster).await?;
+            reset::Reset::plan(cluster, "", "", reset::Target::End).await?.execute(cluster).await?;
+            dead_letters::list(cluster, "", true, 1).await?;
+            dead_letters::replay(cluster, "", &[]).await?;
+            dead_letters::replay_rest(cluster, "", None).await?;
+            clients::list(cluster, None).await?;
+            stats::reports(cluster).await?;
+            rights::Removal::plan(cluster, "", None).await?.execute(cluster).await?;
+            rights::servers::copies(cluster).await
+        };
+        let _: Box<dyn Send + '_> = Box::new(calls);
+    }
+}
