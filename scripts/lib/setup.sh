@@ -94,6 +94,12 @@ setup_clone() {
     printf '%s\n' "$PWD" >"$last"
 }
 
+# The sources of RocksDB's optional parts that LedgerMQ never calls, about a tenth of its code. A
+# call of such a part fails to link. The crate ships a filled-in build_version.cc of its own.
+ROCKSDB_UNUSED='^(tools/|test_util/transaction|util/build_version|utilities/(agg_merge|backup|blob_db|cache_dump|env_mirror'
+ROCKSDB_UNUSED+='|fault_injection|option_change|persistent_cache|secondary_index|simulator_cache|sorted_run'
+ROCKSDB_UNUSED+='|transactions/(lock|optimistic|pessimistic|transaction|write)))'
+
 # Compiles RocksDB as a few large files that include many sources each, as its own `make unity`
 # does. The headers are then parsed 10 times instead of 350. That takes six minutes on two cores,
 # and the crate's build script takes almost thirty. Defines and include paths are the crate's. This
@@ -108,8 +114,7 @@ setup_rocksdb() {
         say "compiling RocksDB: about six minutes on two cores, once"
         work="$library.$$"
         rm -rf "$work" && mkdir -p "$work"
-        # The crate ships a filled-in build_version.cc next to the sources.
-        tr ' ' '\n' <"$sources/rocksdb_lib_sources.txt" | grep '\.cc$' | grep -v '^util/build_version\.cc$' |
+        tr ' ' '\n' <"$sources/rocksdb_lib_sources.txt" | grep '\.cc$' | grep -Ev "$ROCKSDB_UNUSED" |
             sed 's/.*/#include "&"/' | split -d -l 26 --additional-suffix=.cc - "$work/unit"
         cp "$sources/build_version.cc" "$work/unit-version.cc"
         local flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
@@ -117,14 +122,29 @@ setup_rocksdb() {
             -D HAVE_ALIGNED_NEW -D HAVE_UINT128_EXTENSION -D OS_LINUX -D ROCKSDB_PLATFORM_POSIX -D ROCKSDB_LIB_IO_POSIX
             -D ROCKSDB_SCHED_GETCPU_PRESENT -D ROCKSDB_AUXV_GETAUXVAL_PRESENT -D ROCKSDB_FALLOCATE_PRESENT
             -D ROCKSDB_RANGESYNC_PRESENT)
-        printf '%s\0' "$work"/unit*.cc | xargs -0 -P "$(nproc)" -I{} "${CXX:-c++}" "${flags[@]}" -c {} -o {}.o ||
-            fail "RocksDB does not compile; its units are in $work"
+        local units=("$work"/unit*.cc) unit
+        # shellcheck disable=SC2016 # The inner shell expands its own arguments.
+        printf '%s\0' "${units[@]}" |
+            xargs -0 -P "$(nproc)" -I{} sh -c '"$@" -c "$0" -o "$0.o" && echo' {} "${CXX:-c++}" "${flags[@]}" |
+            show_progress RocksDB "${#units[@]}" || true
+        for unit in "${units[@]}"; do
+            [ -e "$unit.o" ] || fail "RocksDB does not compile; its units are in $work"
+        done
         ar crs "$work/librocksdb.a" "$work"/*.o
         rm "$work"/unit*
         # Install the library atomically. If another clone was faster, its library is used.
         mv -T "$work" "$library" 2>/dev/null || rm -rf "$work"
     fi
     export ROCKSDB_LIB_DIR="$library" ROCKSDB_STATIC=1
+}
+
+# show_progress WHAT COUNT: reports each line of its input as one of COUNT finished parts.
+show_progress() {
+    local finished=0 from=$SECONDS
+    while read -r; do
+        finished=$((finished + 1))
+        say "  $1: $finished of $2 parts after $((SECONDS - from)) s"
+    done
 }
 
 # crate_source NAME: prints the folder of this dependency's sources.
