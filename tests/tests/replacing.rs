@@ -260,8 +260,8 @@ fn a_group_grows_to_five_and_shrinks_to_three() {
     assert!(members.filter(|it| it["raftId"] == 2).all(|it| it["peer"] == by_name.as_str()), "{status:?}");
     scene.await_voters(&[1, 2, 3, 4, 5]).unwrap();
     let other = 1 + scene.leading().unwrap() % 5;
-    scene.raft(&["transfer", &other.to_string()]).unwrap();
-    assert_eq!(scene.leading().unwrap(), other);
+    // Only the answer is sure to name the new leader: the preferred leader soon takes over again.
+    assert_eq!(scene.raft(&["transfer", &other.to_string()]).unwrap()["leader"], other);
     let leader = scene.leading().unwrap();
     scene.raft(&["remove", &leader.to_string()]).unwrap();
     scene.remove_node(leader).unwrap();
