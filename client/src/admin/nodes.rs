@@ -1,7 +1,7 @@
 //! LedgerMQ's own requests to one node, with the types that the node uses too.
 
 use ledgermq_protocol::fault::FaultRequest;
-use ledgermq_protocol::half_messages::{DecisionRequest, HalfList, HalfQuery};
+use ledgermq_protocol::half_messages::DecisionRequest;
 use ledgermq_protocol::membership::{MembershipChange, NewMembership, Transfer};
 use ledgermq_protocol::raft_status::NodeStatus;
 use serde::Serialize;
@@ -34,14 +34,6 @@ impl Admin {
     /// As [`Self::change_members`].
     pub async fn transfer_leadership(&self, addr: &str, to: Option<u64>) -> Result<NewMembership, CallError> {
         typed(addr, self.transfer(addr, &json(&Transfer { to })).await?)
-    }
-
-    /// Like [`Self::half_messages`], but typed.
-    ///
-    /// # Errors
-    /// As [`Self::raft_status`].
-    pub async fn half_message_page(&self, addr: &str, wanted: &HalfQuery) -> Result<HalfList, CallError> {
-        typed(addr, self.half_messages(addr, &json(wanted)).await?)
     }
 
     /// Like [`Self::decide_half_message`], but typed.
