@@ -56,6 +56,8 @@ pub enum Error {
     NewNodeUnknown { address: String, source: Box<Error> },
     #[error("replica {0} has voted: empty its data folder, and join again")]
     HasVoted(u64),
+    #[error("the change may still take effect, so check `ledgermq admin raft status`: {}", .0.with_sources())]
+    MembersUnconfirmed(Box<Error>),
     #[error("the new replicas have not caught up after {} s: {why}", waited.as_secs())]
     NotCaughtUp { waited: Duration, why: String },
 
@@ -181,7 +183,7 @@ pub fn is_in_doubt(cause: &(dyn StdError + 'static)) -> bool {
     let cause = unwrapped(cause);
     cause.downcast_ref().is_some_and(CallError::outcome_unknown)
         || cause.downcast_ref().is_some_and(SendError::outcome_unknown)
-        || matches!(cause.downcast_ref(), Some(Error::LevelUnconfirmed(_)))
+        || matches!(cause.downcast_ref(), Some(Error::LevelUnconfirmed(_) | Error::MembersUnconfirmed(_)))
 }
 
 #[cfg(test)]

@@ -204,19 +204,28 @@ async fn change(
     done: impl Fn(&RaftStatus) -> bool,
 ) -> Result<RaftStatus> {
     let until = Instant::now() + LEADER_TIMEOUT;
-    loop {
-        let (address, status) = leader(admin, group).await?;
+    let mut is_proposed = false;
+    let error = loop {
+        let (address, status) = match leader(admin, group).await {
+            Ok(found) => found,
+            Err(error) => break error,
+        };
         if done(&status) {
             return Ok(status);
         }
-        match admin.change_membership(&address, asked).await {
-            Ok(_) => continue,
-            // Fail at once: retrying cannot fix an invalid parameter.
-            Err(error) if error.code() == Some(ResponseCode::INVALID_PARAMETER) => return Err(Error::of_order(error)),
-            Err(error) if Instant::now() >= until => return Err(Error::of_order(error)),
-            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        let Err(error) = admin.change_membership(&address, asked).await else {
+            is_proposed = true;
+            continue;
+        };
+        // Retrying cannot fix an invalid parameter.
+        let is_final = error.code() == Some(ResponseCode::INVALID_PARAMETER) || Instant::now() >= until;
+        is_proposed |= error.outcome_unknown() || error.code() == Some(ResponseCode::SYSTEM_ERROR);
+        if is_final {
+            break Error::of_order(error);
         }
-    }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    Err(if is_proposed { Error::MembersUnconfirmed(Box::new(error)) } else { error })
 }
 
 /// Waits until the learners have stayed within `LAG_MAX` of the leader for `CAUGHT_UP_FOR`.
@@ -259,5 +268,54 @@ async fn wait_until_caught_up(admin: &impl Asker, group: &str, learners: &[u64],
             return Err(Error::NotCaughtUp { waited: timeout, why });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use ledgermq_client::CallError;
+    use ledgermq_protocol::membership::NewMembership;
+    use ledgermq_protocol::raft_status::{NodeStatus, role};
+
+    use super::*;
+
+    fn refusal(code: i32, outcome_unknown: bool) -> CallError {
+        CallError::Refused { addr: "a:1".into(), code, remark: "no".into(), outcome_unknown }
+    }
+
+    /// A group that answers one change with an error, and cannot be found afterwards.
+    struct Vanishing(Cell<Option<CallError>>, Cell<bool>);
+
+    impl Asker for Vanishing {
+        async fn members_of(&self, _: &str) -> Result<Vec<String>, CallError> {
+            let is_gone = self.1.replace(true);
+            if is_gone { Err(refusal(ResponseCode::SYSTEM_BUSY, false)) } else { Ok(vec!["a:1".into()]) }
+        }
+
+        async fn node_status(&self, _: &str) -> Result<NodeStatus, CallError> {
+            let leader = RaftStatus { broker_name: "a".into(), role: role::LEADER.into(), ..RaftStatus::default() };
+            Ok(NodeStatus { groups: vec![leader] })
+        }
+
+        async fn change_membership(&self, _: &str, _: &MembershipChange) -> Result<NewMembership, CallError> {
+            Err(self.0.take().unwrap())
+        }
+    }
+
+    /// A later error must not hide that an earlier attempt may have changed the members.
+    #[tokio::test]
+    async fn a_change_that_may_be_in_the_log_stays_in_doubt() {
+        for (answer, is_in_doubt) in [
+            (refusal(ResponseCode::SERVICE_NOT_AVAILABLE, true), true),
+            (refusal(ResponseCode::SYSTEM_ERROR, false), true),
+            (refusal(ResponseCode::SERVICE_NOT_AVAILABLE, false), false),
+            (refusal(ResponseCode::INVALID_PARAMETER, false), false),
+        ] {
+            let group = Vanishing(Cell::new(Some(answer)), Cell::new(false));
+            let error = change(&group, "a", &MembershipChange::default(), |_| false).await.unwrap_err();
+            assert_eq!(crate::error::is_in_doubt(&error), is_in_doubt, "{error}");
+        }
     }
 }
