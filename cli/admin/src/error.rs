@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ledgermq_client::{CallError, ConfigError, PullError, SendError, UnpackError};
 use ledgermq_protocol::acl::Mode;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use crate::problem::Problem;
 
@@ -153,7 +154,8 @@ impl Error {
 
     /// Whether the failed change may have taken effect.
     pub fn outcome_unknown(&self) -> bool {
-        self.causes().any(is_in_doubt)
+        // A leader answers with this code when it loses track of an entry that it has proposed.
+        matches!(self, Error::Refused { code: ResponseCode::SYSTEM_ERROR, .. }) || self.causes().any(is_in_doubt)
     }
 
     /// Returns the error's text, followed by the texts of its sources.
@@ -199,6 +201,8 @@ mod tests {
         let wrapped = |source| Error::LevelNotReached { group: "a".into(), level: 2, source: Box::new(source) };
         assert!(call(true).outcome_unknown() && wrapped(call(true)).outcome_unknown());
         assert!(!call(false).outcome_unknown() && !wrapped(call(false)).outcome_unknown());
+        let refused = |code| Error::Refused { code, remark: "no".into() }.outcome_unknown();
+        assert!(refused(ResponseCode::SYSTEM_ERROR) && !refused(ResponseCode::INVALID_PARAMETER));
         let unconfirmed = wrapped(Error::LevelUnconfirmed(Box::new(call(false))));
         assert!(unconfirmed.outcome_unknown() && unconfirmed.with_sources().ends_with(": no"));
     }
