@@ -230,6 +230,8 @@ fn all_three_nodes_are_replaced_one_by_one() {
     // Each node's number equals its Raft id, because `dev` assigns both in order.
     for old in 1..=3_u64 {
         let new = scene.add_node().unwrap();
+        scene.refused(&["replace", "99", &new.groups[GROUP]], "99 is not a member").unwrap();
+        assert!(scene.status().unwrap().iter().all(|replica| replica["learners"].as_array().is_none_or(Vec::is_empty)));
         scene.raft(&["replace", &old.to_string(), &new.groups[GROUP]]).unwrap();
         scene.remove_node(old).unwrap();
     }

@@ -152,7 +152,12 @@ pub async fn replaced_id(admin: &Admin, group: &str, old: &MemberName, new: &str
         Err(_) => status_at(admin, group, new).await.ok().map(|status| status.raft_id),
     };
     let (_, now) = leader(admin, group).await?;
-    old.id_except(&now, new)?.ok_or_else(|| Error::NoOtherMemberAt(old.to_string()))
+    let id = old.id_except(&now, new)?.ok_or_else(|| Error::NoOtherMemberAt(old.to_string()))?;
+    // Refuse a wrong id before the learner is added. A finished replacement may be repeated.
+    if !is_member(&now, id) && !new.is_some_and(|new| is_voter(&now, new)) {
+        return Err(Error::NoMemberToReplace { group: group.to_owned(), id });
+    }
+    Ok(id)
 }
 
 /// Replaces member `old` with `new`, which is a learner's Raft id or the client address of a new
