@@ -106,7 +106,7 @@ fn steps_of<'a>(id: &str, traces: impl Iterator<Item = &'a str>) -> Vec<Step> {
                 step.group.clone_from(&before.group);
             }
             if step.at_ms == 0 {
-                step.at_ms = before.at_ms + step.took_ms.unwrap_or_default();
+                step.at_ms = before.at_ms.saturating_add(step.took_ms.unwrap_or_default());
             }
         }
     }
@@ -144,5 +144,8 @@ mod tests {
         );
         let steps = steps_of("OTHER", [first.as_str()].into_iter());
         assert_eq!((steps.len(), steps[0].outcome.as_deref()), (1, Some("success")));
+
+        let late = trace(&["SubBefore", &i64::MAX.to_string(), "null", "C", "REQ", "ID", "0", "k"]) + &trace(&after);
+        assert!(steps_of("ID", [late.as_str()].into_iter()).iter().map(|step| step.at_ms).eq([i64::MAX; 2]));
     }
 }
