@@ -9,12 +9,13 @@ use super::graph::Graph;
 const LINES_MAX: usize = 25_000;
 
 /// Packages, and what they must not link, also not through other packages of the workspace.
-const BORDERS: [(&str, &[&str]); 7] = [
+const BORDERS: [(&str, &[&str]); 8] = [
     ("ledgermq-dledger", &["ledgermq-protocol"]),
     ("ledgermq-client", &["ledgermq-dledger", "ledgermq-security", "ledgermq-grpc"]),
     ("ledgermq-namesrv", &["ledgermq-dledger"]),
     ("ledgermq-state", &["ledgermq-net", "ledgermq-security"]),
     ("ledgermq-broker", &["ledgermq-grpc", "tonic"]),
+    ("ledgermq-admin", &["ledgermq-state", "rocksdb", "clap"]),
     ("ledgermq-tools", &["ledgermq-state", "rocksdb"]),
     ("ledgermq", &["ledgermq-dledger-sim", "ledgermq-tests"]),
 ];
