@@ -18,7 +18,7 @@ use graph::{Arrow, Graph};
 /// a larger cycle has no place to start reading.
 const CIRCLE_FILES_MAX: usize = 10;
 
-/// The crates whose modules have one rank, such as one gRPC call each. They list no layers.
+/// These crates list no layers, so only the size of their import cycles is checked.
 const FLAT: [&str; 5] = ["broker/gateway", "broker/node", "broker/sim", "dledger/sim", "tests"];
 
 /// Returns each top-level module named in the header of `lib.rs`, with its layer. The top layer

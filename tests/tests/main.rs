@@ -59,6 +59,7 @@ mod queries;
 mod reference;
 mod replacing;
 mod replies;
+mod repository;
 mod resets;
 mod retention;
 mod rolling_upgrade;

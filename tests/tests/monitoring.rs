@@ -5,7 +5,6 @@ mod export;
 mod queries;
 
 use std::fs::{File, read_to_string};
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, http_get};
@@ -14,10 +13,7 @@ use serde_json::{Value, json};
 use yaml_rust2::YamlLoader;
 
 use self::queries::Exported;
-
-fn in_repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
-}
+use crate::repository::in_repository;
 
 fn promtool(words: &[&str]) -> Command {
     program::require("promtool", "prometheus").unwrap();

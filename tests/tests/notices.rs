@@ -1,12 +1,10 @@
 //! Tests of the third-party notices that the packages and the image carry.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
 
-fn in_repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
-}
+use crate::repository::in_repository;
 
 fn notices(workspace: &Path) -> Result<String, String> {
     text_of(Command::new(in_repository("scripts/notices.py")).arg(workspace).output().unwrap())

@@ -1,9 +1,9 @@
 //! The crates of the workspace: how large each may be, and which ones it may link.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 use super::graph::Graph;
+use crate::repository::in_repository;
 
 /// Maximum lines of a crate without its tests. An edit rebuilds its whole crate.
 const LINES_MAX: usize = 25_000;
@@ -24,12 +24,8 @@ const BORDERS: [(&str, &[&str]); 8] = [
 pub(super) struct Crate {
     pub(super) folder: String,
     name: String,
-    /// The names of its dependencies, without those of its tests.
+    /// The names of the crate's dependencies, without its dev-dependencies.
     dependencies: Vec<String>,
-}
-
-fn in_repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
 fn manifest(folder: &str) -> toml::Table {
