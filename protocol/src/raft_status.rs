@@ -50,6 +50,7 @@ pub struct NodeStatus<S = RaftStatus> {
 /// The status of one replica and its Raft group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
 pub struct RaftStatus {
     /// UUID of the Raft group.
     pub group: String,
@@ -194,6 +195,7 @@ pub struct Birth {
 /// A leader's view of another member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
 pub struct Peer {
     /// The peer's id in the Raft group.
     pub raft_id: u64,
@@ -229,6 +231,7 @@ pub struct Snapshot {
 /// docs/metrics.md.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
 pub struct Measurements {
     /// Time until a batch is durable in the leader's own log, in µs.
     pub append_us: Spread,

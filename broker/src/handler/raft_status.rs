@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ledgermq_dledger::group::ElectionReason;
-use ledgermq_dledger::{Distribution, FramePos, GroupStatus, Program, Role, Standing};
+use ledgermq_dledger::{Distribution, FramePos, GroupStatus, PeerStatus, Program, Role, Standing};
 use ledgermq_protocol::raft_status::{
     Birth, DedupStatus, Measurements, Member, NodeStatus, Peer, Position, RaftStatus, Snapshot, Spread, WonElection,
     role, standing,
@@ -80,16 +80,16 @@ fn measured(replica: &Replica) -> Measurements {
     let by_reason = |count: &dyn Fn(ElectionReason) -> u64| {
         ElectionReason::ALL.iter().map(|reason| (reason.name().to_owned(), count(*reason))).collect()
     };
-    Measurements {
-        append_us: spread(&measures.append_us.read()),
-        replicate_us: spread(&measures.replicate_us.read()),
-        fdatasync_us: spread(&replica.log.handle.sync_us()),
-        batch_records: spread(&measures.batch_records.read()),
-        batch_bytes: spread(&measures.batch_bytes.read()),
-        elections_stood: by_reason(&|reason| measures.stood(reason)),
-        elections_won: by_reason(&|reason| measures.won(reason)),
-        last_won: measures.last_won().map(|(term, reason)| WonElection { term, reason: reason.name().to_owned() }),
-    }
+    let mut shown = Measurements::default();
+    shown.append_us = spread(&measures.append_us.read());
+    shown.replicate_us = spread(&measures.replicate_us.read());
+    shown.fdatasync_us = spread(&replica.log.handle.sync_us());
+    shown.batch_records = spread(&measures.batch_records.read());
+    shown.batch_bytes = spread(&measures.batch_bytes.read());
+    shown.elections_stood = by_reason(&|reason| measures.stood(reason));
+    shown.elections_won = by_reason(&|reason| measures.won(reason));
+    shown.last_won = measures.last_won().map(|(term, reason)| WonElection { term, reason: reason.name().to_owned() });
+    shown
 }
 
 fn preferred_peer(replica: &Replica) -> Option<String> {
@@ -131,65 +131,66 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
         log_format: replica.tables().level(),
         members: born,
     });
-    RaftStatus {
-        group: status.group.to_string(),
-        broker_name: identity.broker_name.clone(),
-        raft_id: status.raft_id,
-        replica: status.replica.to_string(),
-        standing: standing_name(status.standing).to_owned(),
-        peer_address: identity.peer.clone(),
-        client_address: identity.advertised.clone(),
-        role: if status.doubts.is_none() { role_name(status.role.role) } else { role::ABSTAINING }.to_owned(),
-        term: status.role.term,
-        leader: status.role.leader,
-        leader_address: status.role.leader.and_then(|id| identity.address_of(id)),
-        last: position(status.last),
-        durable: position(status.durable),
-        commit: status.commit,
-        applied: status.applied,
-        joint: status.membership.is_joint(),
-        highest_raft_id: status.membership.highest,
-        members,
-        preferred_peer: preferred_peer(replica),
-        level: replica.tables().level(),
-        program_level: program.level,
-        release: program.release,
-        step_holds: status.step_holds.iter().map(ToString::to_string).collect(),
-        birth,
-        voters: status.membership.voters,
-        learners: status.membership.learners,
-        unfit: status.unfit.map(|unfit| unfit.to_string()),
-        low_disk: Some(&replica.disk.room).filter(|it| it.is_low() || it.missing_bytes() > 0).map(ToString::to_string),
-        below_reserve: replica.disk.room.is_low(),
-        deleted_early: replica.disk.early_deletions.finding(std::time::Instant::now()),
-        sends_refused: replica.disk.refusal().filter(|_| replica.serves()),
-        doubts: (!status.doubts.is_none()).then(|| status.doubts.to_string()),
-        clock_off_ms: status.clock_off_ms,
-        peers: status
-            .peers
-            .into_iter()
-            .map(|peer| Peer {
-                raft_id: peer.raft_id,
-                matched: peer.matched,
-                committed: peer.committed,
-                lag_bytes: peer.lag_bytes,
-                active: peer.active,
-                in_snapshot: peer.in_snapshot,
-                clock_wrong: peer.clock_off,
-                program_level: peer.program.as_ref().and_then(|program| program.level),
-                release: peer.program.and_then(|program| program.release),
-            })
-            .collect(),
-        snapshot: (snapshots.total > 0).then_some(Snapshot { bytes: snapshots.total, missing: snapshots.missing }),
-        rivals: replica.listings.rivals.now(),
-        snapshots_taken: snapshots.taken,
-        measures: measured(replica),
-        topics: replica.tables().topics().len(),
-        live_consumer_groups: replica.clients.consumers.group_count(),
-        parked_pulls: replica.clients.pulls.len(),
-        buffered_offsets: replica.log.offsets.lock().len(),
-        dedup: remembered(replica),
-    }
+    let mut shown = RaftStatus::default();
+    shown.group = status.group.to_string();
+    shown.broker_name = identity.broker_name.clone();
+    shown.raft_id = status.raft_id;
+    shown.replica = status.replica.to_string();
+    shown.standing = standing_name(status.standing).to_owned();
+    shown.peer_address = identity.peer.clone();
+    shown.client_address = identity.advertised.clone();
+    shown.role = if status.doubts.is_none() { role_name(status.role.role) } else { role::ABSTAINING }.to_owned();
+    shown.term = status.role.term;
+    shown.leader = status.role.leader;
+    shown.leader_address = status.role.leader.and_then(|id| identity.address_of(id));
+    shown.last = position(status.last);
+    shown.durable = position(status.durable);
+    shown.commit = status.commit;
+    shown.applied = status.applied;
+    shown.joint = status.membership.is_joint();
+    shown.highest_raft_id = status.membership.highest;
+    shown.members = members;
+    shown.preferred_peer = preferred_peer(replica);
+    shown.level = replica.tables().level();
+    shown.program_level = program.level;
+    shown.release = program.release;
+    shown.step_holds = status.step_holds.iter().map(ToString::to_string).collect();
+    shown.birth = birth;
+    shown.voters = status.membership.voters;
+    shown.learners = status.membership.learners;
+    shown.unfit = status.unfit.map(|unfit| unfit.to_string());
+    shown.low_disk =
+        Some(&replica.disk.room).filter(|it| it.is_low() || it.missing_bytes() > 0).map(ToString::to_string);
+    shown.below_reserve = replica.disk.room.is_low();
+    shown.deleted_early = replica.disk.early_deletions.finding(std::time::Instant::now());
+    shown.sends_refused = replica.disk.refusal().filter(|_| replica.serves());
+    shown.doubts = (!status.doubts.is_none()).then(|| status.doubts.to_string());
+    shown.clock_off_ms = status.clock_off_ms;
+    shown.peers = status.peers.into_iter().map(render_peer).collect();
+    shown.snapshot = (snapshots.total > 0).then_some(Snapshot { bytes: snapshots.total, missing: snapshots.missing });
+    shown.rivals = replica.listings.rivals.now();
+    shown.snapshots_taken = snapshots.taken;
+    shown.measures = measured(replica);
+    shown.topics = replica.tables().topics().len();
+    shown.live_consumer_groups = replica.clients.consumers.group_count();
+    shown.parked_pulls = replica.clients.pulls.len();
+    shown.buffered_offsets = replica.log.offsets.lock().len();
+    shown.dedup = remembered(replica);
+    shown
+}
+
+fn render_peer(peer: PeerStatus) -> Peer {
+    let mut shown = Peer::default();
+    shown.raft_id = peer.raft_id;
+    shown.matched = peer.matched;
+    shown.committed = peer.committed;
+    shown.lag_bytes = peer.lag_bytes;
+    shown.active = peer.active;
+    shown.in_snapshot = peer.in_snapshot;
+    shown.clock_wrong = peer.clock_off;
+    shown.program_level = peer.program.as_ref().and_then(|program| program.level);
+    shown.release = peer.program.and_then(|program| program.release);
+    shown
 }
 
 fn remembered(replica: &Replica) -> Vec<DedupStatus> {

@@ -217,7 +217,9 @@ mod tests {
             let answer = if status.is_null() {
                 Answer::Silence
             } else {
-                Answer::Status(Box::new(RaftStatus { raft_id: id, ..serde_json::from_value(status).unwrap() }))
+                let mut status: Box<RaftStatus> = serde_json::from_value(status).unwrap();
+                status.raft_id = id;
+                Answer::Status(status)
             };
             Member { address: format!("n:{id}"), listed_id: None, raft_id: Some(id), answer }
         };

@@ -300,7 +300,8 @@ mod tests {
         }
 
         async fn node_status(&self, _: &str) -> Result<NodeStatus, CallError> {
-            let leader = RaftStatus { broker_name: "a".into(), role: role::LEADER.into(), ..RaftStatus::default() };
+            let mut leader = RaftStatus::default();
+            (leader.broker_name, leader.role) = ("a".into(), role::LEADER.into());
             Ok(NodeStatus { groups: vec![leader] })
         }
 
