@@ -47,7 +47,7 @@ fn id_count(answer: &RemotingCommand) -> usize {
 /// their lists only by size.
 #[tokio::test]
 async fn a_batch_may_have_as_many_messages_as_a_frame_counts() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     let mut client = cluster.leader_client().await;
     // The messages of these two batches together exceed the number of records that one log entry
     // can hold.

@@ -38,7 +38,7 @@ async fn stall_readers(request: RemotingCommand) {
     // The memory limit for responses. It is large enough that a quarter of it fits the maximum
     // number of concurrent disk reads.
     const BUDGET: usize = 48 * MIB;
-    let cluster = Cluster::start_with(1, |config| config.limits.answer_bytes_max = BUDGET).await;
+    let cluster = Cluster::start_large_with(1, |config| config.limits.answer_bytes_max = BUDGET).await;
     let mut calm = cluster.leader_client().await;
     let body = "x".repeat(MIB);
     let mut newest = 0;
@@ -110,7 +110,7 @@ async fn a_full_follower_forwards_no_pop() {
 /// first empty response and report success.
 #[tokio::test]
 async fn a_pull_that_waited_in_vain_does_not_look_like_the_end() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     let mut client = cluster.leader_client().await;
     let body = "x".repeat(MIB);
     for _ in 0..WARM_WINDOW as usize / MIB + 8 {
@@ -131,7 +131,7 @@ async fn a_pull_that_waited_in_vain_does_not_look_like_the_end() {
 /// there may be thousands of such clients.
 #[tokio::test]
 async fn requests_that_wait_for_their_client_are_counted() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     let mut client = cluster.leader_client().await;
     client.produce("T", 0, &"x".repeat(3 * MIB), "").await;
     client.beat("c", "g", "T", "*", 1).await;
@@ -147,7 +147,7 @@ async fn requests_that_wait_for_their_client_are_counted() {
 /// memory limit as copies. A stored send must release its memory even if its client does not read.
 #[tokio::test]
 async fn a_stalled_reader_of_new_messages_holds_no_room() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     let mut client = cluster.leader_client().await;
     let body = "x".repeat(3 * MIB);
     client.produce("T", 0, &body, "").await;

@@ -284,7 +284,7 @@ async fn the_broker_chooses_growing_delays() {
 /// to the log's end. Producers can still refer to them by their original position.
 #[tokio::test]
 async fn what_waits_is_carried_before_old_messages_go() {
-    let cluster = Cluster::start_with(1, |config| config.retention_ms = 1_000).await;
+    let cluster = Cluster::start_large_with(1, |config| config.retention_ms = 1_000).await;
     let mut client = cluster.leader_client().await;
     let answer = client.ask(send_request("Later", 0, b"later", "TIMER_DELAY_MS\u{1}600000\u{2}")).await;
     let handle = answer.ext.get("recallHandle").unwrap().to_owned();
@@ -320,8 +320,8 @@ async fn what_waits_is_carried_before_old_messages_go() {
 /// store time. It would delete the segment's recent messages.
 #[tokio::test]
 async fn young_messages_stay_though_only_commands_followed_them() {
-    const SEGMENT: u64 = 64 << 20;
-    let cluster = Cluster::start_with(1, |config| config.retention_ms = 3_600_000).await;
+    const SEGMENT: u64 = LARGE_SEGMENT_BYTES;
+    let cluster = Cluster::start_large_with(1, |config| config.retention_ms = 3_600_000).await;
     let mut client = cluster.leader_client().await;
     let replica = &cluster.nodes[0].replicas()[0];
     let body = vec![7; 4 << 20];

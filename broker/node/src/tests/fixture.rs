@@ -41,6 +41,12 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// woken.
 pub(super) const HELD_MS: i64 = 60_000;
 
+/// Each replica fills a spare segment with zeros at its start, so large segments slow every test.
+const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
+
+/// Segment size for tests with large messages. A message may fill at most a quarter of a segment.
+pub(super) const LARGE_SEGMENT_BYTES: u64 = 64 << 20;
+
 /// The cluster secret that [`secure`] gives to every node.
 pub(super) const CLUSTER_SECRET: &str = "the secret of the tests' cluster";
 
@@ -91,6 +97,10 @@ pub(super) fn born(dir: &Path, members: usize) -> Vec<BrokerConfig> {
 /// Creates a Raft group at data format level `level`, on nodes of its own, and returns their
 /// configs.
 pub(super) fn born_group(dir: &Path, cluster_id: Uuid, name: &str, members: usize, level: u32) -> Vec<BrokerConfig> {
+    born_in_format(dir, cluster_id, name, members, GroupFormat { segment_size: SMALL_SEGMENT_BYTES, level })
+}
+
+fn born_in_format(dir: &Path, cluster_id: Uuid, name: &str, members: usize, format: GroupFormat) -> Vec<BrokerConfig> {
     let (addresses, group_id) = (free_addresses(members * 4), Uuid::new_v4());
     let member = |n: usize| MemberConfig {
         raft_id: n as u64 + 1,
@@ -151,12 +161,12 @@ pub(super) fn born_group(dir: &Path, cluster_id: Uuid, name: &str, members: usiz
     };
     let configs: Vec<BrokerConfig> = (0..members).map(config).collect();
     for config in &configs {
-        create_replica(config, level);
+        create_replica(config, format);
     }
     configs
 }
 
-fn create_replica(config: &BrokerConfig, level: u32) {
+fn create_replica(config: &BrokerConfig, format: GroupFormat) {
     let group = &config.groups[0];
     let identity = LogIdentity {
         cluster_id: config.cluster_id,
@@ -166,7 +176,6 @@ fn create_replica(config: &BrokerConfig, level: u32) {
     };
     let members =
         group.members.iter().map(|member| LogMember { raft_id: member.raft_id, replica: member.replica }).collect();
-    let format = GroupFormat { segment_size: 64 << 20, level };
     let fs: Arc<dyn Fs> = Arc::new(OsFs);
     std::fs::create_dir_all(&config.data_dir).unwrap();
     replica::create(&fs, &config.data_dir.join(&group.name), identity, format, members).unwrap();
@@ -182,6 +191,20 @@ impl Cluster {
     pub(super) async fn start_with(members: usize, change: impl Fn(&mut BrokerConfig)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut configs = born(dir.path(), members);
+        configs.iter_mut().for_each(change);
+        Self::start_born(dir, configs).await
+    }
+
+    /// As [`Self::start`], with segments of [`LARGE_SEGMENT_BYTES`].
+    pub(super) async fn start_large(members: usize) -> Self {
+        Self::start_large_with(members, |_| {}).await
+    }
+
+    /// As [`Self::start_large`], with changes to each config.
+    pub(super) async fn start_large_with(members: usize, change: impl Fn(&mut BrokerConfig)) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let format = GroupFormat { segment_size: LARGE_SEGMENT_BYTES, level: LEVEL };
+        let mut configs = born_in_format(dir.path(), Uuid::new_v4(), "broker-a", members, format);
         configs.iter_mut().for_each(change);
         Self::start_born(dir, configs).await
     }

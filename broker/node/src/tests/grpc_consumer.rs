@@ -21,7 +21,11 @@ pub(super) const LONG_MS: i64 = 600_000;
 
 /// Starts a cluster with the group g, and with `count` messages (m0, m1, …) in queue 0 of T.
 pub(super) async fn with_messages(members: usize, count: usize, group: SubscriptionGroupConfig) -> (Cluster, Client) {
-    let cluster = Cluster::start(members).await;
+    fill(Cluster::start(members).await, count, group).await
+}
+
+/// As [`with_messages`], in a running cluster.
+pub(super) async fn fill(cluster: Cluster, count: usize, group: SubscriptionGroupConfig) -> (Cluster, Client) {
     let mut client = cluster.leader_client().await;
     let put = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, 0).with_body(group.to_json());
     client.change(put).await;

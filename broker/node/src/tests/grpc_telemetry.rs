@@ -53,7 +53,7 @@ async fn terminate(client: &GrpcClient, group: &str) -> Code {
 /// refuse to send.
 #[tokio::test]
 async fn settings_are_answered_with_all_that_clients_need() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     add_topic(&cluster, "T", "NORMAL").await;
     cluster.leader_client().await.change(create_fifo_group("fifo")).await;
     let client = cluster.grpc(0).await;

@@ -15,7 +15,9 @@ use tokio::time::timeout;
 
 use super::fixture::*;
 use super::grpc_client::Headers;
-use super::grpc_consumer::{at_once, await_parked, code_of, group, named, queue, receive, waiting, with_messages};
+use super::grpc_consumer::{
+    at_once, await_parked, code_of, fill, group, named, queue, receive, waiting, with_messages,
+};
 use super::grpc_port::{await_figure, beat, producer_heartbeat};
 use super::measures::{figure, page};
 
@@ -99,7 +101,7 @@ async fn await_closed(socket: &mut (impl AsyncRead + Unpin)) {
 
 #[tokio::test]
 async fn a_bad_request_gets_its_code_and_leaves_the_connection_usable() {
-    let (cluster, _) = with_messages(1, 1, group()).await;
+    let (cluster, _) = fill(Cluster::start_large(1).await, 1, group()).await;
     let mut raw = RawClient::connect(&cluster).await;
     let empty_messages = [0x0a, 0].repeat(MIB);
     for (method, bytes, expected) in [
@@ -138,7 +140,7 @@ async fn a_bad_request_gets_its_code_and_leaves_the_connection_usable() {
 /// default. They trust any certificate.
 #[tokio::test]
 async fn a_node_without_a_certificate_accepts_tls() {
-    let (cluster, _) = with_messages(1, 1, group()).await;
+    let (cluster, _) = fill(Cluster::start_large(1).await, 1, group()).await;
     let raw = RawClient::over(connect_unverified(socket(&cluster).await).await.unwrap()).await;
     assert_eq!(raw.call("SendMessage", framed(&send(MIB))).await, Ok(Code::Ok));
     cluster.stop().await;
@@ -146,7 +148,7 @@ async fn a_node_without_a_certificate_accepts_tls() {
 
 #[tokio::test]
 async fn stalled_uploads_lose_their_budget_to_other_clients() {
-    let cluster = Cluster::start_with(1, |config| config.limits.inflight_bytes_max = 32 * MIB).await;
+    let cluster = Cluster::start_large_with(1, |config| config.limits.inflight_bytes_max = 32 * MIB).await;
     cluster.leader_client().await.produce("T", 0, "creates the topic", "").await;
     let raw = RawClient::connect(&cluster).await;
     let begun = Bytes::from([prefix(4 * MIB), vec![0; 3 * MIB]].concat());
@@ -165,7 +167,7 @@ async fn stalled_uploads_lose_their_budget_to_other_clients() {
 
 #[tokio::test]
 async fn clients_that_never_read_are_closed_and_hold_bounded_memory() {
-    let cluster = Cluster::start_with(1, |config| config.limits.answer_bytes_max = 32 * MIB).await;
+    let cluster = Cluster::start_large_with(1, |config| config.limits.answer_bytes_max = 32 * MIB).await;
     cluster.leader_client().await.produce("T", 0, &"x".repeat(3 * MIB), "").await;
     cluster.await_applied().await;
     let pull =
@@ -190,7 +192,7 @@ async fn clients_that_never_read_are_closed_and_hold_bounded_memory() {
 /// A large response must not wait for response memory that its own messages occupy.
 #[tokio::test]
 async fn a_response_larger_than_the_limit_of_unread_bytes_is_delivered() {
-    let cluster = Cluster::start_with(1, |config| config.limits.unread_bytes_max = MIB).await;
+    let cluster = Cluster::start_large_with(1, |config| config.limits.unread_bytes_max = MIB).await;
     let mut producer = cluster.leader_client().await;
     producer.produce("T", 0, "creates the topic", "").await;
     let client = cluster.grpc(0).await;
@@ -284,7 +286,7 @@ async fn next_frame(socket: &mut TcpStream) -> (u8, u8, Vec<u8>) {
 /// a client that never reads must be closed.
 #[tokio::test]
 async fn a_full_socket_keeps_its_responses_within_the_budget() {
-    let cluster = Cluster::start_with(1, |config| config.limits.answer_bytes_max = 32 * MIB).await;
+    let cluster = Cluster::start_large_with(1, |config| config.limits.answer_bytes_max = 32 * MIB).await;
     let body: String = (0..3 * MIB).map(|index| char::from(b'a' + (index % 23) as u8)).collect();
     cluster.leader_client().await.produce("T", 0, &body, "").await;
     cluster.await_applied().await;

@@ -250,7 +250,10 @@ async fn consumers_share_what_is_there() {
 /// and end as dead letters.
 #[tokio::test]
 async fn large_messages_of_several_queues_reach_who_pops() {
-    let (cluster, mut client) = with_messages(1, 0).await;
+    let cluster = Cluster::start_large(1).await;
+    let mut client = cluster.leader_client().await;
+    client.beat("c", "g", "T", "*", 1).await;
+    client.group_exists(&cluster, "g").await;
     let body = "x".repeat(4 << 20);
     for queue in 0..4 {
         client.produce("T", queue, &body, "").await;

@@ -130,7 +130,7 @@ async fn messages_are_found_by_their_keys() {
 /// A response stays within its limits however many messages match, and says when it was truncated.
 #[tokio::test]
 async fn answers_to_queries_are_bounded() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     let mut client = cluster.leader_client().await;
     for n in 0..MESSAGES_MAX + 6 {
         client.produce_with("T", format!("m{n}").as_bytes(), "KEYS\u{1}many\u{2}UNIQ_KEY\u{1}again\u{2}").await;

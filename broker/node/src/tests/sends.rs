@@ -56,7 +56,7 @@ async fn a_message_is_stored_and_found_by_its_id() {
 /// that names the problem.
 #[tokio::test]
 async fn bad_messages_are_refused_by_name() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     let mut client = cluster.leader_client().await;
     let long_properties = format!("K\u{1}{}\u{2}", "v".repeat(32_767));
     let long_topic = "t".repeat(128);
@@ -104,7 +104,7 @@ async fn bad_messages_are_refused_by_name() {
 /// A message of the largest allowed size must reach its consumers.
 #[tokio::test]
 async fn messages_may_be_as_long_as_the_operator_says() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_large(1).await;
     let mut client = cluster.leader_client().await;
     let limit = |bytes: usize| {
         let change = format!("maxMessageSize={bytes}\n");

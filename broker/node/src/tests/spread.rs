@@ -99,7 +99,7 @@ impl Spread {
     }
 
     /// Stores two messages with the body `old` in a queue of T. The queue's first offset then moves
-    /// past one of them, as after retention. Real retention would need a full segment of 64 MiB.
+    /// past one of them, as after retention. Real retention would need a full segment.
     pub(super) async fn age(&self, (broker, queue): (&str, i32)) {
         self.store((broker, queue), "old", 2).await;
         self.leader(broker).tables().topic("T").unwrap().set_min_offset(queue.unsigned_abs(), 1);
