@@ -26,7 +26,13 @@ mkdir -p "$files/usr/local/bin" "$files/etc" "$doc/ledgermq"
 cp "$repository/LICENSE" "$doc/ledgermq"
 # A program from a package brings its notices, which may be of another release than these sources.
 packaged=$(dirname "$(realpath "$program")")/../share/doc/ledgermq/THIRD-PARTY-NOTICES
-if [ -f "$packaged" ]; then cat "$packaged"; else "$repository/scripts/notices.py"; fi >"$doc/ledgermq/THIRD-PARTY-NOTICES"
+notices=$doc/ledgermq/THIRD-PARTY-NOTICES
+if [ -f "$packaged" ]; then
+    cat "$packaged" >"$notices"
+elif ! "$repository/scripts/notices.py" >"$notices"; then
+    rm "$notices"
+    echo "warning: add the output of scripts/notices.py before you pass the image on" >&2
+fi
 
 # Keep the symbols for backtraces. Strip the line numbers, which would be most of the image.
 strip --strip-debug -o "$files/usr/local/bin/ledgermq" "$program"

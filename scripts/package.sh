@@ -8,9 +8,9 @@
 #   --revision N   the number after the program's version in the package's version (1)
 #   --no-image     do not ask for a container engine
 #
-# LEDGERMQ_BIN names an existing program of these sources, and skips the release build. Cargo is still
-# needed, for the third-party notices. The packages need the C library of this machine or a newer
-# one, so build them on the oldest system that you run.
+# LEDGERMQ_BIN names an existing program of these sources, and skips the release build. Without cargo
+# and Python 3, the packages then lack the third-party notices. The packages need the C library of this
+# machine or a newer one, so build them on the oldest system that you run.
 set -euo pipefail
 caller=$PWD
 cd "$(dirname "$0")/.."
@@ -43,7 +43,7 @@ done
 
 need_command dpkg-shlibdeps dpkg-dev
 need_command strip binutils
-need_command python3 python3
+[ -n "${LEDGERMQ_BIN:-}" ] || need_command python3 python3
 install_missing
 if [ -n "${LEDGERMQ_BIN:-}" ]; then
     built=$(from_caller "$LEDGERMQ_BIN")
@@ -108,10 +108,17 @@ add_files() {
     for file in LICENSE ./*.md docs/*.md docs/internals/*.md; do
         put "usr/share/doc/ledgermq/$file" <"$file"
     done
-    scripts/notices.py | put usr/share/doc/ledgermq/THIRD-PARTY-NOTICES
+    if scripts/notices.py >"$work/notices"; then
+        put usr/share/doc/ledgermq/THIRD-PARTY-NOTICES <"$work/notices"
+    else
+        say "warning: the packages lack the third-party notices, so do not pass them on" >&2
+    fi
     for file in deploy/package/ledgermq.toml deploy/monitoring/{alerts.yml,dashboard.json,prometheus.yml}; do
         put "usr/share/doc/ledgermq/examples/${file##*/}" <"$file"
     done
+    # The manual links to these files by their paths in the repository.
+    mkdir "$root/usr/share/doc/ledgermq/deploy"
+    ln -s ../examples "$root/usr/share/doc/ledgermq/deploy/monitoring"
 }
 
 # The archive has no /etc, so that unpacking a new release never overwrites a config.
@@ -119,7 +126,7 @@ make_archive() {
     local name
     name="ledgermq-$version-linux-$(uname -m)"
     tar -C "$root" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
-        --transform "s,^,$name/," -c usr | gzip -n >"$out/$name.tar.gz"
+        --transform "s,^,$name/,S" -c usr | gzip -n >"$out/$name.tar.gz"
     say "$out/$name.tar.gz"
 }
 

@@ -105,3 +105,15 @@ fn the_image_carries_its_licences() {
         assert!(read("common-licenses/LGPL-2.1").contains("LESSER GENERAL PUBLIC LICENSE"));
     }
 }
+
+/// The releases made an image of an existing program on machines without Rust.
+#[test]
+fn an_image_without_notices_is_made_with_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut files = Command::new(in_repository("docker/files.sh"));
+    let output = files.arg("/bin/sh").arg(dir.path()).env("RUSTC", "/nonexistent").output().unwrap();
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && warnings.contains("add the output of scripts/notices.py"), "{warnings}");
+    assert!(dir.path().join("files/usr/local/bin/ledgermq").try_exists().unwrap());
+    assert!(!dir.path().join("files/usr/share/doc/ledgermq/THIRD-PARTY-NOTICES").try_exists().unwrap());
+}
