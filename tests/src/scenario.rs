@@ -465,13 +465,13 @@ impl Heirs {
         stage.create_everywhere(&topic)?;
         let ordered = [("order", "1")];
         let mut first = stage.consume(&stage.name("heir-one"), &topic, &group, &ordered)?;
-        let paced = [("pause-ms", "3"), ("count", "500")];
+        let paced = [("pause-ms", "3")];
         let mut producer = stage.produce(&stage.name("heritage-producer"), &topic, "ordered", &paced)?;
         first.await_history("messages", PATIENCE, |h| h.delivered_ids().len() > 100)?;
         let killed = monotonic_ns();
         let dead = first.kill()?;
         let next = stage.consume(&stage.name("heir-two"), &topic, &group, &ordered)?;
-        producer.await_mark("done", PATIENCE)?;
+        producer.await_count("messages after the kill", PHASE, |h| h.acked_after(killed))?;
         Ok(Heirs { topic, group, killed, next, files: vec![dead, producer.stop()?] })
     }
 

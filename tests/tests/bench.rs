@@ -59,7 +59,7 @@ fn the_counts_of_a_bench_are_those_of_the_brokers() {
     let cluster = Cluster::start_alone().unwrap();
     let queues = QUEUES.to_string();
     let mut sent = 0;
-    for (batch, count) in [("1", 2_000), ("32", 40_000)] {
+    for (batch, count) in [("1", 20_000), ("32", 200_000)] {
         let count_arg = count.to_string();
         let report = bench(
             &cluster,

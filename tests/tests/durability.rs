@@ -363,13 +363,13 @@ fn a_full_disk_moves_the_leadership_and_then_refuses_sends_with_the_cause() {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn old_messages_make_room_before_sends_are_refused() {
-    /// Free space left on each disk: more than the broker keeps free, but less than the test
-    /// writes.
-    const LEFT_BYTES: u64 = 110 << 20;
+    /// Free space left on each disk: 184 MiB above the reserve. Deletion starts at one and a half
+    /// reserves and takes over a second, so half a reserve must hold the sends of that time.
+    const LEFT_BYTES: u64 = 440 << 20;
     let _alone = alone::hold().unwrap();
     let disks = Disks::new().unwrap();
     let options =
-        ["--groups", "1", "--segment-mib", "4", "--set", "disk_keep_bytes=67108864", "--set", "retention_ms=0"];
+        ["--groups", "1", "--segment-mib", "4", "--set", "disk_keep_bytes=268435456", "--set", "retention_ms=0"];
     let mut cluster = Cluster::start_in_with(disks.dir(), &options).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "room".into(), producers: 4, size: 8 << 10 };
@@ -379,8 +379,8 @@ fn old_messages_make_room_before_sends_are_refused() {
     for node in cluster.nodes().unwrap() {
         disks.fill(node.id, LEFT_BYTES).unwrap();
     }
-    // Write more than twice the disks' free space, so that retention must delete messages.
-    load.await_acked(28_000).unwrap();
+    // Write twice the free space above the reserve, so that retention must delete messages.
+    load.await_acked(50_000).unwrap();
     assert_eq!(cluster.await_leader(None).unwrap().id, leader.id, "the leader must not change");
     let history = History::read(&load.stop().unwrap()).unwrap();
     let failed: Vec<_> =

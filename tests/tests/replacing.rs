@@ -257,9 +257,12 @@ fn a_group_grows_to_five_and_shrinks_to_three() {
     // reconnect to it.
     let by_name = scene.cluster.node(2).unwrap().raft.replace("127.0.0.1", "localhost");
     scene.raft(&["move", "2", "--peer", &by_name]).unwrap();
-    let status = scene.status().unwrap();
-    let members = status.iter().flat_map(|replica| replica["members"].as_array()).flatten();
-    assert!(members.filter(|it| it["raftId"] == 2).all(|it| it["peer"] == by_name.as_str()), "{status:?}");
+    await_that("all replicas know the new address", PATIENCE, || {
+        let status = scene.status()?;
+        let members = status.iter().flat_map(|replica| replica["members"].as_array()).flatten();
+        Ok(members.filter(|it| it["raftId"] == 2).all(|it| it["peer"] == by_name.as_str()))
+    })
+    .unwrap();
     scene.await_voters(&[1, 2, 3, 4, 5]).unwrap();
     let other = 1 + scene.leading().unwrap() % 5;
     // Only the answer is sure to name the new leader: the preferred leader soon takes over again.
