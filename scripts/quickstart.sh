@@ -66,7 +66,7 @@ if [ -n "$plant" ]; then
 fi
 [ "$secure" = no ] || dev_options+=(--secure --require-tls)
 if [ -z "$built" ]; then
-    setup_build
+    setup_build quick
     say "building (the first time about ten minutes on two cores)"
     cargo build --locked --workspace --bin ledgermq "${features[@]}"
     say "built after $((SECONDS - started)) s; this build is hardly optimised, docs/performance.md says how to measure speed"

@@ -9,7 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib/setup.sh
 . scripts/lib/suite.sh
-setup_build
+setup_build quick
 
 planted=no seeds="" first=1 bug=""
 while [ $# -gt 0 ]; do

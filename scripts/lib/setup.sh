@@ -68,6 +68,7 @@ setup_rust() {
         fail "Rust $have is too old: $RUST_VERSION_MIN or later is needed (rustup update)"
 }
 
+# setup_build [optimised|quick]: `quick` is for scripts that never build a release. See setup_rocksdb.
 setup_build() {
     setup_rust
     # RocksDB is compiled from source, and its bindings are made with libclang.
@@ -81,7 +82,7 @@ setup_build() {
     need_file "libclang|libclang-dev" "${libraries[@]}" "/opt/homebrew/opt/llvm/lib/libclang*.dylib"
     install_missing
     setup_clone
-    setup_rocksdb
+    setup_rocksdb "$@"
 }
 
 # Cargo compares file times, not contents, so it could reuse one clone's build for another clone.
@@ -101,41 +102,54 @@ ROCKSDB_UNUSED+='|fault_injection|option_change|persistent_cache|secondary_index
 ROCKSDB_UNUSED+='|transactions/(lock|optimistic|pessimistic|transaction|write)))'
 
 # Compiles RocksDB as a few large files that include many sources each, as its own `make unity`
-# does. The headers are then parsed 10 times instead of 350. That takes six minutes on two cores,
+# does. The headers are then parsed a few times instead of 350. That takes five minutes on two cores,
 # and the crate's build script takes almost thirty. Defines and include paths are the crate's. This
 # step is skipped if ROCKSDB_LIB_DIR is set, or on systems other than Linux.
+#
+# With the argument `quick`, a lightly optimised library is enough, which takes two minutes. The
+# optimised library serves both purposes once it exists.
 setup_rocksdb() {
     if [ -n "${ROCKSDB_LIB_DIR:-}" ] || [ "$(uname -s)" != Linux ]; then return; fi
     local sources lz4 library work
     cargo fetch --locked --quiet || fail "cargo could not fetch the dependencies"
     sources=$(crate_source librocksdb-sys) && lz4=$(crate_source lz4-sys) || exit
     library="$CARGO_TARGET_DIR/$(basename "$sources")"
+    local optimise=(-O2) minutes=five
+    if [ "${1:-}" = quick ] && [ ! -e "$library/librocksdb.a" ]; then
+        # At this level, GCC cannot inline all that xxHash asks for.
+        library+=-quick optimise=(-Og -D XXH_NO_INLINE_HINTS=1) minutes=two
+    fi
     if [ ! -e "$library/librocksdb.a" ]; then
-        say "compiling RocksDB: about six minutes on two cores, once"
+        say "compiling RocksDB: about $minutes minutes on two cores, once"
         work="$library.$$"
         rm -rf "$work" && mkdir -p "$work"
         tr ' ' '\n' <"$sources/rocksdb_lib_sources.txt" | grep '\.cc$' | grep -Ev "$ROCKSDB_UNUSED" |
-            sed 's/.*/#include "&"/' | split -d -l 26 --additional-suffix=.cc - "$work/unit"
+            sed 's/.*/#include "&"/' | split -d -l "$(sources_per_unit)" --additional-suffix=.cc - "$work/unit"
         cp "$sources/build_version.cc" "$work/unit-version.cc"
-        local flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
+        local flags=(-std=c++20 "${optimise[@]}" -fPIC -ffunction-sections -fdata-sections -w -include cstdint
             -I "$sources/rocksdb/include" -I "$sources/rocksdb" -I "$sources" -I "$lz4/liblz4/lib" -D LZ4=1 -D NDEBUG=1
             -D HAVE_ALIGNED_NEW -D HAVE_UINT128_EXTENSION -D OS_LINUX -D ROCKSDB_PLATFORM_POSIX -D ROCKSDB_LIB_IO_POSIX
             -D ROCKSDB_SCHED_GETCPU_PRESENT -D ROCKSDB_AUXV_GETAUXVAL_PRESENT -D ROCKSDB_FALLOCATE_PRESENT
             -D ROCKSDB_RANGESYNC_PRESENT)
-        local units=("$work"/unit*.cc) unit
+        local units=("$work"/unit*.cc)
         # shellcheck disable=SC2016 # The inner shell expands its own arguments.
-        printf '%s\0' "${units[@]}" |
+        (set -o pipefail && printf '%s\0' "${units[@]}" |
             xargs -0 -P "$(nproc)" -I{} sh -c '"$@" -c "$0" -o "$0.o" && echo' {} "${CXX:-c++}" "${flags[@]}" |
-            show_progress RocksDB "${#units[@]}" || true
-        for unit in "${units[@]}"; do
-            [ -e "$unit.o" ] || fail "RocksDB does not compile; its units are in $work"
-        done
+            show_progress RocksDB "${#units[@]}") || fail "RocksDB does not compile; its units are in $work"
         ar crs "$work/librocksdb.a" "$work"/*.o
         rm "$work"/unit*
         # Install the library atomically. If another clone was faster, its library is used.
         mv -T "$work" "$library" 2>/dev/null || rm -rf "$work"
     fi
     export ROCKSDB_LIB_DIR="$library" ROCKSDB_STATIC=1
+}
+
+# Prints how many of RocksDB's sources one compiler gets. Four large units need less processor time
+# than twelve small ones. They also need twice the memory, and keep only four cores busy.
+sources_per_unit() {
+    local free_gib
+    free_gib=$(awk '/^MemAvailable:/ { print int($2 / 2 ^ 20) }' /proc/meminfo)
+    if [ "$(nproc)" -le 4 ] && [ "${free_gib:-0}" -ge $((3 * $(nproc))) ]; then say 76; else say 26; fi
 }
 
 # show_progress WHAT COUNT: reports each line of its input as one of COUNT finished parts.
@@ -169,7 +183,7 @@ setup_compose() {
 }
 
 setup_tests() {
-    setup_build
+    setup_build quick
     local component
     for component in fmt clippy; do
         if ! cargo "$component" --version >/dev/null 2>&1; then
