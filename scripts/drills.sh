@@ -8,8 +8,9 @@
 #   --anew      forgets the results of earlier runs
 #   NAME        runs only drills whose name contains NAME, such as partitions, clocks or compose
 #
-# A run ends within 120 minutes. The same command continues an interrupted run: it skips the drills
-# that have passed with the same sources and the same --times. More: docs/internals/contributing.md.
+# After the builds, a run ends within 100 minutes. The same command continues an interrupted run: it
+# skips the drills that have passed with the same sources and the same --times.
+# More: docs/internals/contributing.md.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 . scripts/lib/setup.sh
@@ -47,6 +48,8 @@ left() { grep -vxFf <(results passed "$log") "$work/chosen"; }
 unset LEDGERMQ_SIM_PLANT LEDGERMQ_SIM_SEEDS LEDGERMQ_SCENARIO LEDGERMQ_RELEASED_BIN
 make_work_folder
 use_fresh_seeds
+# The release build needs the optimised RocksDB. The tests then use that one too.
+setup_build optimised
 setup_tests
 setup_compose
 digest=$(digest_of_sources) || fail "git cannot list the sources: run the drills in a clone"
@@ -56,9 +59,8 @@ if [ "$anew" = yes ]; then rm -f "$log"; fi
 touch "$log"
 
 export LEDGERMQ_DRILL_ROUNDS=$times LEDGERMQ_BIN="$work/ledgermq" LEDGERMQ_PLANTED_BIN="$work/ledgermq-planted"
-# The drills run the program as it is shipped, without planted bugs. --examples lets it reuse the
-# dependencies that were built for the tests.
-cargo build --locked --workspace --bins --examples && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$LEDGERMQ_BIN" || exit
+# The drills run the program as it is shipped. The tests' build is too slow to carry a real load.
+cargo build --locked --release -p ledgermq && cp "$CARGO_TARGET_DIR/release/ledgermq" "$LEDGERMQ_BIN" || exit
 build_tests "$LEDGERMQ_PLANTED_BIN" && nextest --profile peers || exit
 cargo nextest list "${everything[@]}" --run-ignored only --message-format oneline "${names[@]}" >"$work/chosen" || exit
 [ -s "$work/chosen" ] || fail "no drill has such a name: ${names[*]}"
