@@ -189,10 +189,7 @@ impl Cluster {
 
     /// As [`Self::start`], with changes to each config.
     pub(super) async fn start_with(members: usize, change: impl Fn(&mut BrokerConfig)) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let mut configs = born(dir.path(), members);
-        configs.iter_mut().for_each(change);
-        Self::start_born(dir, configs).await
+        Self::start_in_format(members, GroupFormat { segment_size: SMALL_SEGMENT_BYTES, level: LEVEL }, change).await
     }
 
     /// As [`Self::start`], with segments of [`LARGE_SEGMENT_BYTES`].
@@ -202,21 +199,18 @@ impl Cluster {
 
     /// As [`Self::start_large`], with changes to each config.
     pub(super) async fn start_large_with(members: usize, change: impl Fn(&mut BrokerConfig)) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let format = GroupFormat { segment_size: LARGE_SEGMENT_BYTES, level: LEVEL };
-        let mut configs = born_in_format(dir.path(), Uuid::new_v4(), "broker-a", members, format);
-        configs.iter_mut().for_each(change);
-        Self::start_born(dir, configs).await
+        Self::start_in_format(members, GroupFormat { segment_size: LARGE_SEGMENT_BYTES, level: LEVEL }, change).await
     }
 
     /// As [`Self::start`], with a Raft group at an earlier data format level.
     pub(super) async fn start_at_level(members: usize, level: u32) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let configs = born_group(dir.path(), Uuid::new_v4(), "broker-a", members, level);
-        Self::start_born(dir, configs).await
+        Self::start_in_format(members, GroupFormat { segment_size: SMALL_SEGMENT_BYTES, level }, |_| {}).await
     }
 
-    async fn start_born(dir: TempDir, configs: Vec<BrokerConfig>) -> Self {
+    async fn start_in_format(members: usize, format: GroupFormat, change: impl Fn(&mut BrokerConfig)) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut configs = born_in_format(dir.path(), Uuid::new_v4(), "broker-a", members, format);
+        configs.iter_mut().for_each(change);
         let mut nodes = Vec::new();
         for config in &configs {
             nodes.push(BrokerNode::start(config.clone()).await.unwrap());
