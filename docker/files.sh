@@ -29,9 +29,13 @@ packaged=$(dirname "$(realpath "$program")")/../share/doc/ledgermq/THIRD-PARTY-N
 notices=$doc/ledgermq/THIRD-PARTY-NOTICES
 if [ -f "$packaged" ]; then
     cat "$packaged" >"$notices"
-elif ! "$repository/scripts/notices.py" >"$notices"; then
-    rm "$notices"
-    echo "warning: add the output of scripts/notices.py before you pass the image on" >&2
+else
+    "$repository/scripts/notices.py" >"$notices" || {
+        # Only missing tools are excused.
+        [ "$?" -eq 127 ] || exit
+        rm "$notices"
+        echo "warning: add the output of scripts/notices.py before you pass the image on" >&2
+    }
 fi
 
 # Keep the symbols for backtraces. Strip the line numbers, which would be most of the image.

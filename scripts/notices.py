@@ -3,7 +3,8 @@
 
     scripts/notices.py [WORKSPACE]
 
-The texts come from the sources that cargo has fetched. Exit status 1 if a crate has no text.
+The texts come from the sources that cargo has fetched. Exit status 1 if a crate has no text, and
+127 if cargo cannot list the crates. The shell gives 127 too, if Python is missing.
 """
 
 import argparse
@@ -55,6 +56,14 @@ ROCKETMQ = """Apache RocketMQ's gRPC protocol (rocketmq-apis)
 class NoticeError(Exception):
     """The notices would be incomplete."""
 
+    exit_status = 1
+
+
+class ToolError(NoticeError):
+    """This machine cannot list the crates."""
+
+    exit_status = 127
+
 
 @dataclass(frozen=True)
 class Crate:
@@ -71,7 +80,7 @@ def run(workspace: Path, *command: str) -> str:
     try:
         return subprocess.run(command, cwd=workspace, check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
     except (OSError, subprocess.CalledProcessError) as error:
-        raise NoticeError(f"the notices need Rust and the sources of the crates: {error}") from error
+        raise ToolError(f"the notices need Rust and the sources of the crates: {error}") from error
 
 
 def linked_crates(workspace: Path) -> list[Crate]:
@@ -197,7 +206,8 @@ def main() -> None:
     try:
         sys.stdout.buffer.write(notices(parser.parse_args().workspace).encode())
     except NoticeError as error:
-        sys.exit(f"error: {error}")
+        print(f"error: {error}", file=sys.stderr)
+        sys.exit(error.exit_status)
 
 
 if __name__ == "__main__":

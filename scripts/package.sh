@@ -110,8 +110,10 @@ add_files() {
     done
     if scripts/notices.py >"$work/notices"; then
         put usr/share/doc/ledgermq/THIRD-PARTY-NOTICES <"$work/notices"
-    else
+    elif [ "$?" -eq 127 ]; then
         say "warning: the packages lack the third-party notices, so do not pass them on" >&2
+    else
+        fail "the third-party notices are incomplete"
     fi
     for file in deploy/package/ledgermq.toml deploy/monitoring/{alerts.yml,dashboard.json,prometheus.yml}; do
         put "usr/share/doc/ledgermq/examples/${file##*/}" <"$file"
