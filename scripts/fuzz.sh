@@ -16,7 +16,11 @@ case "${1:-}" in -h | --help)
 esac
 seconds="${1:-10}"
 [[ "$seconds" =~ ^[1-9][0-9]*$ ]] || fail "SECONDS is $seconds: give a number of seconds (see --help)"
-setup_build quick
+# The targets link libFuzzer, which is C++, and no RocksDB.
+setup_rust
+need_command c++ g++
+install_missing
+setup_clone
 
 target="$CARGO_TARGET_DIR/fuzz"
 coverage="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters"
