@@ -102,7 +102,7 @@ ROCKSDB_UNUSED+='|fault_injection|option_change|persistent_cache|secondary_index
 ROCKSDB_UNUSED+='|transactions/(lock|optimistic|pessimistic|transaction|write)))'
 
 # Compiles RocksDB as a few large files that include many sources each, as its own `make unity`
-# does. The headers are then parsed a few times instead of 350. That takes five minutes on two cores,
+# does. The headers are then parsed a few times instead of 350. That takes four minutes on two cores,
 # and the crate's build script takes almost thirty. Defines and include paths are the crate's. This
 # step is skipped if ROCKSDB_LIB_DIR is set, or on systems other than Linux.
 #
@@ -114,7 +114,7 @@ setup_rocksdb() {
     cargo fetch --locked --quiet || fail "cargo could not fetch the dependencies"
     sources=$(crate_source librocksdb-sys) && lz4=$(crate_source lz4-sys) || exit
     library="$CARGO_TARGET_DIR/$(basename "$sources")"
-    local optimise=(-O2) minutes=five
+    local optimise=(-O2) minutes=four
     if [ "${1:-}" = quick ] && [ ! -e "$library/librocksdb.a" ]; then
         # At this level, GCC cannot inline all that xxHash asks for.
         library+=-quick optimise=(-Og -D XXH_NO_INLINE_HINTS=1) minutes=two
