@@ -3,6 +3,7 @@
 use std::error::Error as StdError;
 use std::time::Duration;
 
+use ledgermq_bootstrap::config::LIVE_KEYS;
 use ledgermq_client::{CallError, ConfigError, PullError, SendError, UnpackError};
 use ledgermq_protocol::acl::Mode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -75,6 +76,16 @@ pub enum Error {
     LevelUnconfirmed(Box<Error>),
     #[error("the format level of all groups was raised, but their status cannot be shown")]
     LevelRaised(#[source] Box<Error>),
+
+    // Settings and metrics.
+    #[error("unknown setting {key}. These settings can be changed: {}", LIVE_KEYS.join(", "))]
+    UnknownSetting { key: String, known: Vec<String> },
+    #[error("the brokers report no http_listen address, so their metrics cannot be read")]
+    NoHttpListen,
+    #[error("http_listen of {broker_name} is {listen}, which is not a valid address")]
+    BadHttpListen { broker_name: String, listen: String },
+    #[error("cannot read the metrics of {broker_name}: its HTTP endpoint at {page} does not answer")]
+    NoMetrics { broker_name: String, page: String },
 
     // Transactions.
     #[error("no name server knows a broker")]

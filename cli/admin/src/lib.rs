@@ -18,6 +18,8 @@
 //! resend, trace, lag, clients     sends a message again; its way; what is not consumed; who is connected
 //! users, messages, existence      finds users and messages; tells names that exist from typos
 //! health, stats, namesrvs         judges the cluster; figures of brokers; compares name servers
+//! delayed                         counts the delayed messages
+//! settings                        shows and changes the settings of Raft groups
 //! upgrade, history                raises the data format level; past Raft terms
 //! members, transactions           changes members and leaders; decides half messages
 //! replicas, member_name           the status of all replicas; a member by its id or address
@@ -34,6 +36,7 @@ pub mod clients;
 mod cluster;
 pub mod consumer_groups;
 pub mod dead_letters;
+pub mod delayed;
 pub mod error;
 pub mod existence;
 pub mod health;
@@ -50,6 +53,7 @@ pub mod replicas;
 pub mod resend;
 pub mod reset;
 pub mod rights;
+pub mod settings;
 pub mod stats;
 pub mod topics;
 pub mod trace;
@@ -96,6 +100,9 @@ mod tests {
             dead_letters::replay(cluster, "", &[]).await?;
             dead_letters::replay_rest(cluster, "", None).await?;
             clients::list(cluster, None).await?;
+            settings::list(cluster, None).await?;
+            settings::Change::plan(cluster, None, Default::default()).await?.execute(cluster).await?;
+            delayed::figures(cluster, |_| async { None }).await?;
             stats::reports(cluster).await?;
             rights::Removal::plan(cluster, "", None).await?.execute(cluster).await?;
             rights::servers::copies(cluster).await

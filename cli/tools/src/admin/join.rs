@@ -13,6 +13,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use ledgermq_admin::nodes::leader;
+use ledgermq_admin::settings::OWN;
 use ledgermq_bootstrap::config::{
     BrokerConfig, ConfigError, GroupConfig, LIVE_KEYS, MemberConfig, NodeIdentity, NodeSettings, SeededConfig,
 };
@@ -28,7 +29,6 @@ use ledgermq_security::{AclConfig, Mode};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::config::OWN;
 use super::vip_clashes::Listeners;
 use crate::terminal::say;
 

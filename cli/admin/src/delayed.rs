@@ -1,0 +1,83 @@
+//! How many delayed messages are waiting in each Raft group.
+//!
+//! Brokers report the numbers of delayed messages only on their HTTP `/metrics` page. The settings
+//! of each Raft group's leader have the page's address.
+
+use std::net::SocketAddr;
+
+use serde::Serialize;
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::settings;
+
+const WAITING: &str = "ledgermq_delayed_messages";
+const DELIVERED: &str = "ledgermq_delayed_delivered_total";
+const LATEST_MS: &str = "ledgermq_delayed_latest_milliseconds";
+
+/// The delayed messages of one Raft group.
+#[derive(Debug, Serialize)]
+pub struct Figures {
+    /// The Raft group.
+    pub broker_name: String,
+    /// Messages that have not been delivered yet.
+    pub waiting: u64,
+    /// Messages that the present leader has delivered.
+    pub delivered: u64,
+    /// How late the most overdue of those deliveries was.
+    pub latest_ms: u64,
+}
+
+/// Returns the figures of each Raft group. `read_metrics` fetches `/metrics` from `HOST:PORT`.
+pub async fn figures<Page>(cluster: &Cluster, read_metrics: impl Fn(String) -> Page) -> Result<Vec<Figures>>
+where
+    Page: Future<Output = Option<String>>,
+{
+    let mut all = Vec::new();
+    for (broker_name, broker) in cluster.brokers().await? {
+        let listen =
+            settings::of_group(cluster, &broker_name).await?.remove("http_listen").ok_or(Error::NoHttpListen)?;
+        let Some(page) = page_address(&listen, broker.leader_addr()) else {
+            return Err(Error::BadHttpListen { broker_name, listen });
+        };
+        let Some(text) = read_metrics(page.clone()).await else { return Err(Error::NoMetrics { broker_name, page }) };
+        let [waiting, delivered, latest_ms] =
+            [WAITING, DELIVERED, LATEST_MS].map(|name| figure(&text, name, &broker_name).unwrap_or(0));
+        all.push(Figures { broker_name, waiting, delivered, latest_ms });
+    }
+    Ok(all)
+}
+
+/// Returns the address at which to reach the leader's HTTP health and metrics page. If `listen` is
+/// a wildcard address, the host comes from the leader's client address and may be a host name.
+fn page_address(listen: &str, leader: Option<&str>) -> Option<String> {
+    let page: SocketAddr = listen.parse().ok()?;
+    let host = leader.and_then(|leader| leader.rsplit_once(':')).map(|(host, _)| host);
+    match host {
+        Some(host) if page.ip().is_unspecified() => Some(format!("{host}:{}", page.port())),
+        _ => Some(page.to_string()),
+    }
+}
+
+/// Returns the value of metric `name` for a broker name from Prometheus text.
+fn figure(text: &str, name: &str, broker_name: &str) -> Option<u64> {
+    let front = format!("{name}{{broker_name=\"{broker_name}\"}} ");
+    text.lines().find_map(|line| line.strip_prefix(&front)?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `admin delayed` must find the address of the metrics page and the right metric on it, or a
+    /// backlog of delayed messages goes unseen.
+    #[test]
+    fn the_figures_of_a_group_are_found() {
+        let text = "# HELP x y\nx{broker_name=\"a\"} 1\nx{broker_name=\"b\"} 2\nxy{broker_name=\"b\"} 3\n";
+        assert_eq!((figure(text, "x", "b"), figure(text, "x", "c")), (Some(2), None));
+        assert_eq!(page_address("0.0.0.0:8080", Some("10.0.0.7:10911")).as_deref(), Some("10.0.0.7:8080"));
+        assert_eq!(page_address("0.0.0.0:8080", Some("broker-1:10911")).as_deref(), Some("broker-1:8080"));
+        assert_eq!(page_address("127.0.0.1:8080", Some("10.0.0.7:10911")).as_deref(), Some("127.0.0.1:8080"));
+        assert_eq!(page_address("nowhere", None), None);
+    }
+}

@@ -1,0 +1,82 @@
+//! The settings of Raft groups, by their keys in `broker.toml`.
+
+use std::collections::BTreeMap;
+
+use ledgermq_bootstrap::config::{LIVE_KEYS, is_config_key};
+use ledgermq_protocol::settings_text::Settings;
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+
+/// Marks the `broker.toml` keys among the settings that a broker reports. The other reported keys
+/// are RocketMQ's names for the same settings.
+pub const OWN: &str = "ledgermq.";
+
+/// Prefix of the keys that control how long messages are kept.
+const RETENTION: &str = "retention_";
+
+/// Returns the effective settings of the Raft group `only`, or of all Raft groups.
+pub async fn list(cluster: &Cluster, only: Option<&str>) -> Result<BTreeMap<String, Settings>> {
+    let mut settings = BTreeMap::new();
+    for group in chosen_groups(cluster, only).await? {
+        settings.insert(group.clone(), of_group(cluster, &group).await?);
+    }
+    Ok(settings)
+}
+
+/// A change of settings while the cluster runs.
+#[derive(Debug)]
+pub struct Change {
+    /// The Raft groups that will change.
+    pub groups: Vec<String>,
+    values: Settings,
+}
+
+impl Change {
+    /// Plans a change of the Raft group `only`, or of all Raft groups. Numbers have no unit. An
+    /// empty value restores the value from `broker.toml`.
+    pub async fn plan(cluster: &Cluster, only: Option<&str>, values: Settings) -> Result<Change> {
+        let groups = chosen_groups(cluster, only).await?;
+        // A broker of a later release can know keys that this program does not.
+        if values.keys().any(|key| !LIVE_KEYS.contains(&key.as_str())) {
+            let known: Vec<String> = of_group(cluster, &groups[0]).await?.into_keys().collect();
+            if let Some(key) = values.keys().find(|key| !is_config_key(key, known.iter().map(String::as_str))) {
+                return Err(Error::UnknownSetting { key: key.clone(), known });
+            }
+        }
+        Ok(Change { groups, values })
+    }
+
+    /// Whether the change can delete messages, and therefore needs a confirmation.
+    pub fn changes_retention(&self) -> bool {
+        self.values.keys().any(|key| key.starts_with(RETENTION))
+    }
+
+    /// Changes one Raft group after the other. Returns what each group then reports for the keys.
+    pub async fn execute(self, cluster: &Cluster) -> Result<BTreeMap<String, Settings>> {
+        let request = self.values.iter().map(|(key, value)| (format!("{OWN}{key}"), value.clone())).collect();
+        let mut changed = BTreeMap::new();
+        for group in self.groups {
+            cluster.admin.change_settings(&group, &request).await?;
+            let mut settings = of_group(cluster, &group).await?;
+            settings.retain(|key, _| self.values.contains_key(key));
+            changed.insert(group, settings);
+        }
+        Ok(changed)
+    }
+}
+
+pub(crate) async fn of_group(cluster: &Cluster, group: &str) -> Result<Settings> {
+    let reported = cluster.admin.settings(group).await?;
+    Ok(reported.into_iter().filter_map(|(key, value)| Some((key.strip_prefix(OWN)?.to_owned(), value))).collect())
+}
+
+/// Returns at least one group.
+async fn chosen_groups(cluster: &Cluster, only: Option<&str>) -> Result<Vec<String>> {
+    let groups = cluster.broker_names().await?;
+    match only {
+        None => Ok(groups),
+        Some(only) if groups.iter().any(|group| group == only) => Ok(vec![only.to_owned()]),
+        Some(only) => Err(Error::UnknownGroup(only.to_owned())),
+    }
+}
