@@ -17,10 +17,11 @@ pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
-/// Parses a time in one of the accepted formats into ms since 1970.
+/// Parses a time in one of the accepted formats into ms since 1970. An earlier time becomes 0,
+/// because brokers take a negative time for "now": a reset to it would skip every message.
 pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64> {
     match number(text).or_else(|| ago_ms(text).map(|ago_ms| now_ms - ago_ms)).or_else(|| date_ms(text)) {
-        Some(ms) => Ok(ms),
+        Some(ms) => Ok(ms.max(0)),
         None => bail!("invalid time {text:?}: use {FORMS}"),
     }
 }
@@ -68,7 +69,7 @@ fn date_ms(text: &str) -> Option<i64> {
 /// Splits an offset such as `+02:00` from the end of `text`.
 fn split_offset(text: &str) -> Option<(&str, UtcOffset)> {
     let (text, offset) = text.split_at_checked(text.len().checked_sub("+02:00".len())?)?;
-    let (hours, minutes) = offset.strip_prefix(['+', '-'])?.split_once(':')?;
+    let (hours, minutes) = offset.strip_prefix(['+', '-'])?.split_once(':').filter(|(hours, _)| hours.len() == 2)?;
     let east = UtcOffset::from_hms(number(hours).filter(|hours| *hours < 24)?, number(minutes)?, 0).ok()?;
     Some((text, if offset.starts_with('-') { -east } else { east }))
 }
@@ -104,7 +105,9 @@ mod tests {
             ("2000-03-01", 951_868_800_000),
             ("2000-03-01Z", 951_868_800_000),
             ("2000-3-1 0:0:7", 951_868_807_000),
-            ("1-1-1", -62_135_596_800_000),
+            ("1-1-1", 0),
+            ("1970-01-01T00:00+08:00", 0),
+            ("30000d", 0),
             ("9999-12-31T23:59:59", 253_402_300_799_000),
             ("2023-11-15T00:13:20+02:00", NOW),
             ("2023-11-14 18:43:20-03:30", NOW),
@@ -124,7 +127,7 @@ mod tests {
         assert_eq!(parse(RIGHT, 0).unwrap(), parse("2026-12-18T16:00:00", 0).unwrap());
         let words = ["", "m", "-5", "yesterday", "é", "二〇二三年a", "99999999999999d", "+02:00", "2h+02:00"];
         let dates = ["2023-02-29", "2023-13-01", "2023-11-270", "0-01-01", "10000-01-01", "2023-11-14T24:00"];
-        let ends = [":60", "+2", "+0200", "+24:00", "+02:60", "+-2:00", "Z+02:00", "+02:00Z"];
+        let ends = [":60", "+2", "+0200", "+2:000", "+002:0", "+24:00", "+02:60", "+-2:00", "Z+02:00", "+02:00Z"];
         let ends = ends.map(|end| format!("2023-11-14T22:13{end}"));
         for text in words.into_iter().chain(dates).chain(ends.iter().map(String::as_str)) {
             let error = parse(text, 0).expect_err(text).to_string();
