@@ -7,8 +7,9 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
 use webpki::EndEntityCert;
-use yasna::tags::{TAG_IA5STRING, TAG_OID, TAG_PRINTABLESTRING, TAG_SEQUENCE, TAG_SET, TAG_UTF8STRING};
-use yasna::{ASN1Result, BERReader};
+use yasna::models::TaggedDerValue;
+use yasna::tags::{TAG_IA5STRING, TAG_OID, TAG_PRINTABLESTRING, TAG_UTF8STRING};
+use yasna::{BERReader, PCBit};
 
 /// The object identifier of a common name, 2.5.4.3, in DER.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -24,6 +25,11 @@ pub(super) fn names(certificate: &CertificateDer<'_>) -> Box<[String]> {
 /// Returns the common name in the contents of a certificate's subject. Returns `None` if there are
 /// several, because the CA may have checked only one of them.
 fn common_name(subject: &[u8]) -> Option<String> {
+    // `read_tagged_der` of yasna 0.6 panics if a position plus a length overflows. Such a length
+    // begins with these bytes, which no text contains.
+    if subject.windows(5).any(|bytes| bytes == [0xff; 5]) {
+        return None;
+    }
     // webpki strips the subject's own tag and length, which the parser needs.
     let subject = yasna::construct_der(|writer| writer.write_sequence(|sets| sets.next().write_der(subject)));
     let mut names = Vec::new();
@@ -31,9 +37,9 @@ fn common_name(subject: &[u8]) -> Option<String> {
         attribute.read_sequence(|pair| {
             // `read_oid` would refuse the 128-bit numbers in identifiers below 2.25.
             let identifier = pair.next().read_tagged_implicit(TAG_OID, |identifier| identifier.read_bytes())?;
-            let value = text(pair.next())?;
+            let value = pair.next().read_tagged_der()?;
             if identifier == COMMON_NAME {
-                names.push(value);
+                names.push(text(&value));
             }
             Ok(())
         })
@@ -44,15 +50,10 @@ fn common_name(subject: &[u8]) -> Option<String> {
     name
 }
 
-/// Reads a value of any type, and returns it if it is text in UTF-8. `read_tagged_der` of yasna 0.6
-/// would do the same, but it panics on a length near 2^64.
-fn text(value: BERReader<'_, '_>) -> ASN1Result<Option<String>> {
-    let tag = value.lookahead_tag()?;
-    value.read_tagged_implicit(tag, |value| match tag {
-        TAG_UTF8STRING | TAG_PRINTABLESTRING | TAG_IA5STRING => Ok(String::from_utf8(value.read_bytes()?).ok()),
-        TAG_SEQUENCE | TAG_SET => value.read_sequence_of(|part| text(part).map(drop)).map(|()| None),
-        _ => value.read_bytes().map(|_| None),
-    })
+/// Returns a value if it is text in UTF-8.
+fn text(value: &TaggedDerValue) -> Option<String> {
+    let is_text = matches!(value.tag(), TAG_UTF8STRING | TAG_PRINTABLESTRING | TAG_IA5STRING);
+    (is_text && value.pcbit() == PCBit::Primitive).then(|| String::from_utf8(value.value().to_vec()).ok())?
 }
 
 /// Whether a CA of `roots` is named as the certificate's issuer.
@@ -117,6 +118,8 @@ mod tests {
             // A postal address is a list, and this organization's name is in UTF-16.
             attribute(&[0x55, 4, 16], b"\x30\x03\x0c\x01p"),
             attribute(&[0x55, 4, 10], b"\x1e\x02\x00o"),
+            // A private attribute can have any structure, here a list with a context tag.
+            attribute(&[0x2a, 3, 4], b"\x30\x05\xa0\x03\x0c\x01a"),
             // Some CAs write an underscore into a PrintableString, which has no such character.
             attribute(COMMON_NAME, b"\x13\x03a_b"),
         ];
