@@ -117,7 +117,14 @@ fn seeded_keys(dir: &Path, plan: &Plan, node: u64, options: &CreateOptions) -> R
             setting.split_once('=').with_context(|| format!("--set: expected KEY=VALUE, got {setting}"))?;
         // A value that is not TOML, such as 72h, counts as a string.
         let parsed = format!("value = {value}").parse::<toml::Table>().ok().and_then(|mut it| it.remove("value"));
-        keys.insert(key.trim().to_owned(), parsed.unwrap_or_else(|| value.into()));
+        let mut path: Vec<&str> = key.split('.').map(str::trim).collect();
+        let name = path.pop().expect("a split has at least one part");
+        let mut table = &mut keys;
+        for section in path {
+            let inner = table.entry(section).or_insert_with(|| toml::Table::new().into()).as_table_mut();
+            table = inner.with_context(|| format!("--set {key}: {section} is a value, and has no keys"))?;
+        }
+        table.insert(name.to_owned(), parsed.unwrap_or_else(|| value.into()));
     }
     Ok(keys)
 }
@@ -241,7 +248,7 @@ mod tests {
     #[test]
     fn a_wrong_setting_creates_no_cluster() {
         let (dir, plan) = (tempfile::tempdir().unwrap(), Plan::new(1, 1, 1, 20_000).unwrap());
-        for setting in ["retention_ms=5", "no_such_key=1", "retention_ms"] {
+        for setting in ["retention_ms=5", "no_such_key=1", "retention_ms", "name.first=a"] {
             let wrong = CreateOptions { settings: vec![setting.to_owned()], ..options(Protection::None) };
             let error = write_seeded(dir.path(), &plan, &wrong).unwrap_err();
             assert!(error.to_string().contains("--set"), "{error:#}");
@@ -250,6 +257,15 @@ mod tests {
         let right = CreateOptions { settings: vec!["retention_ms=2h".to_owned()], ..options(Protection::None) };
         write_seeded(dir.path(), &plan, &right).unwrap();
         assert_eq!(read_settings(&config_path(dir.path(), 1)).unwrap().shared().retention_ms, 7_200_000);
+    }
+
+    #[test]
+    fn a_dotted_setting_joins_the_other_keys_of_its_section() {
+        let (dir, plan) = (tempfile::tempdir().unwrap(), Plan::new(1, 1, 1, 20_000).unwrap());
+        let settings = ["audit.retention_bytes=262144", "acl.some_key=1"].map(str::to_owned).to_vec();
+        let keys = seeded_keys(dir.path(), &plan, 1, &CreateOptions { settings, ..options(Protection::None) }).unwrap();
+        assert_eq!(keys["audit"]["retention_bytes"].as_integer(), Some(262_144));
+        assert_eq!(Vec::from_iter(keys["acl"].as_table().unwrap().keys()), ["initial_mode", "some_key"]);
     }
 
     /// A secure cluster must keep its secrets from other users of the machine, and must find them
