@@ -4,7 +4,7 @@
     scripts/notices.py [WORKSPACE]
 
 The texts come from the sources that cargo has fetched. Exit status 1 if a crate has no text, and
-127 if cargo cannot list the crates. The shell gives 127 too, if Python is missing.
+127 if Rust is missing. The shell gives 127 too, if Python is missing.
 """
 
 import argparse
@@ -60,7 +60,7 @@ class NoticeError(Exception):
 
 
 class ToolError(NoticeError):
-    """This machine cannot list the crates."""
+    """This machine has no Rust."""
 
     exit_status = 127
 
@@ -79,8 +79,10 @@ class Crate:
 def run(workspace: Path, *command: str) -> str:
     try:
         return subprocess.run(command, cwd=workspace, check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
-    except (OSError, subprocess.CalledProcessError) as error:
-        raise ToolError(f"the notices need Rust and the sources of the crates: {error}") from error
+    except OSError as error:
+        raise ToolError(f"the notices need Rust: {error}") from error
+    except subprocess.CalledProcessError as error:
+        raise NoticeError(f"the notices need the sources of the crates: {error}") from error
 
 
 def linked_crates(workspace: Path) -> list[Crate]:

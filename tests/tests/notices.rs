@@ -111,9 +111,26 @@ fn the_image_carries_its_licences() {
 fn an_image_without_notices_is_made_with_a_warning() {
     let dir = tempfile::tempdir().unwrap();
     let mut files = Command::new(in_repository("docker/files.sh"));
-    let output = files.arg("/bin/sh").arg(dir.path()).env("RUSTC", "/nonexistent").output().unwrap();
+    // The path holds the system's programs, except cargo.
+    let programs = tempfile::tempdir().unwrap();
+    for entry in ["/usr/bin", "/bin"].into_iter().flat_map(|folder| fs::read_dir(folder).unwrap()) {
+        let entry = entry.unwrap();
+        let link = programs.path().join(entry.file_name());
+        if entry.file_name() != "cargo" && !link.is_symlink() {
+            std::os::unix::fs::symlink(entry.path(), link).unwrap();
+        }
+    }
+    let output = files.arg("/bin/sh").arg(dir.path()).env("PATH", programs.path()).output().unwrap();
     let warnings = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && warnings.contains("add the output of scripts/notices.py"), "{warnings}");
     assert!(dir.path().join("files/usr/local/bin/ledgermq").try_exists().unwrap());
     assert!(!dir.path().join("files/usr/share/doc/ledgermq/THIRD-PARTY-NOTICES").try_exists().unwrap());
+}
+
+#[test]
+fn a_failure_of_cargo_fails_the_image() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut files = Command::new(in_repository("docker/files.sh"));
+    let error = text_of(files.arg("/bin/sh").arg(dir.path()).env("RUSTC", "/nonexistent").output().unwrap());
+    assert!(error.unwrap_err().contains("the notices need the sources of the crates"));
 }
