@@ -21,7 +21,8 @@ install_missing
 setup_prometheus
 if [ -z "${LEDGERMQ_BIN:-}" ]; then
     setup_build
-    cargo build --locked --workspace --bins --examples
-    LEDGERMQ_BIN="$CARGO_TARGET_DIR/debug/ledgermq"
+    # The drill's load overloads an unoptimised broker, which raises alerts without a fault.
+    cargo build --locked --release -p ledgermq
+    LEDGERMQ_BIN="$CARGO_TARGET_DIR/release/ledgermq"
 fi
 exec python3 -B scripts/alerts-test.py "$LEDGERMQ_BIN" "$@"

@@ -9,7 +9,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib/setup.sh
 . scripts/lib/suite.sh
-setup_build quick
 
 planted=no seeds="" first=1 bug=""
 while [ $# -gt 0 ]; do
@@ -35,6 +34,9 @@ while [ $# -gt 0 ]; do
     shift
 done
 [ "$planted" = yes ] || [ -n "$seeds" ] || fail "give the number of seeds, as in: scripts/sim.sh 300"
+
+# The simulator shares the build of the tests, in which the state has RocksDB.
+setup_build quick
 
 export LEDGERMQ_SIM_FIRST_SEED=$first
 export LEDGERMQ_SIM_SEEDS=${seeds:-2000}

@@ -22,7 +22,7 @@ esac
 [ "$#" -le 1 ] || fail "name one revision, not $# (see --help)"
 
 commit=$(release_commit "${1:-$RELEASED_COMMIT}") || exit
-setup_build
+setup_build quick
 LEDGERMQ_RELEASED_BIN=$(release_program "$commit") || exit
 export LEDGERMQ_RELEASED_BIN
 say "upgrading from $commit"

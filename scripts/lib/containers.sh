@@ -30,7 +30,7 @@ says() {
 find_program() {
     program="${LEDGERMQ_BIN:-}"
     [ -z "$program" ] || return 0
-    setup_build
+    setup_build quick
     cargo build --locked --workspace --bin ledgermq
     program="$CARGO_TARGET_DIR/debug/ledgermq"
 }
