@@ -19,7 +19,8 @@ pub(crate) fn require(replica: &Replica, responder: &Responder, need: Need<'_>) 
     authorize(replica, responder.caller(), responder, need)
 }
 
-/// Checks that the caller may do one of `actions` on the topic of a stored message.
+/// Checks that the caller may do one of `actions` on the topic of a stored message. A refusal does
+/// not name the topic, because a client could try all positions to learn other tenants' names.
 pub(super) fn require_for_message(
     replica: &Replica,
     responder: &Responder,
@@ -27,11 +28,25 @@ pub(super) fn require_for_message(
     actions: &[Action],
 ) -> Result<(), Refusal> {
     let record = RecordRef::decode(record).map_err(|error| unreadable(&error))?;
+    let (caller, address) = (responder.caller(), responder.client().ip());
+    require(replica, responder, Need::topic(real_topic(&record), actions)).map_err(|mut refused| {
+        if let (Reason::AccessDenied, Some(user)) = (refused.reason, caller.name()) {
+            refused.remark = format!(
+                "User:{user} has no permission to access the topic of this message from {}. The broker's log names \
+                 the missing right.",
+                address.to_canonical()
+            );
+        }
+        refused
+    })
+}
+
+/// Returns the topic to which a stored message was sent.
+pub(super) fn real_topic<'a>(record: &RecordRef<'a>) -> &'a str {
     // Trust REAL_TOPIC only in a pending delayed or half message, where the broker sets it. In any
     // other message, the sender could have forged it.
     let waits_for = properties::get(record.properties(), name::REAL_TOPIC);
-    let topic = waits_for.filter(|_| names::is_waiting_topic(record.topic())).unwrap_or(record.topic());
-    require(replica, responder, Need::topic(topic, actions))
+    waits_for.filter(|_| names::is_waiting_topic(record.topic())).unwrap_or(record.topic())
 }
 
 /// Checks that the caller of a long poll may still consume. Otherwise a consumer would get messages

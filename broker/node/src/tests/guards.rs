@@ -75,20 +75,22 @@ async fn a_permitted_name_does_not_cover_another_topic() {
     let long_send = request_with(RequestCode::SEND_MESSAGE, &send_header("T", 0, ""), b"m");
     let (physical_offset, queue_offset) = place(&half);
     let half_id = half.ext.get("msgId").unwrap();
-    let mut detours = vec![
+    let by_name = [
         send_request("T", 0, b"m", "").with_ext("topic", "Own"),
         long_send.with_ext("b", "Own"),
+        request(RequestCode::GET_CONSUME_STATS, &[("consumerGroup", "own"), ("topic", "Own"), ("topicList", " T")]),
+    ];
+    let mut by_position = vec![
         end_request(physical_offset, queue_offset, TRANSACTION_COMMIT).with_ext("topic", "Own"),
         end_request(physical_offset, queue_offset, TRANSACTION_ROLLBACK),
         request(RequestCode::RESUME_CHECK_HALF_MESSAGE, &[("topic", "Own"), ("msgId", half_id)]),
-        request(RequestCode::GET_CONSUME_STATS, &[("consumerGroup", "own"), ("topic", "Own"), ("topicList", " T")]),
     ];
     for sent in [&plain, &delayed, &half] {
         let (offset, id) = (place(sent).0.to_string(), sent.ext.get("msgId").unwrap());
         let back = [("group", "own"), ("originTopic", "Own"), ("offset", &offset), ("delayLevel", "1")];
         let view = request(RequestCode::VIEW_MESSAGE_BY_ID, &[("topic", "Own"), ("offset", &offset)]);
         assert_eq!(owner.ask(view.clone()).await.code, ResponseCode::SUCCESS);
-        detours.extend([
+        by_position.extend([
             view,
             request(RequestCode::CONSUMER_SEND_MSG_BACK, &back),
             request(
@@ -97,8 +99,14 @@ async fn a_permitted_name_does_not_cover_another_topic() {
             ),
         ]);
     }
-    for detour in detours {
+    for detour in by_name {
         assert_refused(&other.ask(detour).await, "User:other has no permission to access Topic:T ");
+    }
+    // These requests have not named the topic, so their refusals must not reveal it.
+    for detour in by_position {
+        let answer = other.ask(detour).await;
+        assert_refused(&answer, "User:other has no permission to access the topic of this message ");
+        assert!(!answer.remark.unwrap().contains("Topic:"));
     }
 
     // Another group's retry and dead-letter topics must be refused. That includes `%RETRY%own_T`:
@@ -171,7 +179,10 @@ async fn marks_count_only_between_nodes() {
     let commit = end_request(place(&half).0, place(&half).1, TRANSACTION_COMMIT);
     let forged = commit.with_ext(ext::FORWARDED, &mark).with_ext(ext::FORWARDED_USER, &of_owner);
     let mut other = cluster.client(follower).await.signing_as("other", PASSWORD);
-    assert_refused(&other.ask(forged).await, "User:other has no permission to access Topic:T from 127.");
+    assert_refused(
+        &other.ask(forged).await,
+        "User:other has no permission to access the topic of this message from 127.",
+    );
 
     let address = cluster.configs[leader].groups[0].listen.to_string();
     let node = Link::new(address, cluster.nodes[follower].replicas[0].dialer.clone());

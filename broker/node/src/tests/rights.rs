@@ -23,6 +23,15 @@ const PASSWORD: &str = "a password";
 /// The actions that an access policy can allow, except All.
 const ACTIONS: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
 
+/// The requests that name a message by its position, and so do not name its topic.
+const BY_POSITION: [i32; 5] = [
+    RequestCode::VIEW_MESSAGE_BY_ID,
+    RequestCode::CONSUMER_SEND_MSG_BACK,
+    RequestCode::CONSUME_MESSAGE_DIRECTLY,
+    RequestCode::END_TRANSACTION,
+    RequestCode::RESUME_CHECK_HALF_MESSAGE,
+];
+
 /// A user's access policy: the allowed actions by resource, as in `"Topic:T" => "Pub,Sub"`.
 type Entries = BTreeMap<&'static str, String>;
 
@@ -126,7 +135,9 @@ impl Matrix<'_> {
                 self.expect_of(with(action.to_owned()), request, Expected::Served(answer)).await;
             }
             let others: Vec<_> = ACTIONS.into_iter().filter(|action| !enough.contains(action)).collect();
-            let words = format!("no permission to access {resource} from");
+            let is_unnamed = BY_POSITION.contains(&request.code) && resource.starts_with("Topic:");
+            let named = if is_unnamed { "the topic of this message" } else { resource };
+            let words = format!("no permission to access {named} from");
             self.expect_of(with(others.join(",")), request, Expected::Refused(&words)).await;
         }
     }
