@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ledgermq_dledger::log::view::ViewError;
 use ledgermq_dledger::{Frame, FrameKind, LogPos};
-use ledgermq_protocol::message::record::Records;
+use ledgermq_protocol::message::record::{RecordRef, Records};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::ViewMessage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -17,7 +17,7 @@ use ledgermq_security::Action;
 use ledgermq_state::stamp::{Refusal, unreadable};
 
 use super::parse::header;
-use super::permission::require_for_message;
+use super::permission::{real_topic, require_for_message};
 use super::shown_host::{shown_host, with_host};
 use crate::connection::responder::Responder;
 use crate::reading::lane::Lane;
@@ -56,19 +56,27 @@ pub(super) async fn find(
 }
 
 /// Reads the record at a physical offset given by a client, on a blocking thread. Returns `None` if
-/// there is none.
+/// there is none, or if its topic has been deleted since.
 pub(super) async fn read(replica: &Arc<Replica>, physical_offset: i64) -> Result<Option<Bytes>, Refusal> {
     let Ok(position) = u64::try_from(physical_offset) else { return Ok(None) };
     let lane = Lane::of_message(replica, position);
     let reader = Arc::clone(replica);
-    let read = lane.read("a read of a message", move || record(&reader, LogPos(position))).await?;
-    read.map_err(|error| unreadable(&error))
+    let read = lane.read("a read of a message", move || record_with_index(&reader, LogPos(position))).await?;
+    let Some((bytes, index)) = read.map_err(|error| unreadable(&error))? else { return Ok(None) };
+    // Rights go by names. A topic that was created after the record may belong to another tenant.
+    let topic = replica.tables().topic(real_topic(&RecordRef::decode(&bytes).map_err(|error| unreadable(&error))?));
+    Ok(topic.is_some_and(|topic| topic.incarnation() <= index).then_some(bytes))
 }
 
-/// Returns the applied record that starts at `position`, if any. The position comes from a client,
-/// and may point into a message body that looks like a record. So this reads the whole enclosing
-/// log entry and walks its records from the start.
+/// Returns the applied record that starts at `position`, if any.
 pub(super) fn record(replica: &Replica, position: LogPos) -> Result<Option<Bytes>, ViewError> {
+    Ok(record_with_index(replica, position)?.map(|(record, _)| record))
+}
+
+/// Returns the applied record that starts at `position`, with the Raft index of its entry. The
+/// position comes from a client, and may point into a message body that looks like a record. So
+/// this reads the whole enclosing log entry and walks its records from the start.
+fn record_with_index(replica: &Replica, position: LogPos) -> Result<Option<(Bytes, u64)>, ViewError> {
     if position >= replica.tables().applied().end() || position.0 < replica.tables().kept().pos {
         return Ok(None);
     }
@@ -76,7 +84,7 @@ pub(super) fn record(replica: &Replica, position: LogPos) -> Result<Option<Bytes
     let Some(around) = log.frame_around(position)? else { return Ok(None) };
     match log.frame_at(around.pos) {
         Err(ViewError::Gone { .. }) => Ok(None),
-        frame => Ok(record_in(&frame?, position)),
+        frame => Ok(record_in(&frame?, position).map(|record| (record, around.index))),
     }
 }
 

@@ -127,6 +127,43 @@ async fn a_permitted_name_does_not_cover_another_topic() {
     cluster.stop().await;
 }
 
+/// A deleted topic's messages must be gone for every request that names a position. The topic's
+/// name may pass to another tenant.
+#[tokio::test]
+async fn the_messages_of_a_deleted_topic_are_not_found_by_position() {
+    let cluster = two_users(1).await;
+    let (mut admin, mut owner) = (cluster.admin(0).await, client_of(&cluster, "owner").await);
+    let view =
+        |sent: &RemotingCommand| request(RequestCode::VIEW_MESSAGE_BY_ID, &[("offset", &place(sent).0.to_string())]);
+    let mut old = Vec::new();
+    for first in
+        [half_request("U0", ""), send_request("T", 0, b"m", "DELAY\u{1}18\u{2}"), send_request("T", 0, b"m", "")]
+    {
+        // Each kind of send creates the topic once, and must still be found.
+        let sent = admin.ask(first).await;
+        assert_eq!(owner.ask(view(&sent)).await.code, ResponseCode::SUCCESS);
+        let delete = request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]);
+        assert_eq!(admin.ask(delete).await.code, ResponseCode::SUCCESS);
+        assert_eq!(owner.ask(view(&sent)).await.code, ResponseCode::SYSTEM_ERROR);
+        old.push(sent);
+    }
+    let new = owner.ask(send_request("T", 0, b"m", "")).await;
+    assert_eq!(owner.ask(view(&new)).await.code, ResponseCode::SUCCESS);
+    owner.beat("c", "g", "T", "*", 1).await;
+    owner.group_exists(&cluster, "g").await;
+    for sent in &old {
+        let (offset, id) = (place(sent).0.to_string(), sent.ext.get("msgId").unwrap());
+        let back =
+            request(RequestCode::CONSUMER_SEND_MSG_BACK, &[("group", "g"), ("offset", &offset), ("delayLevel", "1")]);
+        let directly = request(RequestCode::CONSUME_MESSAGE_DIRECTLY, &[("consumerGroup", "g"), ("msgId", id)]);
+        for asked in [view(sent), back, directly] {
+            let answer = owner.ask(asked).await;
+            assert!(answer.remark.as_ref().is_some_and(|remark| remark.ends_with(&offset)), "{answer:?}");
+        }
+    }
+    cluster.stop().await;
+}
+
 /// A send, pull or heartbeat that access control refuses must create no topic and no group. Any
 /// user may still probe for the leader with GET_MAX_OFFSET, and send a producer heartbeat.
 #[tokio::test]
