@@ -184,7 +184,7 @@ async fn observe_serves_clients_but_takes_no_forged_registration() {
 
     let observed = node.ask(RemotingCommand::request(code::LEDGER_ACL_OBSERVED, 0)).await;
     let rights: Vec<_> = Observed::from_json(&observed.body).unwrap().refusals.into_iter().map(|it| it.right).collect();
-    assert_eq!(rights, [Some("Pub or Sub or Get on Topic:TopicTest".to_owned())]);
+    assert_eq!(rights, [Some("Pub or Sub or Get or List on Topic:TopicTest".to_owned())]);
 }
 
 /// A name server checks users only if its own config sets `acl.secured`. Having the cluster secret

@@ -13,7 +13,7 @@ use crate::refusal::Reason;
 use crate::sealing::PasswordKeys;
 use crate::secret::Secret;
 use crate::user::User;
-use crate::words::{Decision, PolicyType, UserStatus, UserType};
+use crate::words::{Action, Decision, PolicyType, UserStatus, UserType};
 
 /// The credential of [`Caller::Node`]. A user's credential has a colon, and so cannot be the same.
 pub(crate) const NODE_CREDENTIAL: &str = "node";
@@ -180,7 +180,13 @@ impl Account {
     /// policy. `None` if no entry matches.
     pub(crate) fn deciding_entry(&self, need: Need<'_>, address: IpAddr) -> Option<(PolicyType, &Entry)> {
         let (kind, name, actions) = need.right()?;
-        let access = Access { kind, name, actions, address };
-        self.policies.iter().find_map(|(policy_type, policy)| Some((*policy_type, policy.deciding_entry(access)?)))
+        let among = |actions| {
+            let access = Access { kind, name, actions, address };
+            self.policies.iter().find_map(|(policy_type, policy)| Some((*policy_type, policy.deciding_entry(access)?)))
+        };
+        match actions {
+            [wider @ .., Action::List] if !wider.is_empty() => among(wider).or_else(|| among(&[Action::List])),
+            _ => among(actions),
+        }
     }
 }

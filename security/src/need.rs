@@ -19,6 +19,9 @@ pub enum Need<'a> {
     /// As in RocketMQ, the most specific ACL entry that has any of the actions decides. For
     /// example, a query may need `Sub` or `Get`. An entry that denies `Sub` on the topic then
     /// refuses it, even if a broader entry allows `Get`.
+    ///
+    /// `List` must be the last of the actions. It counts only if no entry has any of the others,
+    /// so that an entry for `List` never takes away what `Get` allows.
     Right {
         /// The kind of the resource on which the right is needed, such as a topic.
         kind: ResourceKind,
@@ -30,7 +33,7 @@ pub enum Need<'a> {
     /// The caller must be allowed to send to, consume from or inspect this topic, in order to get
     /// its route.
     ///
-    /// Each of the three actions is checked separately. Otherwise an entry that denies `Pub` would
+    /// Each action is checked separately. Otherwise an entry that denies `Pub` would
     /// also hide the route from a consumer.
     Route(&'a str),
     /// The caller must be a Super user.
@@ -67,7 +70,7 @@ impl<'a> Need<'a> {
     }
 
     /// A right to any one of these actions on a topic lets a user query its route.
-    pub(crate) const ROUTE_ACTIONS: &'static [Action] = &[Action::Pub, Action::Sub, Action::Get];
+    pub(crate) const ROUTE_ACTIONS: &'static [Action] = &[Action::Pub, Action::Sub, Action::Get, Action::List];
 
     /// Returns the kind and name of the resource, and the actions, for a requirement that concerns
     /// a resource. Otherwise returns `None`.
@@ -75,7 +78,7 @@ impl<'a> Need<'a> {
         match self {
             Self::Right { kind, name, actions } => Some((kind, name, actions)),
             Self::Route(topic) => Some(match names::retry_topic_group(topic) {
-                Some(group) => (ResourceKind::Group, group, &[Action::Sub, Action::Get]),
+                Some(group) => (ResourceKind::Group, group, &[Action::Sub, Action::Get, Action::List]),
                 None => (ResourceKind::Topic, topic, Self::ROUTE_ACTIONS),
             }),
             Self::User | Self::Super | Self::Node => None,

@@ -87,9 +87,9 @@ words! {
         Update = "Update",
         /// Deleting the resource.
         Delete = "Delete",
-        /// Reading the resource's settings and statistics.
+        /// Reading the resource's settings and statistics, and looking up a topic's messages.
         Get = "Get",
-        /// Listing resources. RocketMQ accepts this action in ACL entries, but no request needs it.
+        /// Reading the resource's settings and statistics, but no message and no user.
         List = "List",
     }
 

@@ -8,6 +8,8 @@
 //! Requests need the same access rights as in RocketMQ, where it defines any. Access to a retry
 //! topic is checked as access to its consumer group. A right on a topic or group also permits its
 //! automatic creation.
+//!
+//! List stands beside Get wherever the response has no message. It is the right of a watcher.
 
 use ledgermq_protocol::heartbeat::{CheckClientRequestBody, HeartbeatData};
 use ledgermq_protocol::lock::LockBatchRequest;
@@ -19,7 +21,7 @@ use ledgermq_protocol::remoting::headers::group::UnregisterClient;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
 use ledgermq_protocol::subscription_group::{CreateGroupList, SubscriptionGroupConfig};
 use ledgermq_protocol::topic::CreateTopicList;
-use ledgermq_security::Action::{self, Create, Delete, Get, Pub, Sub, Update};
+use ledgermq_security::Action::{self, Create, Delete, Get, List, Pub, Sub, Update};
 use ledgermq_security::Need;
 use ledgermq_state::stamp::Refusal;
 
@@ -42,7 +44,7 @@ pub(super) enum Right {
     /// The sender needs a right on the topic of a stored message. The request has only the
     /// message's position, so the handler checks the right (`handler/permission`).
     OfMessage,
-    /// The sender needs the ACL action Get on the cluster resource.
+    /// The sender needs the ACL action Get or List on the cluster resource.
     ClusterGet,
     /// The sender needs the ACL action Update on the cluster resource.
     ClusterUpdate,
@@ -88,7 +90,7 @@ impl Right {
         let mut needs = Needs { cluster: &replica.identity().cluster, visit, is_empty: true };
         match self {
             Right::Named(list) => list(request, &mut needs)?,
-            Right::ClusterGet => needs.cluster(&[Get])?,
+            Right::ClusterGet => needs.cluster(&[Get, List])?,
             Right::ClusterUpdate => needs.cluster(&[Update])?,
             Right::Super => needs.add(Need::Super)?,
             Right::Node => needs.add(Need::Node)?,
@@ -170,7 +172,7 @@ pub(super) fn send_back(request: &RemotingCommand, needs: &mut Needs<'_>) -> Ver
 }
 
 pub(super) fn polling_info(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.topic_and_group(field(request, "topic"), field(request, "consumerGroup"), &[Sub, Get])
+    needs.topic_and_group(field(request, "topic"), field(request, "consumerGroup"), &[Sub, Get, List])
 }
 
 pub(super) fn batch_ack(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
@@ -226,7 +228,7 @@ pub(super) fn unregister(request: &RemotingCommand, needs: &mut Needs<'_>) -> Ve
 }
 
 pub(super) fn consumer_list(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.group(field(request, "consumerGroup"), &[Sub, Get])
+    needs.group(field(request, "consumerGroup"), &[Sub, Get, List])
 }
 
 /// Requires the Sub right on the consumer group. The handler also requires Sub on the topic of the
@@ -242,7 +244,7 @@ pub(super) fn request_mode(request: &RemotingCommand, needs: &mut Needs<'_>) -> 
 // The access rights that requests about offsets need.
 
 pub(super) fn query_offset(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.topic_and_group(field(request, "topic"), field(request, "consumerGroup"), &[Sub, Get])
+    needs.topic_and_group(field(request, "topic"), field(request, "consumerGroup"), &[Sub, Get, List])
 }
 
 pub(super) fn commit_offset(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
@@ -257,7 +259,7 @@ pub(super) fn queue_ends(request: &RemotingCommand, needs: &mut Needs<'_>) -> Ve
         // Require no right for this topic: every broker has it, and clients query it to probe for
         // the leader.
         names::AUTO_CREATE_TOPIC => Ok(()),
-        topic => needs.topic(topic, &[Sub, Get]),
+        topic => needs.topic(topic, &[Sub, Get, List]),
     }
 }
 
@@ -281,7 +283,7 @@ pub(super) fn clone_offset(request: &RemotingCommand, needs: &mut Needs<'_>) -> 
 }
 
 pub(super) fn compare_offsets(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.topic_and_group(field(request, "topic"), field(request, "compareGroup"), &[Get])
+    needs.topic_and_group(field(request, "topic"), field(request, "compareGroup"), &[Get, List])
 }
 
 // The access rights that requests about topics and subscription groups need.
@@ -317,32 +319,32 @@ pub(super) fn delete_group(request: &RemotingCommand, needs: &mut Needs<'_>) -> 
 // The access rights that requests for statistics and message lookups need.
 
 pub(super) fn get_topic(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.topic(field(request, "topic"), &[Get])
+    needs.topic(field(request, "topic"), &[Get, List])
 }
 
 pub(super) fn get_group(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.group(field(request, "group"), &[Get])
+    needs.group(field(request, "group"), &[Get, List])
 }
 
 /// Requires the Get right on the group in the header field `consumerGroup`. Compare [`get_group`].
 pub(super) fn get_consumers(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.group(field(request, "consumerGroup"), &[Get])
+    needs.group(field(request, "consumerGroup"), &[Get, List])
 }
 
 pub(super) fn get_topic_and_group(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.topic_and_group(field(request, "topic"), field(request, "group"), &[Get])
+    needs.topic_and_group(field(request, "topic"), field(request, "group"), &[Get, List])
 }
 
 pub(super) fn consume_stats(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
     let asked: ConsumeStats = header(request)?;
-    needs.group(&asked.consumer_group, &[Get])?;
-    consume_stats::named_topics(&asked).into_iter().flatten().try_for_each(|topic| needs.topic(topic, &[Get]))
+    needs.group(&asked.consumer_group, &[Get, List])?;
+    consume_stats::named_topics(&asked).into_iter().flatten().try_for_each(|topic| needs.topic(topic, &[Get, List]))
 }
 
 pub(super) fn queue_units(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
     let asked: QueryConsumeQueue = header(request)?;
-    needs.topic(&asked.topic, &[Get])?;
-    asked.consumer_group.map_or(Ok(()), |group| needs.group(&group, &[Get]))
+    needs.topic(&asked.topic, &[Get, List])?;
+    asked.consumer_group.map_or(Ok(()), |group| needs.group(&group, &[Get, List]))
 }
 
 pub(super) fn query_message(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {

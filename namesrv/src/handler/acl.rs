@@ -38,21 +38,21 @@ pub(super) fn check(server: &Server, peer: &Peer, request: &RemotingCommand, rig
     let (guard, address, code) = (&server.guard, peer.address.ip(), request.code);
     let caller = guard.identify(request, &peer.origin, address)?;
     let authorize = |need: Need<'_>| guard.authorize(&caller, need, address, code);
-    let on_all_clusters = |action: Action| {
+    let on_all_clusters = |actions: &[Action]| {
         let mut clusters = server.table.read().cluster_names();
         if clusters.is_empty() {
             // No cluster is registered. Check the wildcard name instead, so that only a user with a
             // right on all clusters passes.
             clusters.insert("*".to_owned());
         }
-        clusters.iter().try_for_each(|cluster| authorize(Need::cluster(cluster, &[action])))
+        clusters.iter().try_for_each(|cluster| authorize(Need::cluster(cluster, actions)))
     };
     match right {
         Right::User => authorize(Need::User)?,
         Right::Route => authorize(Need::route(request.ext.get(field::TOPIC).unwrap_or_default()))?,
-        Right::ClusterGet => on_all_clusters(Action::Get)?,
+        Right::ClusterGet => on_all_clusters(&[Action::Get, Action::List])?,
         Right::ClusterUpdate => {
-            on_all_clusters(Action::Update)?;
+            on_all_clusters(&[Action::Update])?;
             let target: Vec<&str> = TARGET_FIELDS.iter().filter_map(|name| request.ext.get(name)).collect();
             guard.audit().requested(&caller, address, code, &target.join(" "));
         }

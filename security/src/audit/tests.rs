@@ -91,7 +91,7 @@ fn refusals_name_their_cause_once() {
     assert!(lines[3].as_object_mut().unwrap().remove("timeMs").is_some());
     let expected = json!({
         "event": "refused", "user": "alice", "address": "10.1.2.3", "request": "GET_ROUTEINFO_BY_TOPIC",
-        "right": "Pub or Sub or Get on Topic:orders", "reason": "no entry matches", "omitted": 0,
+        "right": "Pub or Sub or Get or List on Topic:orders", "reason": "no entry matches", "omitted": 0,
     });
     assert_eq!(lines[3], expected);
 }

@@ -296,3 +296,13 @@ fn only_nodes_exchange_tables() {
     assert_eq!((taken.ext.get(field::ACL_VERSION), taken.body.len()), (Some("1.3@broker-a"), 0));
     assert_eq!(guard.answer_sync(&Caller::Node, &sync(&old)).unwrap().body, new.encode());
 }
+
+/// An entry for List must neither take away what Get allows, nor give what Get denies.
+#[test]
+fn list_decides_only_where_no_other_entry_does() {
+    let entries =
+        ["Allow Get Topic:a*", "Deny List Topic:a1", "Deny Get Topic:b*", "Allow List Topic:b1", "Allow List *"];
+    let alice = table(Mode::Enforce).after(put("alice", &entries)).caller("alice");
+    let may_watch = |topic| alice.meets(Need::topic(topic, &[crate::Action::Get, crate::Action::List]), HERE).is_ok();
+    assert_eq!(["a1", "b1", "c1"].map(may_watch), [true, false, true]);
+}

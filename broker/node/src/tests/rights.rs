@@ -171,6 +171,29 @@ fn all_codes() -> impl Iterator<Item = i32> {
     RequestCode::ALL.iter().map(|(number, _)| *number).chain(own).chain([7_777])
 }
 
+/// The right of a watcher must open no request whose response has a message.
+#[tokio::test]
+async fn a_watcher_reads_no_message() {
+    const BODY: &[u8] = b"card 4111";
+    let cluster = Cluster::start_secured(1).await;
+    let mut admin = cluster.admin(0).await;
+    let message = admin.ask(send_request("T", 0, BODY, "KEYS\u{1}k\u{2}")).await;
+    let half = admin.ask(half_request("U0", "").with_body(BODY)).await;
+    let mut readers = Vec::new();
+    for action in ["List", "Get"] {
+        cluster.add_user(action, PASSWORD, &[("*", action)]).await;
+        let mut watcher = cluster.client(0).await.signing_as(action, PASSWORD);
+        for Case { request, .. } in cases(&message, &half) {
+            let answer = watcher.ask(request.clone()).await;
+            if answer.body.windows(BODY.len()).any(|bytes| bytes == BODY) {
+                readers.push((action, request.code));
+            }
+        }
+    }
+    assert_eq!(readers, [("Get", RequestCode::VIEW_MESSAGE_BY_ID), ("Get", RequestCode::QUERY_MESSAGE)]);
+    cluster.stop().await;
+}
+
 /// Every request must be refused if it is anonymous or lacks its access right, and be served with
 /// the minimal right. A request code without a test case must be unsupported, so that no new
 /// request escapes this test.

@@ -38,9 +38,10 @@ impl Case {
 }
 
 const CONSUME: &str = "Topic:T=Sub Group:g=Sub";
-const GET_BOTH: &str = "Topic:T=Get Group:g=Get";
+const GET_BOTH: &str = "Topic:T=Get|List Group:g=Get|List";
 const RESET: &str = "Topic:T=Update Group:reset=Update";
-const CLUSTER_GET: &str = "Cluster:TestCluster=Get";
+const CLUSTER_GET: &str = "Cluster:TestCluster=Get|List";
+const READ_USERS: &str = "Cluster:TestCluster=Get";
 const CLUSTER_UPDATE: &str = "Cluster:TestCluster=Update";
 
 const QUEUE: &str = "topic=T consumerGroup=g queueId=0";
@@ -121,7 +122,7 @@ fn consumers(message: &RemotingCommand) -> Vec<Case> {
         case(CONSUME, receipt(Code::CHANGE_MESSAGE_INVISIBLETIME)).answered(Answer::NO_MESSAGE),
         case("Topic:T=Sub Group:g=Sub Topic:U=Sub Group:h=Sub", body(Code::BATCH_ACK_MESSAGE, acks)),
         case(CONSUME, fields(Code::NOTIFICATION, &format!("{QUEUE} pollTime=0"))),
-        case("Topic:T=Sub|Get Group:g=Sub|Get", fields(Code::POLLING_INFO, QUEUE)),
+        case("Topic:T=Sub|Get|List Group:g=Sub|Get|List", fields(Code::POLLING_INFO, QUEUE)),
         case(CONSUME, body(Code::QUERY_ASSIGNMENT, json!({"topic": "T", "consumerGroup": "g"}))),
         case("Group:g=Sub", body(Code::QUERY_ASSIGNMENT, json!({"topic": "%RETRY%g_T", "consumerGroup": "g"}))),
         case("Group:h=Update", body(Code::SET_MESSAGE_REQUEST_MODE, json!({"topic": "T", "consumerGroup": "h"}))),
@@ -129,13 +130,13 @@ fn consumers(message: &RemotingCommand) -> Vec<Case> {
 }
 
 fn offsets() -> Vec<Case> {
-    let ends = |code| case("Topic:T=Sub|Get", fields(code, "topic=T queueId=0 timestamp=0"));
+    let ends = |code| case("Topic:T=Sub|Get|List", fields(code, "topic=T queueId=0 timestamp=0"));
     let commit = fields(Code::UPDATE_CONSUMER_OFFSET, &format!("{QUEUE} commitOffset=0"));
     let rewind = json!({"topic": "T", "group": "reset", "timeMs": 0, "dryRun": true});
     let clone = |topic| fields(Code::CLONE_GROUP_OFFSET, &format!("srcGroup=g destGroup=reset topic={topic}"));
     let cloning = "Group:g=Get|Update Group:reset=Update Topic:T=Update";
     vec![
-        case("Topic:T=Sub|Get Group:g=Sub|Get", fields(Code::QUERY_CONSUMER_OFFSET, QUEUE)),
+        case("Topic:T=Sub|Get|List Group:g=Sub|Get|List", fields(Code::QUERY_CONSUMER_OFFSET, QUEUE)),
         case("Topic:T=Sub|Update Group:g=Sub|Update", commit),
         ends(Code::GET_MAX_OFFSET),
         ends(Code::GET_MIN_OFFSET),
@@ -170,16 +171,16 @@ fn clients(message: &RemotingCommand) -> Vec<Case> {
         case("Group:g=Sub", fields(Code::UNREGISTER_CLIENT, "clientID=c consumerGroup=g")),
         lock(Code::LOCK_BATCH_MQ),
         lock(Code::UNLOCK_BATCH_MQ),
-        case("Group:one=Sub|Get", fields(Code::GET_CONSUMER_LIST_BY_GROUP, "consumerGroup=one")),
+        case("Group:one=Sub|Get|List", fields(Code::GET_CONSUMER_LIST_BY_GROUP, "consumerGroup=one")),
         case(CONSUME, body(Code::CHECK_CLIENT_CONFIG, config)),
         offline(GET_BOTH, Code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS, "topic=T group=g"),
-        offline("Group:g=Get", Code::GET_CONSUMER_RUNNING_INFO, "consumerGroup=g clientId=c"),
+        offline("Group:g=Get|List", Code::GET_CONSUMER_RUNNING_INFO, "consumerGroup=g clientId=c"),
         offline(CONSUME, Code::CONSUME_MESSAGE_DIRECTLY, &directly),
-        case("Group:one=Get", fields(Code::GET_CONSUMER_CONNECTION_LIST, "consumerGroup=one")),
+        case("Group:one=Get|List", fields(Code::GET_CONSUMER_CONNECTION_LIST, "consumerGroup=one")),
         case(CLUSTER_GET, fields(Code::GET_PRODUCER_CONNECTION_LIST, "producerGroup=P")),
         case(GET_BOTH, fields(Code::QUERY_SUBSCRIPTION_BY_CONSUMER, "topic=T group=g")),
-        case("Topic:T=Get", fields(Code::QUERY_TOPIC_CONSUME_BY_WHO, "topic=T")),
-        case("Group:g=Get", fields(Code::QUERY_TOPICS_BY_CONSUMER, "group=g")),
+        case("Topic:T=Get|List", fields(Code::QUERY_TOPIC_CONSUME_BY_WHO, "topic=T")),
+        case("Group:g=Get|List", fields(Code::QUERY_TOPICS_BY_CONSUMER, "group=g")),
     ]
 }
 
@@ -193,11 +194,11 @@ fn topics() -> Vec<Case> {
             fields(Code::UPDATE_AND_CREATE_TOPIC, "topic=A readQueueNums=1 writeQueueNums=1 perm=6"),
         ),
         case("Topic:A=Create Topic:B=Create", body(Code::UPDATE_AND_CREATE_TOPIC_LIST, topics)),
-        case("Topic:T=Get", fields(Code::GET_TOPIC_CONFIG, "topic=T")),
+        case("Topic:T=Get|List", fields(Code::GET_TOPIC_CONFIG, "topic=T")),
         case("Topic:A=Delete", fields(Code::DELETE_TOPIC_IN_BROKER, "topic=A")),
         case("Group:a=Create", body(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, json!({"groupName": "a"}))),
         case("Group:a=Create Group:b=Create", body(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, groups)),
-        case("Group:g=Get", fields(Code::GET_SUBSCRIPTIONGROUP_CONFIG, "group=g")),
+        case("Group:g=Get|List", fields(Code::GET_SUBSCRIPTIONGROUP_CONFIG, "group=g")),
         case("Group:a=Delete", fields(Code::DELETE_SUBSCRIPTIONGROUP, "groupName=a")),
         case("Group:a=Delete", fields(Code::DELETE_TOPIC_IN_BROKER, "topic=%RETRY%a")),
     ]
@@ -210,10 +211,10 @@ fn look_ups(message: &RemotingCommand) -> Vec<Case> {
     };
     let stats = |text| fields(Code::GET_CONSUME_STATS, text);
     vec![
-        case("Topic:T=Get", fields(Code::GET_TOPIC_STATS_INFO, "topic=T")),
-        case("Group:g=Get", stats("consumerGroup=g")),
+        case("Topic:T=Get|List", fields(Code::GET_TOPIC_STATS_INFO, "topic=T")),
+        case("Group:g=Get|List", stats("consumerGroup=g")),
         case(GET_BOTH, stats("consumerGroup=g topic=T")),
-        case("Group:g=Get Topic:T=Get Topic:U=Get", stats("consumerGroup=g topicList=T;U;")),
+        case("Group:g=Get|List Topic:T=Get|List Topic:U=Get|List", stats("consumerGroup=g topicList=T;U;")),
         case(CLUSTER_GET, body(code::LEDGER_CONSUMED_BY, json!({"topic": "T", "queue": 0, "offset": 0}))),
         case(GET_BOTH, fields(Code::QUERY_CONSUME_TIME_SPAN, "topic=T group=g")),
         case(GET_BOTH, fields(Code::QUERY_CONSUME_QUEUE, &format!("{QUEUE} index=0 count=1"))),
@@ -276,20 +277,20 @@ fn users() -> Vec<Case> {
         case(CLUSTER_UPDATE, user(Code::AUTH_CREATE_USER)),
         case(CLUSTER_UPDATE, user(Code::AUTH_UPDATE_USER)),
         case(CLUSTER_UPDATE, fields(Code::AUTH_DELETE_USER, "username=made")),
-        case(CLUSTER_GET, fields(Code::AUTH_GET_USER, "username=target")),
-        case(CLUSTER_GET, fields(Code::AUTH_LIST_USER, "")),
+        case(READ_USERS, fields(Code::AUTH_GET_USER, "username=target")),
+        case(READ_USERS, fields(Code::AUTH_LIST_USER, "")),
         case(CLUSTER_UPDATE, acl(Code::AUTH_CREATE_ACL)),
         case(CLUSTER_UPDATE, acl(Code::AUTH_UPDATE_ACL)),
         case(CLUSTER_UPDATE, fields(Code::AUTH_DELETE_ACL, "subject=User:target resource=Topic:U")),
-        case(CLUSTER_GET, fields(Code::AUTH_GET_ACL, "subject=User:target")),
-        case(CLUSTER_GET, fields(Code::AUTH_LIST_ACL, "")),
+        case(READ_USERS, fields(Code::AUTH_GET_ACL, "subject=User:target")),
+        case(READ_USERS, fields(Code::AUTH_LIST_ACL, "")),
         case(CLUSTER_UPDATE, fields(Code::UPDATE_AND_CREATE_ACL_CONFIG, "accessKey=account secretKey=a-password")),
         case(CLUSTER_UPDATE, fields(Code::DELETE_ACL_CONFIG, "accessKey=account")),
         case(CLUSTER_UPDATE, fields(Code::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG, ""))
             .answered(Answer::REQUEST_CODE_NOT_SUPPORTED),
-        case(CLUSTER_GET, fields(Code::GET_BROKER_CLUSTER_ACL_INFO, "")),
+        case(READ_USERS, fields(Code::GET_BROKER_CLUSTER_ACL_INFO, "")),
         case(CLUSTER_GET, fields(code::LEDGER_ACL_STATUS, "")),
-        case(CLUSTER_GET, body(code::LEDGER_ACL_TEST, test)),
+        case(READ_USERS, body(code::LEDGER_ACL_TEST, test)),
         case(CLUSTER_GET, fields(code::LEDGER_ACL_OBSERVED, "")),
         case("Super", body(code::LEDGER_ACL_SET_MODE, json!({"mode": "enforce"}))),
         case("Super", body(code::LEDGER_ACL_MOVE, json!({"group": "broker-a"}))),

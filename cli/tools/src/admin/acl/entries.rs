@@ -19,7 +19,8 @@ pub(in crate::admin) struct PutArgs {
     /// User that gets the ACL entries
     #[arg(value_name = "USER")]
     name: String,
-    /// Actions to allow or deny, separated by commas: Pub, Sub, Create, Update, Delete, Get or All
+    /// Actions to allow or deny, separated by commas: Pub, Sub, Create, Update, Delete, Get, List
+    /// or All
     #[arg(value_parser = actions)]
     actions: Actions,
     /// Resources to which the actions apply: Topic:NAME, Group:NAME or Cluster:NAME. NAME may end
@@ -52,7 +53,7 @@ pub(in crate::admin) struct TestArgs {
     /// User whose rights are tested
     #[arg(value_name = "USER")]
     name: String,
-    /// Action to test: Pub, Sub, Create, Update, Delete or Get
+    /// Action to test: Pub, Sub, Create, Update, Delete, Get or List
     #[arg(value_parser = action)]
     action: Action,
     /// Resource to test: Topic:NAME, Group:NAME or Cluster:NAME
