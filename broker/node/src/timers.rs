@@ -31,6 +31,7 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
     let mut expiry = Instant::now();
     let (mut sampled, mut left) = (expiry, expiry);
     let mut served = false;
+    let mut users = replica.guard.watch();
     let mut ticks = tokio::time::interval(TIMER_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -59,6 +60,9 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
         served = serves;
         let now = Instant::now();
         replica.clients.expire_grpc(serves.then(|| replica.role().term), now);
+        if users.borrow_and_update().has_changed() {
+            replica.clients.consumers.remove_unentitled(&replica.guard);
+        }
         replica.clients.consumers.notify_due(now);
         replica.clients.pulls.expire(now);
         replica.clients.pops.expire(now);

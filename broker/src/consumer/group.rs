@@ -3,12 +3,13 @@
 //!
 //! Heartbeats add members on every replica, including followers, because a client that finds no
 //! leader pulls from a follower. A member is removed by UNREGISTER_CLIENT, when its connection
-//! closes, or when its heartbeats stop. `handler/pull` reads the subscriptions, and rebalancing
-//! clients read the member list. The table is in memory only: state that must survive a failover is
-//! in the log.
+//! closes, when its heartbeats stop, or when it loses its rights. `handler/pull` reads the
+//! subscriptions, and rebalancing clients read the member list. The table is in memory only: state
+//! that must survive a failover is in the log.
 
 mod cohorts;
 mod differences;
+mod entitled;
 mod problems;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -22,6 +23,7 @@ use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel, 
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::group::NotifyConsumerIdsChanged;
 use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_security::Caller;
 use ledgermq_state::filter::{Filter, FilterError};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -256,6 +258,8 @@ struct Group {
 struct Member {
     client: ClientInfo,
     connection: Arc<Connection>,
+    /// The sender of the member's latest heartbeat.
+    caller: Caller,
     heard_at: Instant,
     heartbeats: u64,
     cohort: u64,
@@ -271,6 +275,8 @@ pub struct Join<'a> {
     pub group: &'a str,
     /// The client that sent the heartbeat.
     pub client: &'a ClientInfo,
+    /// The user that sent the heartbeat.
+    pub caller: Caller,
     /// The client's consumption settings.
     pub consumption: Consumption,
     /// All subscriptions of the client in this group, each with its topic.
@@ -332,7 +338,7 @@ impl ConsumerGroups {
         group.consumption = join.consumption;
         group.notify = join.notify;
         let cohort = group.cohorts.enter(subscriptions, found, before);
-        let is_new = group.hear(connection, join.client, cohort, now);
+        let is_new = group.hear(connection, (join.client, join.caller), cohort, now);
         if is_new || before != Some(cohort) {
             self.changed(&mut inner, join.group);
         }
@@ -486,17 +492,6 @@ impl ConsumerGroups {
         })
     }
 
-    /// Returns the members of a group in the order in which they connected, or an empty list for an
-    /// unknown group.
-    pub fn members(&self, group: &str) -> Vec<(ClientInfo, Arc<Connection>)> {
-        let inner = self.inner.lock();
-        let members = inner.groups.get(group).into_iter().flat_map(|group| group.members.values());
-        let mut members: Vec<_> =
-            members.map(|member| (member.client.clone(), Arc::clone(&member.connection))).collect();
-        members.sort_by_key(|(_, connection)| connection.id());
-        members
-    }
-
     /// Whether a group has a member that speaks Remoting.
     pub fn has_remoting_member(&self, group: &str) -> bool {
         self.inner.lock().groups.get(group).is_some_and(|group| group.members.values().any(|it| !it.client.is_grpc))
@@ -607,7 +602,13 @@ impl Group {
     /// A client that reconnects may leave its old connection open, but sends no more heartbeats on
     /// it. So a client id counts as a duplicate only if the older connection sends a heartbeat
     /// after the newer one has joined.
-    fn hear(&mut self, connection: &Arc<Connection>, client: &ClientInfo, cohort: u64, now: Instant) -> bool {
+    fn hear(
+        &mut self,
+        connection: &Arc<Connection>,
+        (client, caller): (&ClientInfo, Caller),
+        cohort: u64,
+        now: Instant,
+    ) -> bool {
         let id = connection.id();
         let old = self.members.remove(&id).filter(|old| old.client.client_id == client.client_id);
         let is_namesake = |other: &Member| other.client.client_id == client.client_id;
@@ -629,7 +630,8 @@ impl Group {
         }
         let heartbeats = old.map_or(0, |old| old.heartbeats) + 1;
         let (client, connection) = (client.clone(), Arc::clone(connection));
-        self.members.insert(id, Member { client, connection, heard_at: now, heartbeats, cohort, namesake: None });
+        self.members
+            .insert(id, Member { client, connection, caller, heard_at: now, heartbeats, cohort, namesake: None });
         heartbeats == 1
     }
 

@@ -15,6 +15,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ledgermq_security::{Caller, Guard, Need};
 use parking_lot::Mutex;
 
 use super::joined_groups::JoinedGroups;
@@ -58,39 +59,42 @@ struct Inner {
 #[derive(Debug)]
 struct Requester {
     connection: Arc<Connection>,
+    /// The sender of the latest heartbeat or request message.
+    caller: Caller,
     /// Whether a heartbeat confirmed that the connection belongs to this client.
     is_sure: bool,
 }
 
 impl Requesters {
     /// Records that a heartbeat of this client arrived on this connection.
-    pub fn heard(&self, client_id: &str, user: Option<&str>, connection: &Arc<Connection>) {
-        self.note(client_id, user, connection, true);
+    pub fn heard(&self, client_id: &str, caller: &Caller, connection: &Arc<Connection>) {
+        self.note(client_id, caller, connection, true);
     }
 
     /// Records that a request message arrived on this connection and names this client as the
     /// receiver of the reply.
-    pub fn asked(&self, client_id: &str, user: Option<&str>, connection: &Arc<Connection>) {
-        self.note(client_id, user, connection, false);
+    pub fn asked(&self, client_id: &str, caller: &Caller, connection: &Arc<Connection>) {
+        self.note(client_id, caller, connection, false);
     }
 
-    fn note(&self, client_id: &str, user: Option<&str>, connection: &Arc<Connection>, is_sure: bool) {
+    fn note(&self, client_id: &str, caller: &Caller, connection: &Arc<Connection>, is_sure: bool) {
         if has_user(client_id) {
             return;
         }
         // Register the client both with and without its user name, because the access control mode
         // may change before its next heartbeat.
-        self.list(client_id, connection, is_sure);
-        if let Some(id) = user.and_then(|user| id_with_user(client_id, user)) {
-            self.list(&id, connection, is_sure);
+        self.list(client_id, caller, connection, is_sure);
+        if let Some(id) = caller.name().and_then(|user| id_with_user(client_id, user)) {
+            self.list(&id, caller, connection, is_sure);
         }
     }
 
-    fn list(&self, client_id: &str, connection: &Arc<Connection>, is_sure: bool) {
+    fn list(&self, client_id: &str, caller: &Caller, connection: &Arc<Connection>, is_sure: bool) {
         let mut inner = self.inner.lock();
         if let Some(known) = inner.clients.get_mut(client_id) {
             if known.connection.id() == connection.id() {
                 known.is_sure |= is_sure;
+                known.caller = caller.clone();
                 return;
             }
             if known.is_sure && !is_sure && !known.connection.has_ended() {
@@ -100,7 +104,7 @@ impl Requesters {
         if !inner.ids.add(connection.id(), client_id, CLIENTS_PER_CONNECTION_MAX) {
             return;
         }
-        let requester = Requester { connection: Arc::clone(connection), is_sure };
+        let requester = Requester { connection: Arc::clone(connection), caller: caller.clone(), is_sure };
         if let Some(old) = inner.clients.insert(client_id.to_owned(), requester) {
             inner.ids.forget(old.connection.id(), client_id);
         }
@@ -112,11 +116,12 @@ impl Requesters {
         }
     }
 
-    /// Returns the connection of a client, if it is still open.
-    pub fn find(&self, client_id: &str) -> Option<Arc<Connection>> {
+    /// Returns the connection of a client, if it is still open and its user can still sign in.
+    pub fn find(&self, client_id: &str, guard: &Guard) -> Option<Arc<Connection>> {
         let inner = self.inner.lock();
         let known = inner.clients.get(client_id)?;
-        (!known.connection.has_ended()).then(|| Arc::clone(&known.connection))
+        let is_user = guard.allows(&guard.refreshed(&known.caller), Need::User, known.connection.peer().ip());
+        (is_user && !known.connection.has_ended()).then(|| Arc::clone(&known.connection))
     }
 
     /// Removes the clients of a closed connection.
@@ -140,7 +145,7 @@ mod tests {
     }
 
     fn found(requesters: &Requesters, client_id: &str) -> Option<u64> {
-        requesters.find(client_id).map(|connection| connection.id())
+        requesters.find(client_id, &Guard::default()).map(|connection| connection.id())
     }
 
     /// A reply must reach the original requester, even if another client sends a copy of the
@@ -149,14 +154,14 @@ mod tests {
     fn heartbeats_count_more_than_requests() {
         let requesters = Requesters::default();
         let (client, copier, again) = (connection(1), connection(2), connection(3));
-        requesters.asked("c", None, &copier);
+        requesters.asked("c", &Caller::Anonymous, &copier);
         assert_eq!(found(&requesters, "c"), Some(2), "a hint is used when no heartbeat has arrived");
-        requesters.asked("c", None, &client);
+        requesters.asked("c", &Caller::Anonymous, &client);
         assert_eq!(found(&requesters, "c"), Some(1), "the later hint wins");
-        requesters.heard("c", None, &client);
-        requesters.asked("c", None, &copier);
+        requesters.heard("c", &Caller::Anonymous, &client);
+        requesters.asked("c", &Caller::Anonymous, &copier);
         assert_eq!(found(&requesters, "c"), Some(1));
-        requesters.heard("c", None, &again);
+        requesters.heard("c", &Caller::Anonymous, &again);
         assert_eq!(found(&requesters, "c"), Some(3), "the client has reconnected");
         // The client has reconnected. Closing its old connection must not remove the mapping from
         // its id to the new one.
@@ -164,7 +169,7 @@ mod tests {
         assert_eq!(found(&requesters, "c"), Some(3));
         again.close(CloseReason::Peer);
         assert_eq!(found(&requesters, "c"), None);
-        requesters.asked("c", None, &copier);
+        requesters.asked("c", &Caller::Anonymous, &copier);
         assert_eq!(found(&requesters, "c"), Some(2), "a hint replaces the confirmed entry of a closed connection");
     }
 
@@ -175,7 +180,7 @@ mod tests {
         let requesters = Requesters::default();
         let a = connection(1);
         for n in 0..2 * CLIENTS_PER_CONNECTION_MAX {
-            requesters.asked(&format!("c{n}"), None, &a);
+            requesters.asked(&format!("c{n}"), &Caller::Anonymous, &a);
         }
         assert_eq!(requesters.inner.lock().clients.len(), CLIENTS_PER_CONNECTION_MAX);
         requesters.drop_connection(1);
@@ -183,7 +188,7 @@ mod tests {
         assert!(inner.clients.is_empty() && inner.ids.connections() == 0);
         drop(inner);
         a.close(CloseReason::Peer);
-        requesters.heard("c", None, &a);
+        requesters.heard("c", &Caller::Anonymous, &a);
         assert!(requesters.inner.lock().clients.is_empty(), "a heartbeat handled after the close must leave no entry");
     }
 }

@@ -80,7 +80,7 @@ async fn call_member(
     client_id: Option<&str>,
     request: impl FnOnce(&str) -> RemotingCommand,
 ) -> Handled {
-    let mut members = replica.clients.consumers.members(group);
+    let mut members = replica.clients.consumers.members(group, &replica.guard);
     members.sort_by_key(|(client, _)| !client.is_grpc);
     // Use the newest Remoting connection: a client that has just reconnected may be listed twice.
     let wanted = |id: &str| client_id.is_none_or(|wanted| wanted == id);
@@ -109,7 +109,7 @@ pub async fn consumer_status(replica: Arc<Replica>, request: RemotingCommand, _:
     let asked: ConsumerStatus = header(&request)?;
     names::check_topic(&asked.topic)
         .map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()))?;
-    let members = replica.clients.consumers.members(&asked.group);
+    let members = replica.clients.consumers.members(&asked.group, &replica.guard);
     if members.is_empty() {
         let remark = format!("No Any Consumer online in the consumer group: [{:.120}]", asked.group);
         return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));

@@ -12,6 +12,7 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::transaction::CheckTransactionState;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_security::{Action, Caller, Need};
 use ledgermq_state::stamp::Refusal;
 use prost::Message;
 
@@ -100,12 +101,12 @@ fn enter(replica: &Arc<Replica>, reporter: u64, client: &ReportedClient, is_from
         version: client.version,
         is_grpc: true,
     };
+    let code = ledgermq_protocol::extension::code::LEDGER_GRPC_REPORT;
+    let credential = client.credential.as_deref().filter(|_| is_from_node);
+    let caller = credential.and_then(|it| replica.guard.caller_forwarded(it, client.address.ip(), code).ok());
+    let caller = caller.unwrap_or_default();
     match &client.role {
         Role::Producer { topics } => {
-            let code = ledgermq_protocol::extension::code::LEDGER_GRPC_REPORT;
-            let credential = client.credential.as_deref().filter(|_| is_from_node);
-            let caller = credential.and_then(|it| replica.guard.caller_forwarded(it, client.address.ip(), code).ok());
-            let caller = caller.unwrap_or_default();
             for topic in topics.iter().filter(|topic| names::check_producer_group(topic).is_ok()) {
                 let joined = replica.clients.producers.join(&connection, &caller, topic, &info, now);
                 joined.map_err(|error| error.to_string())?;
@@ -113,7 +114,7 @@ fn enter(replica: &Arc<Replica>, reporter: u64, client: &ReportedClient, is_from
             Ok(())
         }
         Role::Consumer { group, is_push, subscriptions } => {
-            join_consumers(replica, &connection, &info, (group, *is_push), subscriptions)
+            join_consumers(replica, &connection, (&info, caller), (group, *is_push), subscriptions)
         }
     }
 }
@@ -121,11 +122,15 @@ fn enter(replica: &Arc<Replica>, reporter: u64, client: &ReportedClient, is_from
 fn join_consumers(
     replica: &Arc<Replica>,
     connection: &Arc<Connection>,
-    client: &ClientInfo,
+    (client, caller): (&ClientInfo, Caller),
     (group, is_push): (&str, bool),
     filters: &[TopicFilter],
 ) -> Result<(), String> {
     names::check_group(group).map_err(|error| error.to_string())?;
+    // A node repeats its report of a client, also after that client has lost its right.
+    if !replica.guard.allows(&caller, Need::group(group, &[Action::Sub]), connection.peer().ip()) {
+        return Err(format!("its user lacks the right Sub on the group {group}"));
+    }
     replica.admit_group(group).map_err(|refusal| refusal.remark)?;
     replica.note_use(group);
     let consumers = &replica.clients.consumers;
@@ -140,7 +145,7 @@ fn join_consumers(
     let consume_type = if is_push { ConsumeType::Passively } else { ConsumeType::Actively };
     let consumption = Consumption { broadcasting: false, consume_type, from_where: ConsumeFromWhere::LastOffset };
     let notify = replica.tables().group(group).is_none_or(|settings| settings.notify_consumer_ids_changed);
-    let join = Join { group, client, consumption, subscriptions, notify };
+    let join = Join { group, client, caller, consumption, subscriptions, notify };
     consumers.join(connection, join, Instant::now()).map_err(|error| error.to_string())
 }
 

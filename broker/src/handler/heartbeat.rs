@@ -16,6 +16,7 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::group::UnregisterClient;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_security::Caller;
 use ledgermq_state::filter::{Filter, FilterError};
 use ledgermq_state::stamp::Refusal;
 
@@ -55,7 +56,7 @@ fn take(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder
     drop_misnamed_groups(&mut data)?;
     let version = request.ext.get(field::RELEASE).and_then(release_number).unwrap_or(request.version);
     let client = ClientInfo { client_id: data.client_id, language: request.language, version, is_grpc: false };
-    replica.clients.requesters.heard(&client.client_id, responder.caller().name(), responder.connection());
+    replica.clients.requesters.heard(&client.client_id, responder.caller(), responder.connection());
     // Clients treat a rejected heartbeat as entirely lost, so reject it only if the limit on the
     // number of consumer groups refuses every group in it. Otherwise register the client in all its
     // groups, because a group that is refused here may exist on other brokers. Such a group's pulls
@@ -67,7 +68,7 @@ fn take(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder
         replica.note_use(&consumer.group_name);
         start_subscribed(replica, &consumer);
         let notify = replica.tables().group(&consumer.group_name).is_none_or(|group| group.notify_consumer_ids_changed);
-        let join = join(&replica.clients.consumers, &client, &consumer, notify);
+        let join = join(&replica.clients.consumers, (&client, responder.caller()), &consumer, notify);
         replica
             .clients
             .consumers
@@ -128,7 +129,12 @@ fn drop_misnamed_groups(data: &mut HeartbeatData) -> Result<(), Refusal> {
     refusal.filter(|_| data.consumer_data_set.is_empty()).map_or(Ok(()), Err)
 }
 
-fn join<'a>(known: &ConsumerGroups, client: &'a ClientInfo, consumer: &'a ConsumerData, notify: bool) -> Join<'a> {
+fn join<'a>(
+    known: &ConsumerGroups,
+    (client, caller): (&'a ClientInfo, &Caller),
+    consumer: &'a ConsumerData,
+    notify: bool,
+) -> Join<'a> {
     let consumption = Consumption {
         broadcasting: consumer.message_model == MessageModel::Broadcasting,
         consume_type: consumer.consume_type,
@@ -141,6 +147,7 @@ fn join<'a>(known: &ConsumerGroups, client: &'a ClientInfo, consumer: &'a Consum
     Join {
         group: &consumer.group_name,
         client,
+        caller: caller.clone(),
         consumption,
         subscriptions: consumer.subscription_data_set.iter().map(compiled).collect(),
         notify,

@@ -140,7 +140,8 @@ async fn hand_over(node: &[Arc<Replica>], links: &MemberLinks, push: &Push) -> R
 /// this node.
 async fn push_here(node: &[Arc<Replica>], client_id: &str, push: &RemotingCommand) -> Result<bool, Refusal> {
     // A client may be connected to several replicas.
-    let connections: Vec<_> = node.iter().filter_map(|replica| replica.clients.requesters.find(client_id)).collect();
+    let connections: Vec<_> =
+        node.iter().filter_map(|replica| replica.clients.requesters.find(client_id, &replica.guard)).collect();
     for connection in connections {
         let failed = match connection.call(push.clone(), PUSH_TIMEOUT).await {
             Ok(answer) if answer.code == ResponseCode::SUCCESS => return Ok(true),

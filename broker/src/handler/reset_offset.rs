@@ -166,7 +166,8 @@ fn tell_members(replica: &Replica, asked: &ResetOffset, body: &ResetOffsetBody) 
     let header = ResetOffset { queue_id: None, offset: None, force: Some(true), ..asked.clone() };
     let notice = RemotingCommand::oneway(RequestCode::RESET_CONSUMER_CLIENT_OFFSET, 0).with_header(&header);
     let (as_map, as_list) = (body.to_json(), body.to_json_list());
-    for (client, connection) in replica.clients.consumers.members(&asked.group).iter().filter(|(it, _)| !it.is_grpc) {
+    let members = replica.clients.consumers.members(&asked.group, &replica.guard);
+    for (client, connection) in members.iter().filter(|(it, _)| !it.is_grpc) {
         let body = if client.language == Language::Cpp { &as_list } else { &as_map };
         connection.send(Outgoing::Command(notice.clone().with_body(body.clone())));
     }

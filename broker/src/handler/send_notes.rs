@@ -31,7 +31,7 @@ pub(super) fn note_requester(replica: &Replica, request: &RemotingCommand, respo
         // A send to a retry topic comes from a consumer that returns another client's request
         // message for retry. Its sender must not be recorded as the requester.
         Some(client_id) if client_id.len() <= CLIENT_ID_LEN_MAX && !names::is_retry_topic(send.topic) => {
-            replica.clients.requesters.asked(client_id, responder.caller().name(), responder.connection());
+            replica.clients.requesters.asked(client_id, responder.caller(), responder.connection());
         }
         _ => {}
     }

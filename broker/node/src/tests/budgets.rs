@@ -97,7 +97,8 @@ async fn a_full_follower_forwards_no_pop() {
     let follower = cluster.follower().await;
     let mut client = cluster.client(follower).await;
     client.beat("c", "g", "T", "*", 1).await;
-    let (_, connection) = cluster.nodes[follower].replicas[0].clients.consumers.members("g").remove(0);
+    let (_, connection) =
+        cluster.nodes[follower].replicas[0].clients.consumers.members("g", &Default::default()).remove(0);
     let pop = RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop_header(1, 600_000, HELD_MS));
     let all_room = connection.answers.charge(cluster.configs[follower].limits.answer_bytes_max);
     assert_eq!(client.ask(pop.clone()).await.code, ResponseCode::SYSTEM_BUSY);

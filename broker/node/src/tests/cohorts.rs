@@ -94,8 +94,10 @@ async fn gauge(cluster: &Cluster, name: &str) -> u64 {
 }
 
 async fn await_members(cluster: &Cluster, count: usize) {
-    await_that("a member has left", || cluster.nodes[0].replicas[0].clients.consumers.members("g").len() == count)
-        .await;
+    await_that("a member has left", || {
+        cluster.nodes[0].replicas[0].clients.consumers.members("g", &Default::default()).len() == count
+    })
+    .await;
 }
 
 /// In a consumer group with different subscriptions, each set of members with the same subscription
@@ -244,7 +246,7 @@ async fn differing_subscriptions_are_reported_until_they_agree() {
         assert!(answer.remark.unwrap().ends_with(problem));
     }
     let consumers = &cluster.nodes[0].replicas[0].clients.consumers;
-    let connection = consumers.members("g")[0].1.id();
+    let connection = consumers.members("g", &Default::default())[0].1.id();
     let later = std::time::Instant::now() + std::time::Duration::from_secs(60);
     assert_eq!([(); 2].map(|()| consumers.warning("g", connection, later).unwrap().is_for_log), [true, false]);
 

@@ -155,8 +155,9 @@ async fn the_leader_lists_the_clients_of_all_nodes() {
     add_topic(&cluster, "T", "NORMAL").await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let clients = &cluster.nodes[leader].replicas[0].clients;
-    let await_members =
-        |count| await_that("the members are known", move || clients.consumers.members("g").len() == count);
+    let await_members = |count| {
+        await_that("the members are known", move || clients.consumers.members("g", &Default::default()).len() == count)
+    };
     let mut streams = Vec::new();
     for node in [leader, follower] {
         streams.push(Telemetry::start(&cluster.grpc_with(node, Headers::of("twice")).await, consuming("g")).await);

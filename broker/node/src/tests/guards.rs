@@ -374,6 +374,55 @@ async fn a_long_poll_ends_with_its_password() {
     cluster.stop().await;
 }
 
+/// A client that has lost its right in any way must leave its group on every node, and get no
+/// message from the broker. A client that has lost its user must get no reply either.
+#[tokio::test]
+async fn a_client_that_loses_its_right_gets_nothing_more() {
+    let cluster = two_users(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let mut admin = cluster.admin(leader).await;
+    let sent = admin.ask(send_request("T", 0, b"m", "")).await;
+    let mut colleague = cluster.client(follower).await.signing_as("owner", PASSWORD);
+    colleague.beat("colleague", "g", "T", "*", 1).await;
+    let update = |fields: serde_json::Value| {
+        user_request(RequestCode::AUTH_UPDATE_USER, fields["username"].as_str().unwrap())
+            .with_body(fields.to_string().into_bytes())
+    };
+    let revoke =
+        |subject, resource| request(RequestCode::AUTH_DELETE_ACL, &[("subject", subject), ("resource", resource)]);
+    for (user, change, stays_user) in [
+        ("disabled", update(json!({"username": "disabled", "userStatus": "disable"})), false),
+        ("rotated", update(json!({"username": "rotated", "password": "another password"})), false),
+        ("deleted", user_request(RequestCode::AUTH_DELETE_USER, "deleted"), false),
+        ("no-group", revoke("User:no-group", "Group:g"), true),
+        ("no-topic", revoke("User:no-topic", "Topic:T"), true),
+    ] {
+        cluster.add_user(user, PASSWORD, &[("Topic:T", "Sub"), ("Group:g", "Sub")]).await;
+        let mut clients = Vec::new();
+        for node in [leader, follower] {
+            let mut client = cluster.client(node).await.signing_as(user, PASSWORD);
+            client.beat(user, "g", "T", "*", 1).await;
+            clients.push(client);
+        }
+        admin.change(change).await;
+        cluster.await_same_table().await;
+
+        let directly = [("consumerGroup", "g"), ("clientId", user), ("msgId", sent.ext.get("msgId").unwrap())];
+        let answer = admin.ask(request(RequestCode::CONSUME_MESSAGE_DIRECTLY, &directly)).await;
+        assert!(answer.remark.as_ref().is_some_and(|remark| remark.ends_with("not online")), "{user}: {answer:?}");
+        if !stays_user {
+            let reply_to = format!("REPLY_TO_CLIENT\u{1}{user} of User:{user}\u{2}");
+            let header = send_header("TestCluster_REPLY_TOPIC", 0, &reply_to);
+            let answer = admin.ask(request_with(RequestCode::SEND_REPLY_MESSAGE_V2, &header, b"secret")).await;
+            assert!(answer.remark.as_ref().is_some_and(|remark| remark.ends_with("not found")), "{user}: {answer:?}");
+        }
+        let members = |node: usize| cluster.nodes[node].replicas[0].clients.consumers.client_ids("g");
+        await_that("only the colleague is left", || members(leader).is_empty() && members(follower) == ["colleague"])
+            .await;
+    }
+    cluster.stop().await;
+}
+
 /// In the access control mode `observe`, a forwarded request that lacks a right must be served, and
 /// be recorded as a violation on exactly one node.
 #[tokio::test]

@@ -87,7 +87,7 @@ async fn a_member_that_reads_nothing_keeps_no_message_from_its_group() {
     for _ in 0..60 {
         slow.send(pull_request(&pull_header("others", "Big", 0, 0, FLAG_SUBSCRIPTION))).await;
     }
-    let (_, connection) = replica.clients.consumers.members("g").remove(0);
+    let (_, connection) = replica.clients.consumers.members("g", &Default::default()).remove(0);
     await_that("its answers pile up", || !connection.has_room()).await;
     let opaque = quick.send(pop).await;
     await_that("both pops wait", || replica.clients.pops.len() == 2).await;

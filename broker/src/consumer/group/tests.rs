@@ -29,6 +29,7 @@ fn join<'a>(client: &'a ClientInfo, topics: &[(&str, i64)]) -> Join<'a> {
     Join {
         group: "g",
         client,
+        caller: Caller::Anonymous,
         consumption,
         subscriptions: topics.iter().map(|(topic, version)| ((*topic).to_owned(), subscription(*version))).collect(),
         notify: true,
