@@ -39,7 +39,8 @@ pub use problems::Warning;
 /// Time without a heartbeat after which a member is removed. Clients send a heartbeat every 30 s.
 pub const MEMBER_EXPIRY: Duration = Duration::from_secs(120);
 
-/// Maximum number of consumer groups with members on one replica.
+/// Number of consumer groups with members from which a replica admits a new group only within its
+/// user's reserve (`consumer/joined_groups`).
 pub const GROUPS_MAX: usize = 100_000;
 
 /// Maximum number of consumer groups that one connection may join. A client process normally has
@@ -305,7 +306,7 @@ impl ConsumerGroups {
             inner.forget_vacant(join.group);
         }
         let known = inner.groups.get(join.group);
-        if known.is_none() && inner.groups.len() >= GROUPS_MAX {
+        if known.is_none() && inner.groups.len() >= GROUPS_MAX && !inner.joined.has_reserve(&join.caller) {
             return Err(JoinError::Groups);
         }
         let before = known.and_then(|group| group.members.get(&connection.id())).map(|member| member.cohort);
@@ -320,7 +321,7 @@ impl ConsumerGroups {
             return Err(JoinError::Text);
         }
         let found = found.map(|cohort| cohort.id);
-        if !inner.joined.add(connection.id(), join.group, GROUPS_PER_CONNECTION_MAX) {
+        if !inner.joined.add(connection.id(), &join.caller, join.group, GROUPS_PER_CONNECTION_MAX) {
             return Err(JoinError::GroupsOfConnection);
         }
         let awaited = inner.vacant.remove(join.group);

@@ -25,7 +25,8 @@ use super::group::{ClientInfo, MEMBER_EXPIRY};
 use super::joined_groups::JoinedGroups;
 use crate::connection::Connection;
 
-/// Maximum number of producer groups with members on one replica.
+/// Number of producer groups with members from which a replica admits a new group only within its
+/// user's reserve (`consumer/joined_groups`), or for a half message.
 pub const PRODUCER_GROUPS_MAX: usize = 100_000;
 
 /// Maximum number of producer groups that one connection may join. A client process normally has
@@ -95,11 +96,27 @@ impl ProducerGroups {
         client: &ClientInfo,
         now: Instant,
     ) -> Result<(), ProducerError> {
-        let mut inner = self.inner.lock();
-        if !inner.groups.contains_key(group) && inner.groups.len() >= PRODUCER_GROUPS_MAX {
+        let inner = self.inner.lock();
+        let is_full = inner.groups.len() >= PRODUCER_GROUPS_MAX && !inner.joined.has_reserve(caller);
+        if is_full && !inner.groups.contains_key(group) {
             return Err(ProducerError::Groups);
         }
-        if !inner.joined.add(connection.id(), group, PRODUCER_GROUPS_PER_CONNECTION_MAX) {
+        drop(inner);
+        self.enter(connection, caller, group, client, now)
+    }
+
+    /// Adds or refreshes a producer, however many groups there are. The limit of each connection
+    /// still bounds the table.
+    fn enter(
+        &self,
+        connection: &Arc<Connection>,
+        caller: &Caller,
+        group: &str,
+        client: &ClientInfo,
+        now: Instant,
+    ) -> Result<(), ProducerError> {
+        let mut inner = self.inner.lock();
+        if !inner.joined.add(connection.id(), caller, group, PRODUCER_GROUPS_PER_CONNECTION_MAX) {
             return Err(ProducerError::GroupsOfConnection);
         }
         let producers = inner.groups.entry(group.to_owned()).or_default();
@@ -138,9 +155,9 @@ impl ProducerGroups {
             let known = inner.groups.get_mut(group).and_then(|producers| producers.get_mut(&connection.id()));
             known.map(|producer| (producer.caller, producer.process) = (caller.clone(), process)).is_some()
         };
-        // If a limit on producer groups is reached, the producer stays unlisted, but its send still
-        // succeeds.
-        if !note_process() && self.join(connection, caller, group, &client(), now).is_ok() {
+        // If the connection has joined too many groups, the producer stays unlisted, but its send
+        // still succeeds.
+        if !note_process() && self.enter(connection, caller, group, &client(), now).is_ok() {
             note_process();
         }
     }

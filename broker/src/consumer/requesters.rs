@@ -101,7 +101,7 @@ impl Requesters {
                 return;
             }
         }
-        if !inner.ids.add(connection.id(), client_id, CLIENTS_PER_CONNECTION_MAX) {
+        if !inner.ids.add(connection.id(), caller, client_id, CLIENTS_PER_CONNECTION_MAX) {
             return;
         }
         let requester = Requester { connection: Arc::clone(connection), caller: caller.clone(), is_sure };

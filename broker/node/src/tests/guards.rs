@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ledgermq_broker::consumer::producers::{PRODUCER_GROUPS_MAX, PRODUCER_GROUPS_PER_CONNECTION_MAX};
 use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::{code, field as ext};
 use ledgermq_protocol::message::properties::{self, name};
@@ -266,6 +267,39 @@ async fn transaction_checks_follow_the_right_on_the_topic() {
     }
     assert_eq!(other.ask(producer_heartbeat("q")).await.code, ResponseCode::SUCCESS);
     assert!(other.pushed.is_empty(), "{:?}", other.pushed);
+    cluster.stop().await;
+}
+
+/// A user that fills the table of producer groups must not lock another user out of it. The sender
+/// of a half message must be listed even beyond its reserve.
+#[tokio::test]
+async fn no_user_takes_all_producer_groups() {
+    let cluster = two_users(1).await;
+    let producers = &cluster.nodes[0].replicas[0].clients.producers;
+    let beat = |prefix: &str| {
+        let groups = (0..PRODUCER_GROUPS_PER_CONNECTION_MAX).map(|n| json!({"groupName": format!("{prefix}-{n}")}));
+        let data = json!({"clientID": prefix, "producerDataSet": groups.collect::<Vec<_>>()});
+        request(RequestCode::HEART_BEAT, &[]).with_body(data.to_string().into_bytes())
+    };
+    let (mut held, mut code) = (Vec::new(), 0);
+    for n in 0..PRODUCER_GROUPS_MAX.div_ceil(PRODUCER_GROUPS_PER_CONNECTION_MAX) {
+        let mut other = client_of(&cluster, "other").await;
+        code = other.ask(beat(&format!("other{n}"))).await.code;
+        held.push(other);
+    }
+    assert_eq!(code, ResponseCode::SYSTEM_ERROR, "the table is full");
+
+    let (mut owner, mut second) = (client_of(&cluster, "owner").await, client_of(&cluster, "owner").await);
+    assert_eq!(owner.ask(beat("owner")).await.code, ResponseCode::SUCCESS);
+    assert_eq!(second.ask(producer_heartbeat("p")).await.code, ResponseCode::SYSTEM_ERROR, "the reserve is used up");
+    assert_eq!(second.ask(half_request("U0", "")).await.code, ResponseCode::SUCCESS);
+    assert!(producers.is_live("PG"));
+
+    drop(owner);
+    await_that("the reserve is free again", || !producers.is_live("owner-0")).await;
+    let data = json!({"clientID": "p", "producerDataSet": [{"groupName": "later"}]});
+    let later = request(RequestCode::HEART_BEAT, &[]).with_body(data.to_string().into_bytes());
+    assert_eq!(second.ask(later).await.code, ResponseCode::SUCCESS);
     cluster.stop().await;
 }
 
