@@ -5,12 +5,14 @@
 //! password, a signature or a message body.
 //!
 //! A thread writes the lines, so a slow disk never delays a request. While its queue is full, new
-//! lines are dropped. The next written line says how many.
+//! lines are dropped. The next written line says how many. Half of the queue is reserved for
+//! changes of users and rights.
 
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -29,7 +31,10 @@ mod files;
 use files::{Files, Trail};
 
 /// Maximum number of events that wait for the disk.
-const QUEUE_LEN: usize = 1_024;
+const QUEUE_LEN: usize = 2_048;
+
+/// The event of a committed change of users, rights or the mode.
+const CHANGE_EVENT: &str = "change";
 
 /// Maximum number of a policy's entries in one line of the audit trail.
 const LINE_ENTRIES_MAX: usize = 16;
@@ -47,6 +52,8 @@ pub struct Audit {
 #[derive(Debug)]
 struct Writer {
     queue: SyncSender<(Trail, String)>,
+    /// Number of events in `queue`.
+    queued: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }
 
@@ -72,10 +79,15 @@ impl Audit {
             })?;
         }
         let (queue, lines) = mpsc::sync_channel::<(Trail, String)>(QUEUE_LEN);
-        let thread = thread::Builder::new()
-            .name("audit".to_owned())
-            .spawn(move || lines.iter().for_each(|(trail, line)| files.append(trail, &line)))?;
-        Ok(Self { writer: Some(Writer { queue, thread }), dropped: AtomicU64::new(0) })
+        let queued = Arc::new(AtomicUsize::new(0));
+        let unwritten = Arc::clone(&queued);
+        let thread = thread::Builder::new().name("audit".to_owned()).spawn(move || {
+            for (trail, line) in lines {
+                unwritten.fetch_sub(1, Ordering::Relaxed);
+                files.append(trail, &line);
+            }
+        })?;
+        Ok(Self { writer: Some(Writer { queue, queued, thread }), dropped: AtomicU64::new(0) })
     }
 
     /// Records a committed change of the access table, with the version that it made. A large
@@ -90,7 +102,7 @@ impl Audit {
             }
             with_caller(line, by, address)
         });
-        self.write(Trail::Changes, "change", lines);
+        self.write(Trail::Changes, CHANGE_EVENT, lines);
     }
 
     /// Records a change that [`crate::AccessTable::apply`] has refused.
@@ -134,7 +146,9 @@ impl Audit {
             text.push('\n');
             count += 1;
         }
-        if writer.queue.try_send((trail, text)).is_err() {
+        let room = if event == CHANGE_EVENT { QUEUE_LEN } else { QUEUE_LEN / 2 };
+        if writer.queued.fetch_add(1, Ordering::Relaxed) >= room || writer.queue.try_send((trail, text)).is_err() {
+            writer.queued.fetch_sub(1, Ordering::Relaxed);
             self.dropped.fetch_add(dropped + count, Ordering::Relaxed);
         }
     }
@@ -142,7 +156,7 @@ impl Audit {
 
 impl Drop for Audit {
     fn drop(&mut self) {
-        if let Some(Writer { queue, thread }) = self.writer.take() {
+        if let Some(Writer { queue, thread, .. }) = self.writer.take() {
             drop(queue);
             // The result is ignored: if the writer thread panicked, the panic hook has already
             // reported it.

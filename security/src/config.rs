@@ -140,9 +140,9 @@ pub struct AuditConfig {
     /// its `data_dir`. A name server without this setting reports refused requests only in its log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dir: Option<PathBuf>,
-    /// Maximum size of all audit files together, in bytes. Records of changes and of refused
-    /// requests get one half each, and the oldest are deleted first. Default 64 MiB; values below
-    /// 64 KiB count as 64 KiB.
+    /// Maximum size of all audit files together, in bytes. Recent changes, older changes of users
+    /// and rights, and refused requests get one third each. The oldest records are deleted first.
+    /// Default 64 MiB; values below 64 KiB count as 64 KiB.
     pub retention_bytes: u64,
 }
 

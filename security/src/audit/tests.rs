@@ -110,7 +110,35 @@ fn retention_bounds_each_trail_on_its_own() {
     assert!(size <= 32 << 10, "{size}");
     assert_eq!(lines(&dir.path().join("changes.jsonl")), ["kept"]);
     let refusals = ["refusals.jsonl.1", "refusals.jsonl"].map(|name| lines(&dir.path().join(name))).concat();
-    assert_eq!(refusals, (176..200).collect::<Vec<_>>());
+    assert_eq!(refusals, (180..200).collect::<Vec<_>>());
+}
+
+/// A tenant's flood of requests must not push a change of users out of the files, and the files
+/// must stay within their limit.
+#[test]
+fn changes_of_users_outlive_a_flood_of_requests() {
+    let dir = tempfile::tempdir().unwrap();
+    let (config, table) = (AuditConfig { retention_bytes: 64 << 10, ..AuditConfig::default() }, table(Mode::Enforce));
+    for name in ["bob", "carol"] {
+        let audit = Audit::start(&config, Some(dir.path())).unwrap();
+        audit.changed(&Caller::Node, HERE, &Change::CreateUser(user(name)), table.version());
+        (0..500).for_each(|_| audit.requested(&table.caller("alice"), HERE, 17, r#"Topic:"event":"change""#));
+    }
+    let kept = lines(&dir.path().join("changes.jsonl.2"));
+    assert_eq!(Vec::from_iter(kept.iter().map(|line| &line["details"]["username"])), ["bob", "carol"]);
+    let size: u64 = dir.path().read_dir().unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
+    assert!(size <= 32 << 10, "{size}");
+}
+
+/// A flood of requests must leave room in the queue for a change of users.
+#[test]
+fn a_change_of_users_finds_room_in_a_flooded_queue() {
+    let (queue, queued) = mpsc::sync_channel(QUEUE_LEN);
+    let writer = Writer { queue, queued: Arc::default(), thread: thread::spawn(|| ()) };
+    let audit = Audit { writer: Some(writer), dropped: 0.into() };
+    (0..QUEUE_LEN).for_each(|_| audit.requested(&Caller::Anonymous, HERE, 215, "Topic:orders"));
+    audit.changed(&Caller::Node, HERE, &Change::Reseal, &TableVersion::default());
+    assert!(queued.try_iter().last().unwrap().1.contains("reseal"));
 }
 
 /// A blocked disk must not hold up requests. The audit trail must say how many lines were dropped
@@ -118,7 +146,10 @@ fn retention_bounds_each_trail_on_its_own() {
 #[test]
 fn lines_that_find_the_queue_full_are_counted() {
     let (queue, queued) = mpsc::sync_channel(1);
-    let audit = Audit { writer: Some(Writer { queue, thread: thread::spawn(|| ()) }), dropped: 0.into() };
+    let audit = Audit {
+        writer: Some(Writer { queue, queued: Arc::default(), thread: thread::spawn(|| ()) }),
+        dropped: 0.into(),
+    };
     let write = || audit.requested(&Caller::Anonymous, HERE, 215, "Topic:orders");
     (0..4).for_each(|_| write());
     assert!(!queued.recv().unwrap().1.contains("droppedLines"));
