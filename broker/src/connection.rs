@@ -8,6 +8,7 @@
 
 pub mod accept;
 pub mod answer_budget;
+pub(crate) mod audited;
 pub mod budget;
 pub mod call;
 pub mod in_process;

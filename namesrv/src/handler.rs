@@ -9,6 +9,7 @@ use ledgermq_protocol::extension::{code as private, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode as Code;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_security::Caller;
 
 use self::acl::Right;
 use self::refusal::Refusal;
@@ -73,13 +74,16 @@ fn row(code: i32) -> Option<(Right, Handler)> {
 /// Handles one request and sends the response, unless the request is one-way.
 pub(crate) fn handle(server: &Arc<Server>, peer: &Arc<Peer>, request: RemotingCommand) {
     server.requests.fetch_add(1, Ordering::Relaxed);
-    let outcome = match checked_handler(server, peer, &request) {
-        Ok(Handler::Watch) => return watch::watch(server, peer, request),
-        Ok(Handler::Inline(handler)) => handler(server, peer, &request),
-        Err(refusal) => Err(refusal),
+    let (outcome, operator) = match checked_handler(server, peer, &request) {
+        Ok((Handler::Watch, _)) => return watch::watch(server, peer, request),
+        Ok((Handler::Inline(handler), operator)) => (handler(server, peer, &request), operator),
+        Err(refusal) => (Err(refusal), None),
     };
+    let mut answer = outcome.unwrap_or_else(|refusal| refusal.answer(&request));
+    if let Some(operator) = operator {
+        acl::audit(server, peer, &operator, &request, answer.code);
+    }
     if !request.is_oneway() {
-        let mut answer = outcome.unwrap_or_else(|refusal| refusal.answer(&request));
         if peer.slot.is_guest() {
             answer.remark.get_or_insert_with(|| server.admission.full_message.clone());
         }
@@ -92,13 +96,18 @@ pub(crate) fn handle(server: &Arc<Server>, peer: &Arc<Peer>, request: RemotingCo
     }
 }
 
-/// Returns the request's handler, if the sender has the right to use it.
-fn checked_handler(server: &Server, peer: &Peer, request: &RemotingCommand) -> Result<Handler, Refusal> {
+/// Returns the request's handler, if the sender has the right to use it. Also returns the sender,
+/// if the audit trail must record the request.
+fn checked_handler(
+    server: &Server,
+    peer: &Peer,
+    request: &RemotingCommand,
+) -> Result<(Handler, Option<Caller>), Refusal> {
     let row = row(request.code);
-    if server.config.acl.secured {
-        acl::check(server, peer, request, row.map_or(Right::User, |(right, _)| right))?;
-    }
-    row.map(|(_, handler)| handler).ok_or_else(|| not_supported(request.code))
+    let right = row.map_or(Right::User, |(right, _)| right);
+    let caller = server.config.acl.secured.then(|| acl::check(server, peer, request, right)).transpose()?;
+    let operator = caller.filter(|_| right == Right::ClusterUpdate);
+    row.map(|(_, handler)| (handler, operator)).ok_or_else(|| not_supported(request.code))
 }
 
 fn not_supported(code: i32) -> Refusal {

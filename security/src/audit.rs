@@ -18,6 +18,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ledgermq_protocol::acl::{AclInfo, Mode, PolicyInfo, TableVersion, UserInfo};
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde_json::{Value, json};
 
 use crate::caller::Caller;
@@ -112,9 +113,20 @@ impl Audit {
     }
 
     /// Records an authorized admin request that changes something other than users and rights, such
-    /// as the deletion of a topic. `target` names the resource, as in "Topic:orders".
-    pub fn requested(&self, by: &Caller, address: IpAddr, code: i32, target: &str) {
-        let line = json!({ "request": RequestName(code).to_string(), "target": Untrusted(target).to_string() });
+    /// as the deletion of a topic. `target` names the resource, as in "Topic:orders". `answer` is
+    /// the code of the response, if there was one.
+    pub fn requested(&self, by: &Caller, address: IpAddr, code: i32, target: &str, answer: Option<i32>) {
+        let outcome = match answer {
+            Some(ResponseCode::SUCCESS) => "succeeded",
+            Some(_) => "failed",
+            None => "unanswered",
+        };
+        let line = json!({
+            "request": RequestName(code).to_string(),
+            "target": Untrusted(target).to_string(),
+            "outcome": outcome,
+            "responseCode": answer,
+        });
         self.write(Trail::Changes, "request", [with_caller(line, by, address)]);
     }
 

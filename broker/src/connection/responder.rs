@@ -14,6 +14,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Caller;
 use ledgermq_state::stamp::Refusal;
 
+use super::audited::AuditedRequest;
 use super::budget::{Budget, Claim};
 use super::request_budget::Pool;
 use super::{Connection, Outgoing};
@@ -45,6 +46,8 @@ pub struct Responder {
     pool: Pool,
     /// The request's span, if it is sampled. It ends when the responder is dropped.
     pub(super) span: RequestSpan,
+    /// The request's line in the audit trail, if it gets one.
+    audited: Option<Box<AuditedRequest>>,
 }
 
 impl Responder {
@@ -70,6 +73,7 @@ impl Responder {
             caller: Caller::Anonymous,
             claim,
             pool,
+            audited: None,
         }
     }
 
@@ -86,6 +90,18 @@ impl Responder {
     /// Records the identity of the client that sent the request.
     pub fn set_caller(&mut self, caller: Caller) {
         self.caller = caller;
+    }
+
+    /// Has the request written to the audit trail, with the code of its response.
+    pub(crate) fn audit_as(&mut self, request: AuditedRequest) {
+        self.audited = Some(Box::new(request));
+    }
+
+    fn note_answer(&mut self, code: i32) {
+        self.span.answered(code);
+        if let Some(mut audited) = self.audited.take() {
+            audited.answer = Some(code);
+        }
     }
 
     /// Treats the request as not forwarded, although its header says that it was.
@@ -137,8 +153,8 @@ impl Responder {
 
     /// Sends the response, unless the request is one-way. An error is not sent to a client that
     /// would mistake it for success; that client times out and retries instead.
-    pub fn send(self, answer: RemotingCommand) {
-        self.span.answered(answer.code);
+    pub fn send(mut self, answer: RemotingCommand) {
+        self.note_answer(answer.code);
         let misleads = || self.forwarded.is_none() && misreads_refusals(self.request_code, self.language);
         if !self.oneway && (answer.code == ResponseCode::SUCCESS || !misleads()) {
             self.queue(Outgoing::Command(answer));
@@ -165,8 +181,8 @@ impl Responder {
     }
 
     /// Sends a response whose body consists of separate slices.
-    pub fn send_slices(self, answer: RemotingCommand, slices: Vec<Bytes>) {
-        self.span.answered(answer.code);
+    pub fn send_slices(mut self, answer: RemotingCommand, slices: Vec<Bytes>) {
+        self.note_answer(answer.code);
         if !self.oneway {
             self.queue(Outgoing::Slices(answer, slices));
         }

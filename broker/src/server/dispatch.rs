@@ -166,7 +166,7 @@ impl Service for Dispatch {
 }
 
 /// Serves a request on this replica.
-fn serve(local: &LocalHandlers, row: &Row, request: RemotingCommand, responder: Responder) {
+fn serve(local: &LocalHandlers, row: &Row, request: RemotingCommand, mut responder: Responder) {
     if row.stores_messages
         && let Some(no_room) = local.replica.disk.refusal()
     {
@@ -176,7 +176,7 @@ fn serve(local: &LocalHandlers, row: &Row, request: RemotingCommand, responder: 
         return responder.refuse(refusal);
     }
     if row.is_audited {
-        row.right.audit(&local.replica, &request, &responder);
+        row.right.audit(&local.replica, &request, &mut responder);
     }
     match row.handler {
         Handler::Function(handler) => handler(local, request, responder),

@@ -11,6 +11,8 @@
 //!
 //! List stands beside Get wherever the response has no message. It is the right of a watcher.
 
+use std::sync::Arc;
+
 use ledgermq_protocol::heartbeat::{CheckClientRequestBody, HeartbeatData};
 use ledgermq_protocol::lock::LockBatchRequest;
 use ledgermq_protocol::names;
@@ -25,6 +27,7 @@ use ledgermq_security::Action::{self, Create, Delete, Get, List, Pub, Sub, Updat
 use ledgermq_security::Need;
 use ledgermq_state::stamp::Refusal;
 
+use crate::connection::audited::AuditedRequest;
 use crate::connection::responder::Responder;
 use crate::handler::parse::{bad_field, body, header};
 use crate::handler::{consume_stats, permission, rewind};
@@ -63,8 +66,8 @@ impl Right {
         self.each_need(replica, request, &mut |need| permission::require(replica, responder, need))
     }
 
-    /// Records in the audit trail that the caller has used this right.
-    pub(super) fn audit(self, replica: &Replica, request: &RemotingCommand, responder: &Responder) {
+    /// Arranges for the audit trail to record the use of this right, with the request's outcome.
+    pub(super) fn audit(self, replica: &Replica, request: &RemotingCommand, responder: &mut Responder) {
         let mut used = Vec::new();
         let listed = self.each_need(replica, request, &mut |need| {
             if used.len() < AUDITED_NEEDS_MAX {
@@ -74,8 +77,14 @@ impl Right {
         });
         // Skip the audit record for a request that cannot be parsed, because it changes nothing.
         if listed.is_ok() {
-            let (caller, address) = (responder.caller(), responder.client().ip());
-            replica.guard.audit().requested(caller, address, request.code, &used.join(", "));
+            responder.audit_as(AuditedRequest {
+                guard: Arc::clone(&replica.guard),
+                caller: responder.caller().clone(),
+                address: responder.client().ip(),
+                code: request.code,
+                target: used.join(", "),
+                answer: None,
+            });
         }
     }
 

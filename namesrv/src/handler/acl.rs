@@ -33,8 +33,8 @@ pub(super) enum Right {
     Node,
 }
 
-/// Identifies the sender and checks its right.
-pub(super) fn check(server: &Server, peer: &Peer, request: &RemotingCommand, right: Right) -> Result<(), Refusal> {
+/// Identifies the sender and checks its right. Returns the sender.
+pub(super) fn check(server: &Server, peer: &Peer, request: &RemotingCommand, right: Right) -> Result<Caller, Refusal> {
     let (guard, address, code) = (&server.guard, peer.address.ip(), request.code);
     let caller = guard.identify(request, &peer.origin, address)?;
     let authorize = |need: Need<'_>| guard.authorize(&caller, need, address, code);
@@ -51,14 +51,16 @@ pub(super) fn check(server: &Server, peer: &Peer, request: &RemotingCommand, rig
         Right::User => authorize(Need::User)?,
         Right::Route => authorize(Need::route(request.ext.get(field::TOPIC).unwrap_or_default()))?,
         Right::ClusterGet => on_all_clusters(&[Action::Get, Action::List])?,
-        Right::ClusterUpdate => {
-            on_all_clusters(&[Action::Update])?;
-            let target: Vec<&str> = TARGET_FIELDS.iter().filter_map(|name| request.ext.get(name)).collect();
-            guard.audit().requested(&caller, address, code, &target.join(" "));
-        }
+        Right::ClusterUpdate => on_all_clusters(&[Action::Update])?,
         Right::Node => guard.require_node(&caller, address, code)?,
     }
-    Ok(())
+    Ok(caller)
+}
+
+/// Records an operator's change in the audit trail, with the code of its response.
+pub(super) fn audit(server: &Server, peer: &Peer, caller: &Caller, request: &RemotingCommand, answer: i32) {
+    let target: Vec<&str> = TARGET_FIELDS.iter().filter_map(|name| request.ext.get(name)).collect();
+    server.guard.audit().requested(caller, peer.address.ip(), request.code, &target.join(" "), Some(answer));
 }
 
 /// Serves LEDGER_ACL_SYNC, which exchanges tables of users and rights. A name server that is not

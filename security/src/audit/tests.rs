@@ -122,7 +122,7 @@ fn changes_of_users_outlive_a_flood_of_requests() {
     for name in ["bob", "carol"] {
         let audit = Audit::start(&config, Some(dir.path())).unwrap();
         audit.changed(&Caller::Node, HERE, &Change::CreateUser(user(name)), table.version());
-        (0..500).for_each(|_| audit.requested(&table.caller("alice"), HERE, 17, r#"Topic:"event":"change""#));
+        (0..500).for_each(|_| audit.requested(&table.caller("alice"), HERE, 17, r#"Topic:"event":"change""#, None));
     }
     let kept = lines(&dir.path().join("changes.jsonl.2"));
     assert_eq!(Vec::from_iter(kept.iter().map(|line| &line["details"]["username"])), ["bob", "carol"]);
@@ -136,7 +136,7 @@ fn a_change_of_users_finds_room_in_a_flooded_queue() {
     let (queue, queued) = mpsc::sync_channel(QUEUE_LEN);
     let writer = Writer { queue, queued: Arc::default(), thread: thread::spawn(|| ()) };
     let audit = Audit { writer: Some(writer), dropped: 0.into() };
-    (0..QUEUE_LEN).for_each(|_| audit.requested(&Caller::Anonymous, HERE, 215, "Topic:orders"));
+    (0..QUEUE_LEN).for_each(|_| audit.requested(&Caller::Anonymous, HERE, 215, "Topic:orders", None));
     audit.changed(&Caller::Node, HERE, &Change::Reseal, &TableVersion::default());
     assert!(queued.try_iter().last().unwrap().1.contains("reseal"));
 }
@@ -150,7 +150,7 @@ fn lines_that_find_the_queue_full_are_counted() {
         writer: Some(Writer { queue, queued: Arc::default(), thread: thread::spawn(|| ()) }),
         dropped: 0.into(),
     };
-    let write = || audit.requested(&Caller::Anonymous, HERE, 215, "Topic:orders");
+    let write = || audit.requested(&Caller::Anonymous, HERE, 215, "Topic:orders", None);
     (0..4).for_each(|_| write());
     assert!(!queued.recv().unwrap().1.contains("droppedLines"));
     write();
@@ -165,7 +165,7 @@ fn only_a_configured_folder_is_created_at_the_start() {
     let path = dir.path().join("audit");
     drop(start(&path));
     let disabled = Audit::start(&AuditConfig { enabled: false, ..AuditConfig::default() }, Some(&path)).unwrap();
-    disabled.requested(&Caller::Node, HERE, 215, "Topic:orders");
+    disabled.requested(&Caller::Node, HERE, 215, "Topic:orders", None);
     drop(disabled);
     assert!(!path.try_exists().unwrap());
 

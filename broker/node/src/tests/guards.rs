@@ -475,18 +475,23 @@ async fn observe_serves_all_and_lists_each_request_once() {
     cluster.stop().await;
 }
 
-/// The audit trail must name the user and the target of an operator's change. The settings must
-/// show no secret.
+/// The audit trail must name the user, the target and the outcome of an operator's change. The
+/// settings must show no secret.
 #[tokio::test]
 async fn changes_are_audited_and_settings_have_no_secret() {
     let cluster = two_users(1).await;
     let delete = request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "Own")]);
     assert_eq!(client_of(&cluster, "other").await.ask(delete).await.code, ResponseCode::SUCCESS);
     let trail = cluster.configs[0].data_dir.join("audit/changes.jsonl");
-    let is_it =
-        |line: &str| ["\"other\"", "DELETE_TOPIC_IN_BROKER", "Topic:Own"].iter().all(|word| line.contains(word));
-    await_that("the deletion is recorded", || std::fs::read_to_string(&trail).is_ok_and(|all| all.lines().any(is_it)))
+    let invalid = request(RequestCode::UPDATE_AND_CREATE_TOPIC, &[("topic", "Own")]);
+    assert_ne!(client_of(&cluster, "other").await.ask(invalid).await.code, ResponseCode::SUCCESS);
+    for (code, outcome) in [("DELETE_TOPIC_IN_BROKER", "\"succeeded\""), ("UPDATE_AND_CREATE_TOPIC", "\"failed\"")] {
+        let is_it = |line: &str| ["\"other\"", code, "Topic:Own", outcome].iter().all(|word| line.contains(word));
+        await_that("the request is recorded", || {
+            std::fs::read_to_string(&trail).is_ok_and(|all| all.lines().any(is_it))
+        })
         .await;
+    }
 
     let shown = cluster.admin(0).await.ask(request(RequestCode::GET_BROKER_CONFIG, &[])).await;
     let shown = String::from_utf8_lossy(&shown.body);
