@@ -10,8 +10,8 @@ use ledgermq_protocol::names;
 use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::existence;
-use crate::messages::{read, reader};
-use crate::resend::{self, Resender};
+use crate::messages::{by_id, read, reader};
+use crate::resend::Resender;
 
 /// Number of messages replayed between two commits of the replay offset.
 const BATCH: u32 = 32;
@@ -46,7 +46,11 @@ pub async fn list(cluster: &Cluster, group: &str, all: bool, max: u32) -> Result
 /// Replays the dead letters with these ids, even if they were replayed before.
 pub async fn replay(cluster: &Cluster, group: &str, ids: &[String]) -> Result<()> {
     check_exists(cluster, group).await?;
-    resend::by_ids(cluster, &names::dlq_topic(group), ids, Some(group), drop).await
+    let again = Resender::new(cluster, Some(group.to_owned()))?;
+    for id in ids {
+        again.send(&by_id(cluster, &names::dlq_topic(group), id).await?).await?;
+    }
+    Ok(())
 }
 
 /// Replays the dead letters that exist now and were not replayed before. Returns their number.

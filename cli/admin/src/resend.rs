@@ -1,4 +1,8 @@
 //! Sends a stored message again, to all consumer groups or to one.
+//!
+//! A retry or a dead letter names the topic from which it was consumed. Any consumer of its group
+//! can forge that name, and a resend runs with the operator's rights. So the name counts as proved
+//! only if that topic has the original.
 
 use ledgermq_client::{FoundMessage, Message, Producer, ProducerConfig, ReceivedMessage, SendReceipt};
 use ledgermq_protocol::message::properties::name;
@@ -59,35 +63,53 @@ pub struct Resent {
     pub topic: String,
 }
 
-/// Sends the messages of `topic` with these ids again, to the consumer group `group` or to all
-/// groups. Passes each sent message to `on_sent`.
-pub async fn by_ids(
-    cluster: &Cluster,
-    topic: &str,
-    ids: &[String],
-    group: Option<&str>,
-    mut on_sent: impl FnMut(Resent),
-) -> Result<()> {
-    let again = Resender::new(cluster, group.map(str::to_owned))?;
-    for id in ids {
-        let found = by_id(cluster, topic, id).await?;
-        let SendReceipt { unique_key, offset_id, .. } = again.send(&found).await?;
-        let sent_as = if group.is_some() { found.message.id().into_owned() } else { unique_key };
-        on_sent(Resent { id: id.clone(), sent_as, offset_id, topic: first_topic(&found.message).to_owned() });
+/// A message that [`Resender::plan`] has found.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    id: String,
+    found: FoundMessage,
+    is_proved: bool,
+}
+
+impl Plan {
+    /// Returns the topic in which consumers would see the copy, if nothing proves that the message
+    /// came from there. The operator must then confirm the resend.
+    pub fn unproved_topic(&self) -> Option<&str> {
+        (!self.is_proved).then(|| first_topic(&self.found.message))
     }
-    Ok(())
 }
 
 /// Producer that resends stored messages.
-pub(crate) struct Resender {
+pub struct Resender {
     producer: Producer,
     /// The only consumer group to resend to, or `None` for all groups.
     group: Option<String>,
 }
 
 impl Resender {
-    pub(crate) fn new(cluster: &Cluster, group: Option<String>) -> Result<Self> {
+    /// Creates a producer that resends to the consumer group `group`, or to all groups.
+    pub fn new(cluster: &Cluster, group: Option<String>) -> Result<Self> {
         Ok(Self { producer: cluster.client.producer(ProducerConfig::new(PRODUCER_GROUP))?, group })
+    }
+
+    /// Finds the message of `topic` with this id, and checks where its copy would go.
+    pub async fn plan(&self, cluster: &Cluster, topic: &str, id: &str) -> Result<Plan> {
+        let found = by_id(cluster, topic, id).await?;
+        // A group's consumers can write to its retry topic themselves, so a replay is harmless.
+        let stays_in_group = self.group.is_some() && self.group.as_deref() == names::topic_group(topic);
+        if stays_in_group || first_topic(&found.message) == topic {
+            return Ok(Plan { id: id.to_owned(), found, is_proved: true });
+        }
+        // The original is sent instead of the copy, whose tag, keys and properties could be forged.
+        let original = original_of(cluster, &found.message).await;
+        Ok(Plan { id: id.to_owned(), is_proved: original.is_some(), found: original.unwrap_or(found) })
+    }
+
+    /// Sends the copy.
+    pub async fn execute(&self, Plan { id, found, .. }: Plan) -> Result<Resent> {
+        let SendReceipt { unique_key, offset_id, .. } = self.send(&found).await?;
+        let sent_as = if self.group.is_some() { found.message.id().into_owned() } else { unique_key };
+        Ok(Resent { id, sent_as, offset_id, topic: first_topic(&found.message).to_owned() })
     }
 
     pub(crate) async fn send(&self, found: &FoundMessage) -> Result<SendReceipt> {
@@ -104,6 +126,21 @@ impl Resender {
         };
         sent.map_err(|source| Error::NotResent { id: found.message.id().into_owned(), source })
     }
+}
+
+/// Returns the message with the same id and body in the topic that a retry or dead letter names.
+async fn original_of(cluster: &Cluster, copy: &ReceivedMessage) -> Option<FoundMessage> {
+    let (topic, id, body) = (first_topic(copy), copy.id(), copy.body().ok()?);
+    for id in copy.property(name::ORIGIN_MESSAGE_ID).into_iter().chain([&*id]) {
+        // An original in another group's retry or dead-letter topic could be forged too.
+        if let Ok(found) = by_id(cluster, topic, id).await
+            && first_topic(&found.message) == topic
+            && found.message.body().is_ok_and(|original| original == body)
+        {
+            return Some(found);
+        }
+    }
+    None
 }
 
 /// Returns the topic from which a retried or dead-lettered message was consumed. For any other
