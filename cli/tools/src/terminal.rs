@@ -24,8 +24,31 @@ static OUTPUT_ERROR: OnceLock<std::io::Error> = OnceLock::new();
 /// Escape sequence that clears the screen and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
-/// Prints a line to standard output.
+/// Prints a line to standard output. A client's text in the line cannot command the terminal.
 pub fn say(line: impl Display) {
+    print(&harmless(line));
+}
+
+/// Prints a message's body. Only a terminal gets it escaped, because a script needs the exact text.
+pub(crate) fn say_body(body: &str) {
+    if std::io::stdout().is_terminal() { say(body) } else { print(body) }
+}
+
+/// Escapes the control characters in `text`, except line breaks and tabs. The escapes are those of
+/// JSON, so that a line of JSON keeps its meaning.
+fn harmless(text: impl Display) -> String {
+    let mut escaped = String::new();
+    for c in text.to_string().chars() {
+        if c.is_control() && !matches!(c, '\n' | '\t') {
+            write!(escaped, "\\u{:04x}", u32::from(c)).expect("writing to a string cannot fail");
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
+fn print(line: &str) {
     match &mut *PAGE.lock().unwrap_or_else(PoisonError::into_inner) {
         Some(page) => writeln!(page, "{line}").expect("writing to a string cannot fail"),
         None => remember_output(writeln!(std::io::stdout().lock(), "{line}")),
@@ -84,7 +107,9 @@ pub(crate) fn confirm(what: impl Display, yes: bool) -> Result<()> {
     }
     ensure!(std::io::stdin().is_terminal(), "Nothing was changed. Add --yes to {what}");
     let mut stderr = std::io::stderr().lock();
-    write!(stderr, "{what}? [y/N] ").and_then(|()| stderr.flush()).context("cannot print the confirmation prompt")?;
+    write!(stderr, "{}? [y/N] ", harmless(what))
+        .and_then(|()| stderr.flush())
+        .context("cannot print the confirmation prompt")?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context("cannot read the answer to the confirmation prompt")?;
     ensure!(matches!(answer.trim(), "y" | "Y" | "yes"), "not confirmed; nothing was changed");
@@ -93,7 +118,7 @@ pub(crate) fn confirm(what: impl Display, yes: bool) -> Result<()> {
 
 /// Prints a line to standard error, for warnings and progress.
 pub fn note(line: impl Display) {
-    let _ = writeln!(std::io::stderr().lock(), "{line}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", harmless(line));
 }
 
 /// Formats a table with a heading. Each column is as wide as its widest cell, and numbers are
@@ -104,7 +129,7 @@ pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
 
 /// Prints a table. On a terminal, the heading is bold and important states are coloured.
 pub(crate) fn show_table(heading: &[&str], rows: &[Vec<String>]) {
-    say(render_table(heading, rows, has_colours()));
+    print(&render_table(heading, rows, has_colours()));
 }
 
 /// Whether standard output supports colours and the user has not disabled them
@@ -201,6 +226,13 @@ mod tests {
         let rows = keys.map(|key| vec![key.to_owned(), "x".to_owned()]);
         let lines = ["KEYS     TAG", "订单-42  x", "🚚       x", "cafe\u{301}     x", "a\\n\\t    x", "\\u{1b}   x"];
         assert_eq!(table(&["KEYS", "TAG"], &rows), lines.join("\n"));
+    }
+
+    #[test]
+    fn a_line_cannot_command_the_terminal_and_json_keeps_its_meaning() {
+        assert_eq!(harmless("a\x1b[2J\r\u{9b}\n\t订"), "a\\u001b[2J\\u000d\\u009b\n\t订");
+        let value = serde_json::json!({"key": "\x1b\x7f\u{9b}\\"});
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&harmless(&value)).unwrap(), value);
     }
 
     /// The invisible colour codes must not shift the columns.

@@ -5,7 +5,7 @@ use ledgermq_client::{FoundMessage, ReceivedMessage};
 use serde_json::{Value, json};
 
 use super::moment;
-use crate::terminal::{Spare, say, show_narrow, show_table};
+use crate::terminal::{Spare, say, say_body, show_narrow, show_table};
 
 /// Maximum number of characters of a body shown in a table.
 const PREVIEW_CHARS: usize = 60;
@@ -104,6 +104,7 @@ pub(super) fn details(found: &FoundMessage, body: BodyAs) {
     rows.extend(properties.into_iter().map(|(name, value)| line(name, value.escape_debug().to_string())));
     show_table(&["WHAT", "VALUE"], &rows);
     if let Some(body) = body.body(message) {
-        say(format_args!("\n{body}"));
+        say("");
+        say_body(&body);
     }
 }
