@@ -120,9 +120,7 @@ const NAMED: &[Setting] = &[
         (of.config.delay_max_ms / MS_PER_SECOND).to_string()
     }),
     ("traceTopicEnable", Fixed(ALWAYS), |_| true.to_string()),
-    ("useTLS", Fixed("TLS for clients is not supported yet; for TLS between nodes, set peer_tls"), |_| {
-        false.to_string()
-    }),
+    ("useTLS", AtStart("tls"), |of| of.config.tls.is_some().to_string()),
 ];
 
 /// Returns the broker id under which name servers list this replica.
