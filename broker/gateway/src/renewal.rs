@@ -2,13 +2,17 @@
 //!
 //! ```text
 //! receive with auto_renew --> table of handles --> after a third of the invisible time: RenewPops
-//! a handle leaves the table:  message settled, connection closed, client terminated, three hours,
+//! a handle leaves the table:  message settled, client disconnected or terminated, three hours,
 //!                             attempt id repeated
 //! ```
 //! A renewal extends a message's invisible time and keeps its receipt handle valid, at every node
 //! and under every leader. Only the node that has delivered a message renews it: no other node
 //! knows that the response has reached the client. If that node dies, an unacknowledged message is
 //! redelivered within a minute.
+//!
+//! Renewals last while the client's session does, because a proxy's connections say nothing about a
+//! client. They end at a break of the client's telemetry stream, unless the connection of the
+//! receive stays open and the client returns. The client may have missed the response at the break.
 //!
 //! A response that was written to the socket can still arrive after its call's deadline. The client
 //! then drops the response, and repeats the call with the same attempt id.
@@ -32,6 +36,7 @@ use super::call::Call;
 use super::failure::Failure;
 use super::gateway::Gateway;
 use super::receipt::{self, Subscription, final_failure};
+use super::sessions::{Presence, Sessions};
 
 /// Default and maximum invisible time, in ms, of a message whose invisible time the node keeps
 /// renewing.
@@ -45,7 +50,7 @@ const RENEWED_MAX: Duration = Duration::from_secs(3 * 60 * 60);
 const MESSAGES_MAX: usize = 1 << 18;
 
 /// Maximum number of terminated clients whose messages are waiting to be made visible again. The
-/// messages of further clients become visible within a minute after their connections close.
+/// messages of further clients become visible within a minute after their sessions end.
 const TERMINATED_MAX: usize = 1 << 14;
 
 /// Maximum number of receives whose attempt ids are kept between two searches for due renewals.
@@ -74,6 +79,8 @@ pub(super) struct Lease {
     invisible_ms: u64,
     received: Instant,
     attempt: Option<Attempt>,
+    /// `None` if the client had no session when it got the messages.
+    presence: Option<Presence>,
 }
 
 /// One ReceiveMessage call that has an attempt id.
@@ -94,7 +101,30 @@ impl Lease {
         attempt: Option<Attempt>,
     ) -> Self {
         let (broker, group, topic) = (broker.to_owned(), of.group.to_owned(), of.topic.to_owned());
-        Self { call: call.clone(), broker, group, topic, invisible_ms, received: Instant::now(), attempt }
+        Self {
+            call: call.clone(),
+            broker,
+            group,
+            topic,
+            invisible_ms,
+            received: Instant::now(),
+            attempt,
+            presence: None,
+        }
+    }
+
+    fn is_unbroken(&self) -> bool {
+        self.presence.as_ref().is_some_and(Presence::is_unbroken)
+    }
+
+    /// Whether the client may never have got the messages.
+    fn may_be_lost(&self) -> bool {
+        !self.is_unbroken() && self.call.connection.is_closed()
+    }
+
+    /// Whether the client has lost its session. A proxy keeps the connection of a dead client open.
+    fn is_client_away(&self, sessions: &Sessions) -> bool {
+        self.presence.is_some() && !self.is_unbroken() && !sessions.has(&self.call)
     }
 
     /// Returns when the invisible time must next be renewed: once a third of it has passed. The
@@ -157,7 +187,8 @@ impl Unsent {
     /// Creates the guard for messages not yet sent to the client. With `auto_renew`, the node
     /// starts extending their invisible time.
     pub(super) fn new(gateway: &Arc<Gateway>, lease: Lease, handles: Vec<Box<str>>, auto_renew: bool) -> Self {
-        let lease = Arc::new(lease);
+        let presence = auto_renew.then(|| gateway.sessions.presence(&lease.call)).flatten();
+        let lease = Arc::new(Lease { presence, ..lease });
         if auto_renew {
             gateway.renewals.add(&lease, handles.clone(), false);
         }
@@ -218,7 +249,7 @@ impl Renewals {
     }
 
     /// Drops the messages that need no more renewals, and returns those that are due.
-    fn due(&self, now: Instant) -> Vec<Batch> {
+    fn due(&self, sessions: &Sessions, now: Instant) -> Vec<Batch> {
         let terminated = std::mem::take(&mut *self.terminated.lock());
         let latest = std::mem::take(&mut self.attempts.lock().latest);
         let is_repeated = |attempt: Attempt| latest.get(&attempt.key).is_some_and(|number| *number > attempt.number);
@@ -228,17 +259,19 @@ impl Renewals {
             if terminated.get(&lease.call.client_id).is_some_and(is_holder) || lease.attempt.is_some_and(is_repeated) {
                 (*due, *is_released) = (now, true);
             }
-            // Renewals stop when the client's connection has closed, because the client may never
-            // have received the message.
-            (*is_released || !lease.call.connection.is_closed()) && now < lease.received + RENEWED_MAX
+            let has_lapsed = now >= *due + Duration::from_millis(lease.invisible_ms);
+            let is_abandoned = lease.may_be_lost() || (has_lapsed && lease.is_client_away(sessions));
+            (*is_released || !is_abandoned) && now < lease.received + RENEWED_MAX
         });
         if all.is_empty() {
             all.shrink_to(0);
         }
         let mut batches = HashMap::new();
-        for (handle, Held { lease, is_released, .. }) in all.iter().filter(|(_, held)| held.due <= now) {
+        let is_due = |held: &Held| held.due <= now && (held.is_released || !held.lease.is_client_away(sessions));
+        for (handle, Held { lease, is_released, .. }) in all.iter().filter(|(_, held)| is_due(held)) {
             let Lease { call, broker, group, topic, invisible_ms, .. } = &**lease;
-            let key = (call.connection.id(), call.caller.name(), broker, group, topic, invisible_ms, is_released);
+            let client = (&call.client_id, call.caller.name(), call.client.ip());
+            let key = (client, broker, group, topic, invisible_ms, is_released);
             let new = || Batch { lease: Arc::clone(lease), is_released: *is_released, handles: Vec::new() };
             let alike: &mut Vec<Batch> = batches.entry(key).or_default();
             if alike.last().is_none_or(|batch| batch.handles.len() == HANDLES_PER_REQUEST) {
@@ -268,7 +301,8 @@ pub(crate) async fn run(gateway: Arc<Gateway>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        renew_all(gateway.renewals.due(Instant::now()), |batch| renew_batch(Arc::clone(&gateway), batch)).await;
+        let due = gateway.renewals.due(&gateway.sessions, Instant::now());
+        renew_all(due, |batch| renew_batch(Arc::clone(&gateway), batch)).await;
     }
 }
 
@@ -360,13 +394,14 @@ pub(super) async fn renew(gateway: &Arc<Gateway>, call: &Call, request: Renew) -
 
 #[cfg(test)]
 mod tests {
-    use ledgermq_broker::connection::Connection;
+    use ledgermq_broker::connection::CloseReason;
 
     use super::*;
-    use crate::sessions::tests::call;
+    use crate::sessions::StreamId;
+    use crate::sessions::tests::{call, connection, enter};
 
     fn lease(client_id: &str, broker: &str) -> Arc<Lease> {
-        let call = call(&Connection::new(1, "127.0.0.1:1".parse().unwrap(), 1 << 20), client_id);
+        let call = call(&connection(1), client_id);
         Arc::new(Lease::new(&call, broker, Subscription { group: "g", topic: "T" }, LEASE_MS_MAX, None))
     }
 
@@ -379,8 +414,37 @@ mod tests {
         renewals.add(&staying, vec!["2".into()], false);
         renewals.release(&gone.call);
         assert!(renewals.held.lock().values().all(|held| !held.is_released));
-        let due = renewals.due(gone.received);
+        let due = renewals.due(&Sessions::default(), gone.received);
         assert!(matches!(&due[..], [Batch { is_released: true, handles, .. }] if *handles == ["1"]));
+    }
+
+    /// Behind a proxy, the connection of a receive may close while the consumer works, and may stay
+    /// open after the consumer has died.
+    #[test]
+    fn renewals_follow_the_client_and_not_its_connection() {
+        let (sessions, renewals, stream) = (Sessions::default(), Renewals::default(), StreamId::new());
+        let client = call(&connection(1), "c");
+        let session = enter(&sessions, &client, Some(stream)).unwrap();
+        let [closed, _open] = [(2, "closed"), (3, "open")].map(|(id, handle)| {
+            let call = call(&connection(id), "c");
+            let lease = Lease::new(&call, "a", Subscription { group: "g", topic: "T" }, LEASE_MS_MAX, None);
+            renewals.add(&Arc::new(Lease { presence: sessions.presence(&call), ..lease }), vec![handle.into()], false);
+            call.connection
+        });
+        closed.close(CloseReason::EndOfStream);
+        let due = |seconds| {
+            let batches = renewals.due(&sessions, Instant::now() + Duration::from_secs(seconds));
+            let mut handles: Vec<_> = batches.into_iter().flat_map(|batch| batch.handles).collect();
+            handles.sort();
+            handles
+        };
+        assert_eq!(due(20), ["closed", "open"]);
+        sessions.end_stream(session, stream);
+        assert_eq!(due(20), [""; 0]);
+        let session = enter(&sessions, &client, Some(stream)).unwrap();
+        assert_eq!(due(20), ["open"], "a response on a closed connection may be lost");
+        sessions.end_stream(session, stream);
+        assert_eq!((due(80).len(), renewals.held.lock().len()), (0, 0));
     }
 
     /// A Raft group without a leader must not delay the renewals in other groups, although each
@@ -412,12 +476,13 @@ mod tests {
     fn renewals_are_limited_in_number_and_time() {
         let (renewals, lease) = (Renewals::default(), lease("slow", "broker-a"));
         renewals.add(&lease, (0..=MESSAGES_MAX).map(|n| n.to_string().into()).collect(), false);
+        let sessions = Sessions::default();
         let after = |seconds| lease.received + Duration::from_secs(seconds);
-        let sizes = |now| renewals.due(now).iter().map(|batch| batch.handles.len()).collect::<Vec<_>>();
+        let sizes = |now| renewals.due(&sessions, now).iter().map(|batch| batch.handles.len()).collect::<Vec<_>>();
         assert_eq!(sizes(after(19)), [0; 0]);
         assert_eq!(sizes(after(20)), [HANDLES_PER_REQUEST; MESSAGES_MAX / HANDLES_PER_REQUEST]);
 
-        let batch = renewals.due(after(20)).remove(0);
+        let batch = renewals.due(&sessions, after(20)).remove(0);
         renewals.renewed(&batch, (0..HANDLES_PER_REQUEST).map(|n| n != 0), after(20));
         let due = |seconds| sizes(after(seconds)).iter().sum::<usize>();
         assert_eq!((due(39), due(40)), (MESSAGES_MAX - HANDLES_PER_REQUEST, MESSAGES_MAX - 1));

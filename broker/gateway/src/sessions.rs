@@ -1,24 +1,30 @@
-//! The gRPC clients that are connected to this node. A session is one client on one connection.
+//! The gRPC clients of this node. A session belongs to a user and a client id, not to a connection.
+//! A proxy may open a connection for each call, or put many clients on one connection.
 //!
 //! ```text
 //! settings, heartbeats --> sessions --> changes per Raft group --> grpc/reports --> the leaders
 //! telemetry stream     <-- a session's queue of transaction checks <-- grpc/reports
 //! ```
+//! A session lasts while it has a telemetry stream. Without a stream, it lasts while heartbeats
+//! arrive.
+//!
 //! No call depends on a session. A client without a session can send and receive, but tools do not
 //! list the client, and it gets no transaction checks.
 
 mod changes;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use ledgermq_security::Caller;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(super) use self::changes::Changes;
+use ledgermq_broker::connection::Connection;
 use ledgermq_broker::consumer::group::MEMBER_EXPIRY;
 use ledgermq_broker::consumer::grpc_report::{Role, TransactionCheck};
 use ledgermq_broker::consumer::producers::PRODUCER_GROUPS_PER_CONNECTION_MAX;
@@ -34,10 +40,19 @@ pub(super) const TOPICS_MAX: usize = PRODUCER_GROUPS_PER_CONNECTION_MAX;
 /// fit.
 const BYTES_MAX: usize = 96 << 20;
 
-/// Maximum bytes of the sessions of one connection. A proxy may put many clients on a connection.
+/// Maximum bytes of the sessions that one connection has created. A proxy may put many clients on a
+/// connection.
 const CONNECTION_BYTES_MAX: usize = 2 << 20;
 
-/// Minimum time between two reports of a client that has not changed. Leaders drop a client after
+/// Maximum number of telemetry streams that one session tracks. A client opens a stream for each
+/// address under which it knows the node.
+const STREAMS_MAX: usize = 8;
+
+/// Time without a heartbeat after which a client that has neither a stream nor an open connection
+/// is gone. The slowest official client sends a heartbeat every 30 s.
+const HEARTBEAT_GAP_MAX: Duration = Duration::from_secs(40);
+
+/// Time between two reports of a client that has not changed. Leaders drop a client after
 /// [`MEMBER_EXPIRY`] without a report.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -60,6 +75,20 @@ impl StreamId {
     }
 }
 
+/// Shows whether a client has stayed connected since a certain call, even if the connection of that
+/// call has closed.
+#[derive(Debug, Default)]
+pub(super) struct Presence(Weak<()>);
+
+impl Presence {
+    pub(super) fn is_unbroken(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+}
+
+/// A user's name, or `None` for an anonymous client, and a client id.
+type Key = (Option<Box<str>>, Arc<str>);
+
 /// All sessions of a node.
 #[derive(Default)]
 pub(crate) struct Sessions {
@@ -72,14 +101,13 @@ pub(crate) struct Sessions {
 #[derive(Default)]
 struct Inner {
     sessions: HashMap<u64, Session>,
-    /// The session ids, by connection id and client id.
-    ids: HashMap<(u64, Arc<str>), u64>,
+    ids: HashMap<Key, u64>,
     last_id: u64,
     /// The changes among this node's clients that are not yet reported to a Raft group's leader, by
     /// the group's broker name.
     changes: HashMap<String, Arc<Changes>>,
     bytes: usize,
-    /// Bytes of the sessions, by connection id.
+    /// Bytes of the sessions, by [`Session::creator`].
     connection_bytes: HashMap<u64, usize>,
     check_bytes: usize,
 }
@@ -88,14 +116,27 @@ struct Session {
     client: Arc<Client>,
     /// The Raft groups to whose leaders the client is reported. The list never shrinks.
     groups: Vec<Arc<Changes>>,
-    /// The telemetry stream that has brought the client's latest settings.
-    stream: Option<StreamId>,
+    /// The open telemetry streams. The last one has brought the client's latest settings.
+    streams: Vec<Stream>,
+    /// The id of the connection that has created the session.
+    creator: u64,
+    /// The connection of the client's latest heartbeat or settings.
+    heard_on: Arc<Connection>,
     heard_at: Instant,
+    /// The target of each [`Presence`] that was taken while the session had no stream.
+    life: Arc<()>,
     reported_at: Instant,
     /// The transaction checks that the stream has not taken yet, each with its time of arrival.
     checks: VecDeque<(Instant, TransactionCheck)>,
     check_bytes: usize,
+}
+
+struct Stream {
+    id: StreamId,
+    /// Wakes the stream for a transaction check.
     waker: Option<Waker>,
+    /// The target of each [`Presence`] that was taken while this stream was the session's last.
+    life: Arc<()>,
 }
 
 impl Sessions {
@@ -111,40 +152,35 @@ impl Sessions {
     ) -> Option<u64> {
         let mut inner = self.inner.lock();
         let known = inner.own_session(call);
-        match (known.map(|id| &inner.sessions[&id].client.role), &mut role) {
-            // A producer keeps its earlier topics, because the settings that it sends omit the
-            // topics that it has used only for half messages.
-            (Some(Role::Producer { topics: earlier }), Role::Producer { topics }) => {
-                let all: BTreeSet<String> = earlier.iter().chain(&*topics).cloned().collect();
-                if all.len() <= TOPICS_MAX {
-                    *topics = all.into_iter().collect();
-                }
+        // A producer keeps its earlier topics, because the settings that it sends omit the topics
+        // that it has used only for half messages.
+        if let Some(Role::Producer { topics: earlier }) = known.map(|id| &inner.sessions[&id].client.role)
+            && let Role::Producer { topics } = &mut role
+        {
+            let all: BTreeSet<String> = earlier.iter().chain(&*topics).cloned().collect();
+            if all.len() <= TOPICS_MAX {
+                *topics = all.into_iter().collect();
             }
-            // A heartbeat must not replace the session of another user.
-            (None, _) if stream.is_none() && inner.ids.contains_key(&key_of(call)) => return None,
-            _ => {}
         }
         let id = inner.put(known, call, role)?;
         let session = inner.sessions.get_mut(&id)?;
-        session.stream = stream.or(session.stream);
+        stream.into_iter().for_each(|stream| session.prefer(stream));
         self.announce(&mut inner, id, groups);
         Some(id)
     }
 
     /// Records a client's heartbeat. Returns false if the client has no session.
     pub(super) fn hear(&self, call: &Call) -> bool {
-        let (mut inner, now) = (self.inner.lock(), Instant::now());
-        let Some(session) = inner.own_session(call).and_then(|id| inner.sessions.get_mut(&id)) else { return false };
-        session.heard_at = now;
+        let mut inner = self.inner.lock();
+        let Some(id) = inner.own_session(call) else { return false };
+        let Some(session) = inner.sessions.get_mut(&id) else { return false };
+        (session.heard_on, session.heard_at) = (Arc::clone(&call.connection), Instant::now());
         // The leader checks a producer's rights by its reported credential, so a changed password
         // must be reported.
-        let has_new_proof = session.client.caller.credential() != call.caller.credential();
-        if has_new_proof {
-            session.client = Arc::new(Client::new(session.client.session, call, session.client.role.clone()));
-        }
-        if has_new_proof || now.duration_since(session.reported_at) >= REFRESH_INTERVAL {
-            session.reported_at = now;
-            session.groups.iter().for_each(|group| group.note_present(&session.client));
+        if session.client.caller.credential() != call.caller.credential() {
+            let role = session.client.role.clone();
+            inner.put(Some(id), call, role);
+            self.announce(&mut inner, id, []);
         }
         true
     }
@@ -166,6 +202,27 @@ impl Sessions {
         self.announce(&mut inner, id, [group.to_owned()]);
     }
 
+    /// Whether a call's client has a session.
+    pub(super) fn has(&self, call: &Call) -> bool {
+        self.inner.lock().own_session(call).is_some()
+    }
+
+    /// Returns the presence of a call's client from now on, or `None` if the client has no session.
+    ///
+    /// The presence ends with the client's present telemetry stream. A broken connection, also one
+    /// between the client and a proxy, ends that stream and may lose a response.
+    pub(super) fn presence(&self, call: &Call) -> Option<Presence> {
+        let inner = self.inner.lock();
+        let session = &inner.sessions[&inner.own_session(call)?];
+        Some(match session.streams.last() {
+            Some(stream) => Presence(Arc::downgrade(&stream.life)),
+            // The client keeps one connection for its calls, so the end of that connection is a
+            // break.
+            None if session.heard_on.id() == call.connection.id() => Presence::default(),
+            None => Presence(Arc::downgrade(&session.life)),
+        })
+    }
+
     /// Removes the session of a client that has announced its end.
     pub(super) fn terminate(&self, call: &Call) {
         let mut inner = self.inner.lock();
@@ -174,27 +231,34 @@ impl Sessions {
         }
     }
 
-    /// Removes a session whose telemetry stream has ended, unless the client has a newer stream. A
+    /// Records the end of a telemetry stream, and removes a session that has no other stream. A
     /// consumer's next heartbeat creates a new session.
-    pub(super) fn end_stream(&self, session: u64, stream: StreamId) {
+    pub(super) fn end_stream(&self, id: u64, stream: StreamId) {
         let mut inner = self.inner.lock();
-        if inner.sessions.get(&session).is_some_and(|session| session.stream == Some(stream)) {
-            inner.remove(session);
+        let Some(session) = inner.sessions.get_mut(&id) else { return };
+        session.streams.retain(|it| it.id != stream);
+        session.wake();
+        if session.streams.is_empty() {
+            inner.remove(id);
         }
     }
 
-    /// Removes the sessions that have neither a telemetry stream nor recent heartbeats. Also drops
-    /// the queued transaction checks of clients that do not read them.
+    /// Removes the sessions that have neither a telemetry stream nor recent heartbeats, and keeps
+    /// the others known to the leaders. Also drops the transaction checks that clients do not read.
     pub(super) fn sweep(&self, now: Instant) {
         let mut inner = self.inner.lock();
-        let is_gone = |it: &Session| it.stream.is_none() && (it.is_silent(now) || it.client.connection.is_closed());
-        let gone: Vec<u64> = inner.sessions.iter().filter(|(_, it)| is_gone(it)).map(|(id, _)| *id).collect();
+        let gone: Vec<u64> = inner.sessions.iter().filter(|(_, it)| it.is_gone(now)).map(|(id, _)| *id).collect();
         gone.into_iter().for_each(|id| inner.remove(id));
         let Inner { sessions, check_bytes, .. } = &mut *inner;
         let is_stuck = |it: &Session| it.checks.front().is_some_and(|(at, _)| now.duration_since(*at) > CHECK_AGE_MAX);
-        for session in sessions.values_mut().filter(|session| is_stuck(session)) {
-            *check_bytes -= std::mem::take(&mut session.check_bytes);
-            session.checks = VecDeque::new();
+        for session in sessions.values_mut() {
+            if now.saturating_duration_since(session.reported_at) >= REFRESH_INTERVAL {
+                session.report(now);
+            }
+            if is_stuck(session) {
+                *check_bytes -= std::mem::take(&mut session.check_bytes);
+                session.checks = VecDeque::new();
+            }
         }
     }
 
@@ -207,9 +271,9 @@ impl Sessions {
     /// Queues all live clients of a Raft group for the next report, because the group's leader may
     /// not know them.
     pub(super) fn report_all(&self, group: &Arc<Changes>) {
-        let (inner, now) = (self.inner.lock(), Instant::now());
+        let inner = self.inner.lock();
         let of_group = inner.sessions.values().filter(|it| it.groups.iter().any(|own| Arc::ptr_eq(own, group)));
-        of_group.filter(|session| !session.is_silent(now)).for_each(|session| group.note_present(&session.client));
+        of_group.for_each(|session| group.note_present(&session.client));
     }
 
     /// Queues a transaction check for its session's telemetry stream, unless too many are queued.
@@ -220,18 +284,18 @@ impl Sessions {
             session.check_bytes += bytes_of(&check);
             *check_bytes += bytes_of(&check);
             session.checks.push_back((Instant::now(), check));
-            session.waker.take().into_iter().for_each(Waker::wake);
+            session.wake();
         }
     }
 
-    /// Takes a session's next transaction check. Only the session's newest stream gets checks.
+    /// Takes a session's next transaction check. Only the session's last stream gets checks.
     pub(super) fn poll_check(&self, session: u64, stream: StreamId, context: &Context<'_>) -> Poll<TransactionCheck> {
         let Inner { sessions, check_bytes, .. } = &mut *self.inner.lock();
-        let Some(session) = sessions.get_mut(&session).filter(|session| session.stream == Some(stream)) else {
-            return Poll::Pending;
-        };
-        let Some((_, check)) = session.checks.pop_front() else {
-            session.waker = Some(context.waker().clone());
+        let Some(session) = sessions.get_mut(&session) else { return Poll::Pending };
+        let Some(at) = session.streams.iter().position(|it| it.id == stream) else { return Poll::Pending };
+        let is_last = at + 1 == session.streams.len();
+        let Some((_, check)) = is_last.then(|| session.checks.pop_front()).flatten() else {
+            session.streams[at].waker = Some(context.waker().clone());
             return Poll::Pending;
         };
         session.check_bytes -= bytes_of(&check);
@@ -254,34 +318,29 @@ impl Sessions {
                 session.groups.push(Arc::clone(group));
             }
         }
-        session.reported_at = Instant::now();
-        for group in &session.groups {
-            group.note_present(&session.client);
-            group.urgent.notify_one();
-        }
+        session.report(Instant::now());
+        session.groups.iter().for_each(|group| group.urgent.notify_one());
     }
 }
 
 impl Inner {
-    /// Returns the id of the session of a call's client, unless the session belongs to another
-    /// user.
+    /// Returns the id of the session of a call's client. A user also gets an anonymous session with
+    /// its client id, because the client may have connected before the cluster had users.
     fn own_session(&self, call: &Call) -> Option<u64> {
-        let id = *self.ids.get(&key_of(call))?;
-        let owner = self.sessions[&id].client.caller.name();
-        (owner.is_none() || owner == call.caller.name()).then_some(id)
+        let own = self.ids.get(&key_of(&call.caller, &call.client_id));
+        own.or_else(|| self.ids.get(&(None, Arc::clone(&call.client_id)))).copied()
     }
 
     /// Updates the session with the id `known`, or creates a session. Returns `None` if the session
     /// would exceed a limit.
     fn put(&mut self, known: Option<u64>, call: &Call, role: Role) -> Option<u64> {
         static FULL: LogGate = LogGate::new();
-        if known.is_none() {
-            self.ids.get(&key_of(call)).copied().into_iter().for_each(|foreign| self.remove(foreign));
-            self.last_id += 1;
-        }
-        let (id, connection, now) = (known.unwrap_or(self.last_id), call.connection.id(), Instant::now());
+        self.last_id += u64::from(known.is_none());
+        let (id, now) = (known.unwrap_or(self.last_id), Instant::now());
         let client = Arc::new(Client::new(id, call, role));
-        let former_bytes = known.map_or(0, |id| self.sessions[&id].client.bytes());
+        let former = self.sessions.get(&id);
+        let connection = former.map_or(call.connection.id(), |session| session.creator);
+        let former_bytes = former.map_or(0, |session| session.client.bytes());
         let bytes = self.bytes - former_bytes + client.bytes();
         let connection_bytes = self.connection_bytes.get(&connection).unwrap_or(&0) - former_bytes + client.bytes();
         if bytes > BYTES_MAX || connection_bytes > CONNECTION_BYTES_MAX {
@@ -293,41 +352,64 @@ impl Inner {
         }
         self.bytes = bytes;
         self.connection_bytes.insert(connection, connection_bytes);
-        self.ids.insert(key_of(call), id);
         let session = self.sessions.entry(id).or_insert_with(|| Session {
             client: Arc::clone(&client),
             groups: Vec::new(),
-            stream: None,
+            streams: Vec::new(),
+            creator: connection,
+            heard_on: Arc::clone(&call.connection),
             heard_at: now,
+            life: Arc::default(),
             reported_at: now,
             checks: VecDeque::new(),
             check_bytes: 0,
-            waker: None,
         });
-        (session.client, session.heard_at) = (client, now);
+        self.ids.remove(&key_of(&session.client.caller, &call.client_id));
+        self.ids.insert(key_of(&call.caller, &call.client_id), id);
+        (session.client, session.heard_on, session.heard_at) = (client, Arc::clone(&call.connection), now);
         Some(id)
     }
 
     fn remove(&mut self, id: u64) {
-        let Some(Session { client, groups, check_bytes, .. }) = self.sessions.remove(&id) else { return };
-        self.ids.remove(&(client.connection.id(), Arc::clone(&client.client_id)));
+        let Some(Session { client, groups, check_bytes, creator, .. }) = self.sessions.remove(&id) else { return };
+        self.ids.remove(&key_of(&client.caller, &client.client_id));
         self.bytes -= client.bytes();
         self.check_bytes -= check_bytes;
-        let connection = client.connection.id();
-        let left_bytes = self.connection_bytes.remove(&connection).unwrap_or_default() - client.bytes();
-        self.connection_bytes.extend((left_bytes > 0).then_some((connection, left_bytes)));
+        let left_bytes = self.connection_bytes.remove(&creator).unwrap_or_default() - client.bytes();
+        self.connection_bytes.extend((left_bytes > 0).then_some((creator, left_bytes)));
         groups.iter().for_each(|group| group.note_left(id));
     }
 }
 
 impl Session {
-    fn is_silent(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.heard_at) > MEMBER_EXPIRY
+    fn is_gone(&self, now: Instant) -> bool {
+        let silence_max = if self.heard_on.is_closed() { HEARTBEAT_GAP_MAX } else { MEMBER_EXPIRY };
+        self.streams.is_empty() && now.saturating_duration_since(self.heard_at) > silence_max
+    }
+
+    /// Makes a stream the last one, which gets the transaction checks.
+    fn prefer(&mut self, id: StreamId) {
+        let known = self.streams.iter().position(|it| it.id == id).map(|at| self.streams.remove(at));
+        if self.streams.len() == STREAMS_MAX {
+            self.streams.remove(0);
+        }
+        self.streams.reserve_exact(1);
+        self.streams.push(known.unwrap_or_else(|| Stream { id, waker: None, life: Arc::default() }));
+    }
+
+    fn wake(&mut self) {
+        self.streams.last_mut().and_then(|stream| stream.waker.take()).into_iter().for_each(Waker::wake);
+    }
+
+    /// Queues the client for the next report to each of its Raft groups.
+    fn report(&mut self, now: Instant) {
+        self.reported_at = now;
+        self.groups.iter().for_each(|group| group.note_present(&self.client));
     }
 }
 
-fn key_of(call: &Call) -> (u64, Arc<str>) {
-    (call.connection.id(), Arc::clone(&call.client_id))
+fn key_of(caller: &Caller, client_id: &Arc<str>) -> Key {
+    (caller.name().map(Box::from), Arc::clone(client_id))
 }
 
 fn bytes_of(check: &TransactionCheck) -> usize {

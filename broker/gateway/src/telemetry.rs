@@ -151,7 +151,14 @@ impl Telemetry {
         let (guard, address) = (self.gateway.guard(), self.call.client.ip());
         self.call.caller = guard.confirm(&self.call.caller, address, RequestCode::HEART_BEAT)?;
         let Agreement { role, groups, answer } = agree(&self.gateway, &self.call, settings).await?;
-        self.session = self.gateway.sessions.enter(&self.call, role, groups, Some(self.id)).or(self.session);
+        let sessions = &self.gateway.sessions;
+        // The stream changes its session if the client has ended the former one, or if a user has
+        // taken over the anonymous session.
+        if let Some(entered) = sessions.enter(&self.call, role, groups, Some(self.id))
+            && let Some(former) = self.session.replace(entered).filter(|former| *former != entered)
+        {
+            sessions.end_stream(former, self.id);
+        }
         Ok(answer)
     }
 }

@@ -1,9 +1,9 @@
 //! The changes among a node's gRPC clients that one Raft group's leader has not learnt yet.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ledgermq_broker::connection::Connection;
 use ledgermq_broker::consumer::grpc_report::{Report, ReportedClient, Role};
 use ledgermq_protocol::extension::release_number;
 use ledgermq_protocol::remoting::command::Language;
@@ -29,8 +29,7 @@ const LEFT_MAX: usize = 16_384;
 pub(super) struct Client {
     pub(super) session: u64,
     pub(super) client_id: Arc<str>,
-    /// The client's connection to this node.
-    pub(super) connection: Arc<Connection>,
+    address: SocketAddr,
     pub(super) caller: Caller,
     language: Language,
     /// The version of the client library, as tools list it.
@@ -43,7 +42,7 @@ impl Client {
         Self {
             session,
             client_id: Arc::clone(&call.client_id),
-            connection: Arc::clone(&call.connection),
+            address: call.client,
             caller: call.caller.clone(),
             language: call.language,
             version: version_number(&call.version),
@@ -59,7 +58,7 @@ impl Client {
         ReportedClient {
             session: self.session,
             client_id: self.client_id.to_string(),
-            address: self.connection.peer(),
+            address: self.address,
             credential: self.caller.credential().filter(|_| with_credential).map(str::to_owned),
             language: self.language.byte(),
             version: self.version,

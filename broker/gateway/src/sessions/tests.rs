@@ -8,7 +8,7 @@ use ledgermq_security::Caller;
 
 use super::*;
 
-fn connection(id: u64) -> Arc<Connection> {
+pub(crate) fn connection(id: u64) -> Arc<Connection> {
     Connection::new(id, SocketAddr::from(([127, 0, 0, 1], 1)), 1 << 20)
 }
 
@@ -31,7 +31,7 @@ fn producer(topics: &[&str]) -> Role {
     Role::Producer { topics: topics.iter().map(|topic| (*topic).to_owned()).collect() }
 }
 
-fn enter(sessions: &Sessions, call: &Call, stream: Option<StreamId>) -> Option<u64> {
+pub(crate) fn enter(sessions: &Sessions, call: &Call, stream: Option<StreamId>) -> Option<u64> {
     sessions.enter(call, producer(&["T"]), ["broker-a".to_owned()].into(), stream)
 }
 
@@ -51,7 +51,7 @@ fn assert_empty(sessions: &Sessions) {
 
 /// A client that has opened a new stream must not vanish when its old stream ends.
 #[test]
-fn only_the_newest_stream_ends_a_session() {
+fn a_session_ends_with_its_last_stream() {
     let (sessions, call) = (Sessions::default(), call(&connection(1), "c"));
     let (old, new) = (StreamId::new(), StreamId::new());
     let id = enter(&sessions, &call, Some(old)).unwrap();
@@ -64,6 +64,48 @@ fn only_the_newest_stream_ends_a_session() {
     assert_eq!(reported(&sessions), (vec![], vec![id]));
     assert!(!sessions.hear(&call));
     assert_empty(&sessions);
+}
+
+/// A proxy may open a connection for each call, and may send the heartbeats to another node. The
+/// leaders must keep the client in both cases.
+#[test]
+fn a_session_outlives_the_connections_of_its_calls() {
+    let (sessions, stream) = (Sessions::default(), StreamId::new());
+    let id = enter(&sessions, &call(&connection(1), "c"), Some(stream)).unwrap();
+    assert!(sessions.hear(&call(&connection(2), "c")));
+    sessions.note_half_message(&call(&connection(3), "c"), "U", "broker-a");
+    assert_eq!(sessions.changes()[0].take(1, false).present[0].role, producer(&["T", "U"]));
+    sessions.sweep(Instant::now() + MEMBER_EXPIRY * 2);
+    assert_eq!(reported(&sessions), (vec![id], vec![]));
+    sessions.terminate(&call(&connection(4), "c"));
+    assert_empty(&sessions);
+
+    let heartbeat = call(&connection(5), "without a stream");
+    enter(&sessions, &heartbeat, None);
+    heartbeat.connection.close(CloseReason::EndOfStream);
+    let presence = sessions.presence(&call(&connection(6), "without a stream")).unwrap();
+    sessions.sweep(heard_at(&sessions) + HEARTBEAT_GAP_MAX);
+    assert!(presence.is_unbroken());
+    sessions.sweep(heard_at(&sessions) + HEARTBEAT_GAP_MAX * 2);
+    assert!(!presence.is_unbroken());
+    assert_empty(&sessions);
+}
+
+fn heard_at(sessions: &Sessions) -> Instant {
+    sessions.inner.lock().sessions.values().next().unwrap().heard_at
+}
+
+/// A client may know a node under two addresses. Its checks must go on when one stream ends.
+#[test]
+fn an_older_stream_takes_over_the_checks() {
+    let (sessions, old, new) = (Sessions::default(), StreamId::new(), StreamId::new());
+    let session = enter(&sessions, &call(&connection(1), "c"), Some(old)).unwrap();
+    enter(&sessions, &call(&connection(2), "c"), Some(new));
+    sessions.queue_check(TransactionCheck { session, ..TransactionCheck::default() });
+    let poll = || sessions.poll_check(session, old, &Context::from_waker(Waker::noop()));
+    assert!(poll().is_pending());
+    sessions.end_stream(session, new);
+    assert!(poll().is_ready());
 }
 
 /// A producer must still get the checks of its open transactions after it has resent its settings
@@ -80,7 +122,7 @@ fn a_producer_keeps_the_topics_of_its_half_messages() {
 }
 
 /// Sessions with made-up client ids must stay within their connection's memory limit, and must end
-/// with the connection. Each departure must be reported after the client's arrival, even across
+/// soon after it. Each departure must be reported after the client's arrival, even across
 /// several reports.
 #[test]
 fn a_connection_gets_only_its_share() {
@@ -89,7 +131,7 @@ fn a_connection_gets_only_its_share() {
     assert!((2_000..3_000).contains(&count), "{count}");
     assert!(enter(&sessions, &call(&connection(2), "other"), None).is_some());
     greedy.close(CloseReason::Peer);
-    sessions.sweep(Instant::now());
+    sessions.sweep(Instant::now() + HEARTBEAT_GAP_MAX * 2);
     assert_eq!(sessions.inner.lock().sessions.len(), 1);
 
     let mut at_leader = BTreeSet::new();

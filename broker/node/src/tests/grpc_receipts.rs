@@ -8,6 +8,10 @@ use super::fixture::*;
 use super::grpc_client::Headers;
 use super::grpc_consumer::*;
 use super::grpc_passing::Apart;
+use super::grpc_port::await_figure;
+use super::grpc_producer::{Telemetry, add_topic, message, send};
+use super::grpc_telemetry::consumer_settings;
+use super::guards::PASSWORD;
 
 /// Returns a push consumer's receive request, with automatic renewal and the shortest invisible
 /// time.
@@ -105,7 +109,7 @@ async fn renewals_keep_the_first_handle_valid_under_a_new_leader() {
     let (mut cluster, _producer) = with_messages(3, 2, group()).await;
     let follower = cluster.follower().await;
     let address = cluster.grpc_address(follower);
-    let (slow, dead) = (cluster.grpc(follower).await, cluster.grpc(follower).await);
+    let (slow, dead) = (cluster.grpc(follower).await, cluster.grpc_with(follower, Headers::of("dead")).await);
     assert_eq!(shown(&receive(&dead, renewed(1)).await), [("m0", 1)]);
     drop(dead);
     let message = receive(&slow, renewed(1)).await.remove(0);
@@ -120,6 +124,28 @@ async fn renewals_keep_the_first_handle_valid_under_a_new_leader() {
     let other = usize::from(cluster.grpc_address(0) == address);
     assert_eq!(ack(&cluster.grpc(other).await, handle(&message)).await, Code::Ok);
     assert_eq!(held(&cluster).await, before[..1]);
+    cluster.stop().await;
+}
+
+/// nginx gives each call a connection of its own. A consumer must keep its messages, and another
+/// user with the same client id must not end the consumer's session.
+#[tokio::test]
+async fn renewals_outlast_the_connection_of_the_receive() {
+    let cluster = Cluster::start_secured(1).await;
+    add_topic(&cluster, "T", "NORMAL").await;
+    cluster.add_user("other", PASSWORD, &[("Group:g", "Sub")]).await;
+    let connect = async |user, password| cluster.grpc_with(0, Headers::of("c").signing_as(user, password)).await;
+    let settings = consumer_settings("g", pb::FilterType::Tag, "*");
+    let stream = Telemetry::start(&connect(ADMIN, ADMIN_PASSWORD).await, settings).await;
+    send(&connect(ADMIN, ADMIN_PASSWORD).await, message("T", "m", |_| {})).await;
+    let request = ReceiveMessageRequest { long_polling_timeout: None, ..renewed(1) };
+    assert_eq!(receive(&connect(ADMIN, ADMIN_PASSWORD).await, request).await.len(), 1);
+    let termination = pb::NotifyClientTerminationRequest { group: named("g") };
+    connect("other", PASSWORD).await.notify_client_termination(termination).await.unwrap();
+    await_figure(&cluster, "ledgermq_grpc_connections", |connections| connections == 1).await;
+    let before = held(&cluster).await[0].1;
+    await_that("the message is renewed", || held_at(&cluster, 0)[0].1.visible_ms > before.visible_ms).await;
+    drop(stream);
     cluster.stop().await;
 }
 
