@@ -410,11 +410,11 @@ impl Connection {
     }
 
     /// Whether the peer has read enough for a large response to be queued: its unread bytes are at
-    /// most half of its limit. While the node's memory budget for responses is exhausted, they must
-    /// fit the connection's small guaranteed allowance instead.
+    /// most half of its limit. For a stranger, and while the node's memory budget for responses is
+    /// exhausted, they must fit the connection's small guaranteed allowance instead.
     pub fn has_room(&self) -> bool {
         let unread = self.unread_bytes();
-        unread <= self.unread_bytes_max / 2 && (unread <= ALLOWANCE_BYTES || !self.answers.node.is_spent())
+        unread <= self.unread_bytes_max / 2 && (unread <= ALLOWANCE_BYTES || !self.answers.has_only_allowance())
     }
 
     /// Returns the number of bytes that are queued for the peer or being written.

@@ -10,6 +10,7 @@
 //! | has no open call, and begins none for `limits.idle_ms` | closed with GOAWAY |
 //! | has an open call, and begins none for `limits.idle_ms` | pinged, and closed without a pong |
 //! | leaves responses unread | closed, as a Remoting client is |
+//! | leaves many refusals unread | those streams are reset |
 //! | breaks the rules of HTTP/2, or floods | closed with GOAWAY, by [`ledgermq_grpc::http2`] |
 
 use std::future::poll_fn;
@@ -23,7 +24,7 @@ use ledgermq_broker::connection::io::{ConnectionSettings, logged_reason};
 use ledgermq_broker::connection::multiplexed::{CallIntake, Outbox, STALL_CHECK_INTERVAL, StallWatch};
 use ledgermq_broker::connection::places::{Place, Rank};
 use ledgermq_broker::connection::{CloseReason, Connection};
-use ledgermq_grpc::http2::{Event, Head};
+use ledgermq_grpc::http2::{ErrorCode, Event, Head};
 use ledgermq_grpc::pb::Code;
 use ledgermq_security::tls::{GrpcAcceptor, StreamIo};
 use socket2::SockRef;
@@ -51,6 +52,10 @@ const OWN_CALLS: usize = 8;
 /// Maximum number of open calls on a node, not counting the first `OWN_CALLS` of each connection.
 pub(super) const SHARED_CALLS_MAX: usize = 50_000;
 
+/// Maximum number of refusals that wait for a client to read them. No password is needed to cause
+/// a refusal.
+const UNREAD_REFUSALS_MAX: usize = 8;
+
 /// Time that the open calls of a closing connection have to finish.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -76,8 +81,9 @@ pub(super) async fn run(shared: Arc<Shared>, socket: TcpStream, connection: Arc<
         Ok(socket) => {
             let (session, outbox) = (SharedSession::default(), Outbox::new(Arc::clone(&connection)));
             let mut wire = Wire::new(socket, &session, &outbox);
-            let (open, active_at) = (OpenCalls::default(), Instant::now());
-            let mut calls = Calls { shared: &shared, session: &session, outbox: &outbox, place, open, active_at };
+            let (open, refused, active_at) = (OpenCalls::default(), Vec::new(), Instant::now());
+            let mut calls =
+                Calls { shared: &shared, session: &session, outbox: &outbox, place, open, refused, active_at };
             connection.close(calls.serve(&mut wire, greeting_due).await);
             if matches!(connection.close_reason(), Some(CloseReason::Idle | CloseReason::Stopping)) {
                 // Serve the calls that the client began before it saw GOAWAY.
@@ -109,6 +115,7 @@ async fn handshake(
         () = connection.closed() => return Err(CloseReason::Peer),
     };
     connection.set_origin(stream.origin().clone());
+    connection.answers.await_sign_in();
     Ok(stream.into_io())
 }
 
@@ -119,6 +126,8 @@ struct Calls<'a> {
     outbox: &'a Arc<Outbox>,
     place: Place,
     open: OpenCalls<'a>,
+    /// The streams of calls that were not admitted, and whose responses may still be unsent.
+    refused: Vec<u32>,
     /// When the client last began a call, or was last pinged.
     active_at: Instant,
 }
@@ -192,13 +201,40 @@ impl<'a> Calls<'a> {
         }
         // After a protocol error, this write tells the client the reason.
         let written = wire.write(context);
+        if self.reset_unread_refusals() {
+            context.waker().wake_by_ref();
+        }
         read.and(written).err().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Resets the streams of refusals beyond `UNREAD_REFUSALS_MAX`. Returns whether there were any.
+    /// The connection stays open, because a proxy may carry the calls of users on it too.
+    fn reset_unread_refusals(&mut self) -> bool {
+        if self.refused.len() <= UNREAD_REFUSALS_MAX {
+            return false;
+        }
+        let mut session = self.session.lock();
+        self.refused.retain(|id| session.has_unsent(*id));
+        let excess = self.refused.split_off(self.refused.len().min(UNREAD_REFUSALS_MAX));
+        self.refused.shrink_to_fit();
+        excess.iter().for_each(|id| session.abort(*id, ErrorCode::RefusedStream));
+        !excess.is_empty()
+    }
+
+    /// Records a call that was not admitted. A refusal costs credit only until a client has signed
+    /// in, or one wrong password could close the connection that a proxy shares among its clients.
+    fn note_refusal(&mut self, id: u32) {
+        self.refused.push(id);
+        if self.outbox.connection.answers.is_stranger() {
+            self.session.lock().penalize(id);
+        }
     }
 
     /// Refuses a new call, or adds it to the open calls.
     fn begin(&mut self, id: u32, head: &Head) {
         let Some(rpc) = head.get(":path").and_then(Rpc::of_path) else {
             let unknown = Status::unimplemented("this port serves only apache.rocketmq.v2.MessagingService");
+            self.note_refusal(id);
             return reply::end(self.session, id, &unknown);
         };
         if rpc.kind == Kind::Telemetry {
@@ -210,7 +246,10 @@ impl<'a> Calls<'a> {
         let mut reply = Reply::new(rpc, self.session, id, self.outbox, &shared.metrics);
         let (call, permit) = match self.admit(rpc, head) {
             Ok(admitted) => admitted,
-            Err(failure) => return reply.refuse(failure),
+            Err(failure) => {
+                self.note_refusal(id);
+                return reply.refuse(failure);
+            }
         };
         let intake = CallIntake::new(Arc::clone(&call.connection), &shared.settings.requests);
         let upload = Upload::new(Arc::clone(self.session), id, rpc.kind, intake);
@@ -227,6 +266,7 @@ impl<'a> Calls<'a> {
             Failure::new(Code::TooManyRequests, "too many calls are open on this node, try again later")
         })?;
         let call = sign_in(shared.gateway.guard(), rpc, head, &self.outbox.connection)?;
+        call.connection.answers.sign_in();
         Ok((Call { is_external: shared.is_external, ..call }, permit))
     }
 }

@@ -9,6 +9,9 @@
 //! | 3/4 | All readers of old messages wait. |
 //! | all | Large responses are rejected. A client with unread responses is not read from. |
 //!
+//! A *stranger* is a peer that must sign in and has not done so yet. Its responses do not count
+//! towards the budget. It is treated as if the budget were spent, and so holds only an allowance.
+//!
 //! The size of a response is known only after the disk read, so the few concurrent reads can
 //! overshoot the response budget. Recent messages are not counted: they are sent as slices of the
 //! memory-mapped log and need no extra memory.
@@ -63,7 +66,7 @@ impl AnswerBudget {
         self.used_bytes.load(SeqCst)
     }
 
-    pub(super) fn is_spent(&self) -> bool {
+    fn is_spent(&self) -> bool {
         self.used_bytes() >= self.bytes_max
     }
 
@@ -89,6 +92,10 @@ pub struct AnswerAccount {
     /// has not read take at most this many bytes.
     backlog_bytes_max: usize,
     held_bytes: AtomicUsize,
+    /// Whether the peer must sign in and has not done so yet.
+    is_stranger: AtomicBool,
+    /// The part of `held_bytes` that was added for a stranger, and that the node does not count.
+    uncounted_bytes: AtomicUsize,
     freed: Notify,
     /// Whether the client was slow to read its last large response.
     is_slow: AtomicBool,
@@ -106,11 +113,36 @@ impl AnswerAccount {
             node,
             backlog_bytes_max,
             held_bytes: AtomicUsize::new(0),
+            is_stranger: AtomicBool::new(false),
+            uncounted_bytes: AtomicUsize::new(0),
             freed: Notify::new(),
             is_slow: AtomicBool::new(false),
             quick_bytes: AtomicUsize::new(0),
             backlog_turn: Mutex::default(),
         })
+    }
+
+    /// Treats the peer as a stranger until [`Self::sign_in`].
+    pub fn await_sign_in(&self) {
+        self.is_stranger.store(true, SeqCst);
+    }
+
+    /// Records that access control has accepted a request of the peer.
+    pub fn sign_in(&self) {
+        // Every request comes here, and a load is cheaper than a store.
+        if self.is_stranger() {
+            self.is_stranger.store(false, SeqCst);
+        }
+    }
+
+    /// Whether the peer must sign in and has not done so yet.
+    pub fn is_stranger(&self) -> bool {
+        self.is_stranger.load(SeqCst)
+    }
+
+    /// Whether the connection may hold no more than its small guaranteed allowance.
+    pub(super) fn has_only_allowance(&self) -> bool {
+        self.is_stranger() || self.node.is_spent()
     }
 
     /// Records that the client is slow to read a batch of responses.
@@ -141,12 +173,16 @@ impl AnswerAccount {
 
     pub(super) fn add(&self, bytes: usize) {
         self.held_bytes.fetch_add(bytes, SeqCst);
-        self.node.used_bytes.fetch_add(bytes, SeqCst);
+        let count = if self.is_stranger() { &self.uncounted_bytes } else { &self.node.used_bytes };
+        count.fetch_add(bytes, SeqCst);
     }
 
     pub(super) fn release(&self, bytes: usize) {
         let held = self.held_bytes.fetch_sub(bytes, SeqCst);
         assert!(held >= bytes, "cannot release more bytes than were charged");
+        let lessened = |uncounted: usize| (uncounted > 0).then(|| uncounted.saturating_sub(bytes));
+        let uncounted_bytes = self.uncounted_bytes.fetch_update(SeqCst, SeqCst, lessened).unwrap_or(0);
+        let bytes = bytes.saturating_sub(uncounted_bytes);
         // Tasks wait for response memory only while the node or the connection is above the
         // thresholds tested here. Notifying only then saves a lock for a typical response.
         if self.node.used_bytes.fetch_sub(bytes, SeqCst) >= self.node.bytes_max / 2 {
@@ -170,10 +206,10 @@ impl AnswerAccount {
         self.charge(copied_bytes(&record)).attach(record)
     }
 
-    /// Whether the connection's unread responses exceed its small guaranteed allowance while at
-    /// least half of the node's memory budget for responses is used.
+    /// Whether the connection's unread responses exceed its small guaranteed allowance, while the
+    /// peer is a stranger or at least half of the node's memory budget for responses is used.
     pub(super) fn holds_scarce_room(&self) -> bool {
-        self.held_bytes.load(SeqCst) > ALLOWANCE_BYTES && self.node.is_short()
+        self.held_bytes.load(SeqCst) > ALLOWANCE_BYTES && (self.is_stranger() || self.node.is_short())
     }
 
     /// Whether the memory budget allows queueing a response whose body uses `body_bytes` of memory.
@@ -320,6 +356,21 @@ mod tests {
         fast.reads_slowly();
         fast.has_read_quickly(MIB / 4);
         assert!(!fast.has_backlog_room(), "a client that was slow must prove its speed again");
+    }
+
+    /// A peer that signs in while it has unread refusals must leave the node's count at zero.
+    #[test]
+    fn the_bytes_of_a_stranger_are_not_counted() {
+        let node = AnswerBudget::new(MIB);
+        let account = AnswerAccount::new(Arc::clone(&node), MIB);
+        account.await_sign_in();
+        let refusals = account.charge(2 * MIB);
+        assert_eq!((node.used_bytes(), account.holds_scarce_room()), (0, true));
+        account.sign_in();
+        let response = account.charge(100);
+        assert_eq!(node.used_bytes(), 100);
+        drop((response, refusals));
+        assert_eq!(node.used_bytes(), 0);
     }
 
     /// A popped record must be counted against the memory budget for responses exactly once, and

@@ -84,7 +84,7 @@ pub trait Service: Send + Sync + 'static {
     fn rank(request_code: i32) -> Rank;
 
     /// Whether the peer of a connection may get a cluster member's priority when the node is at its
-    /// connection limit.
+    /// connection limit. Any other peer must sign in before it may use the response budget.
     fn may_be_member(&self, _: &Connection) -> bool {
         true
     }
@@ -151,6 +151,9 @@ pub(super) async fn run<S: Service>(
         }
     };
     connection.set_origin(origin);
+    if !service.may_be_member(&connection) {
+        connection.answers.await_sign_in();
+    }
     let writer = tokio::spawn(write_answers(write, Arc::clone(&connection), settings.started, settings.names_leaders));
     let mut reader = Reader {
         socket: read,

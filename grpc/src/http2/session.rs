@@ -10,7 +10,7 @@ use std::task::Poll;
 use bytes::Buf;
 
 use self::requests::HeaderBlock;
-use super::credit::Credit;
+use super::credit::{CHEAP, Credit};
 use super::frame::{self, ErrorCode, PING, PREFACE, SETTINGS, U31_MAX, WINDOW_UPDATE};
 use super::head::HEADERS_BYTES_MAX;
 use super::stream::{Inflow, Progress, Stream, WINDOW_BYTES};
@@ -201,6 +201,26 @@ impl<B: Buf> Session<B> {
             && self.streams.get_mut(previous).is_some_and(|stream| stream.end == Progress::Written)
         {
             self.reset(previous, ErrorCode::NoError);
+        }
+    }
+
+    /// Lets a call cost credit like a useless frame. Its response earns none.
+    pub fn penalize(&mut self, id: u32) {
+        if let Some(stream) = self.streams.get_mut(id) {
+            stream.is_rewarded = false;
+            self.credit.spend(CHEAP);
+        }
+    }
+
+    /// Whether a part of a response's body still waits to be written.
+    pub fn has_unsent(&mut self, id: u32) -> bool {
+        self.streams.get_mut(id).is_some_and(|stream| !stream.chunks.is_empty())
+    }
+
+    /// Resets a stream, and drops its unsent response. The reset causes no [`Event`].
+    pub fn abort(&mut self, id: u32, code: ErrorCode) {
+        if self.streams.get_mut(id).is_some() {
+            self.reset(id, code);
         }
     }
 

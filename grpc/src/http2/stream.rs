@@ -67,6 +67,8 @@ pub(super) struct Stream<B> {
     pub(super) trailers: Cow<'static, [u8]>,
     /// Whether one of the session's lists of streams with output contains this stream.
     pub(super) is_listed: bool,
+    /// Whether the response earns the client credit.
+    pub(super) is_rewarded: bool,
 }
 
 impl<B> Stream<B> {
@@ -83,6 +85,7 @@ impl<B> Stream<B> {
             end: Progress::Unknown,
             trailers: Cow::default(),
             is_listed: false,
+            is_rewarded: true,
         }
     }
 

@@ -34,6 +34,18 @@ fn each_kind_of_flood_closes_the_connection() {
     }
 }
 
+/// A client must not try passwords without limit, even if it reads every refusal.
+#[test]
+fn penalized_calls_close_the_connection() {
+    let refused = |client: &mut Client, stream| {
+        client.session.penalize(stream - 2);
+        client.session.send_data(stream - 2, vec![0; 300].into());
+        client.session.finish(stream - 2, 0, "");
+        open(stream)
+    };
+    assert!(is_closed_by(Client::with_streams(&[1]), refused));
+}
+
 /// One small SETTINGS frame can release one byte on each of many streams.
 #[test]
 fn dribbled_windows_close_the_connection() {

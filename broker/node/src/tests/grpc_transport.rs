@@ -346,3 +346,38 @@ async fn floods_and_other_protocols_close_only_their_own_connection() {
     await_figure(&cluster, "ledgermq_grpc_connections", |connections| connections == 1).await;
     cluster.stop().await;
 }
+
+/// Clients without a password must not spend the response budget of the users, over either
+/// protocol.
+#[tokio::test]
+async fn unread_refusals_hold_none_of_the_response_budget() {
+    let cluster = Cluster::start_secured(1).await;
+    let (no_window, reset) = (frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]), 3);
+    let calls = (0..1_000).flat_map(|n| call_frames(2 * n + 1, "Heartbeat", &producer_heartbeat()));
+    let mut stranger = socket(&cluster).await;
+    stranger.write_all(&[PREFACE.to_vec(), no_window, calls.collect()].concat()).await.unwrap();
+    let mut resets = 0;
+    while resets < 1_000 - 8 {
+        let (kind, _, code) = next_frame(&mut stranger).await;
+        resets += usize::from(kind == reset && code == [0, 0, 0, 7]);
+    }
+    assert_eq!(figure(&page(&cluster).await, "ledgermq_answer_bytes "), 0);
+
+    let mut requests = bytes::BytesMut::new();
+    for _ in 0..1_000 {
+        ledgermq_protocol::remoting::frame::encode(&send_request("T", 0, b"m", ""), &mut requests).unwrap();
+    }
+    let mut stranger = TcpStream::connect(cluster.configs[0].groups[0].listen).await.unwrap();
+    let flooding = async { while stranger.write_all(&requests).await.is_ok() {} };
+    let watching = async {
+        loop {
+            assert_eq!(figure(&page(&cluster).await, "ledgermq_answer_bytes "), 0);
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        closed = timeout(PATIENCE, flooding) => closed.expect("the node closes the connection"),
+        () = watching => {}
+    }
+    cluster.stop().await;
+}

@@ -48,7 +48,7 @@ impl<B: Buf> Session<B> {
             out.put(Buf::take(&mut *chunk, len));
             stream.send_window -= len as i64;
             self.send_window -= len as i64;
-            if len >= SMALL_DATA_BYTES {
+            if len >= SMALL_DATA_BYTES && stream.is_rewarded {
                 self.credit.reward();
             } else if chunk.has_remaining() {
                 self.credit.spend(CHEAP);
@@ -68,7 +68,9 @@ impl<B: Buf> Session<B> {
         let head = if stream.head == Progress::Unknown { response::HEAD } else { &[] };
         put_block(out, END_STREAM, head, &std::mem::take(&mut stream.trailers));
         stream.end = Progress::Written;
-        self.credit.reward();
+        if stream.is_rewarded {
+            self.credit.reward();
+        }
         if !stream.has_request_ended {
             if self.spared == Some(id) {
                 return;
