@@ -27,8 +27,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_security::TrustedProxies;
 use ledgermq_security::tls::Origin;
 use parking_lot::Mutex;
+use tokio::net::TcpStream;
 use tokio::sync::{MutexGuard, Notify};
 use tokio::time::{Instant, timeout_at};
 
@@ -127,7 +129,9 @@ pub struct Connection {
     /// The id of the connection that has the socket. Each gRPC call has a connection without a
     /// socket, and all calls of a client share this id.
     pub(crate) socket_id: u64,
-    peer: SocketAddr,
+    socket_peer: SocketAddr,
+    /// The client's address, if a load balancer has named it. Set before the first request is read.
+    proxied_peer: OnceLock<SocketAddr>,
     /// What the connection's handshake has proved about the peer. Set before the first request is
     /// read.
     origin: OnceLock<Origin>,
@@ -180,7 +184,7 @@ struct Queue {
 
 impl std::fmt::Debug for Connection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Connection").field("id", &self.id).field("peer", &self.peer).finish()
+        f.debug_struct("Connection").field("id", &self.id).field("peer", &self.peer()).finish()
     }
 }
 
@@ -206,7 +210,8 @@ impl Connection {
         Arc::new(Self {
             id,
             socket_id,
-            peer,
+            socket_peer: peer,
+            proxied_peer: OnceLock::new(),
             origin: OnceLock::new(),
             unread_bytes_max,
             answers,
@@ -232,9 +237,21 @@ impl Connection {
         self.id
     }
 
-    /// Returns the peer's address.
+    /// Returns the peer's address. Behind a load balancer that sends the PROXY header, this is the
+    /// address of the balancer's client.
     pub fn peer(&self) -> SocketAddr {
-        self.peer
+        *self.proxied_peer.get().unwrap_or(&self.socket_peer)
+    }
+
+    /// Consumes the PROXY header of the connection's new socket, if it has one.
+    ///
+    /// # Errors
+    /// Fails like [`TrustedProxies::read_client`].
+    pub async fn read_proxy_header(&self, socket: &mut TcpStream, proxies: &TrustedProxies) -> std::io::Result<()> {
+        if let Some(client) = proxies.read_client(socket).await? {
+            self.proxied_peer.get_or_init(|| client);
+        }
+        Ok(())
     }
 
     /// Returns the facts that the connection's handshake has proved about the peer.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use ledgermq_protocol::extension::{LISTENERS_MAX, ListenerAddresses};
 use ledgermq_security::tls::{PeerTlsConfig, TlsConfig, TlsError};
-use ledgermq_security::{AuditConfig, Secret, SecretError, secret};
+use ledgermq_security::{AuditConfig, Secret, SecretError, TrustedProxies, secret};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
@@ -33,6 +33,11 @@ pub struct NamesrvConfig {
     /// Anyone who can reach the name server can then redirect clients to other brokers. Default
     /// false.
     pub insecure: bool,
+    /// IP addresses or networks of load balancers, such as `["10.0.0.0/24"]`. A connection from
+    /// there may begin with a header of the PROXY protocol, version 1 or 2, which names the
+    /// client's address. Default: none, so every connection with such a header is closed.
+    #[serde(skip_serializing_if = "TrustedProxies::is_empty")]
+    pub proxy_protocol_from: TrustedProxies,
     /// The brokers' cluster secret, by which brokers and name servers recognise each other. At
     /// least 24 random bytes. Default: the environment variable `LEDGERMQ_CLUSTER_SECRET`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,6 +143,7 @@ impl Default for NamesrvConfig {
             listen: SocketAddr::from(([127, 0, 0, 1], 9876)),
             http_listen: None,
             insecure: false,
+            proxy_protocol_from: TrustedProxies::default(),
             cluster_secret: None,
             cluster_secret_file: None,
             expiry_ms: 10_000,

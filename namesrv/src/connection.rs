@@ -5,6 +5,7 @@
 //! idle, stalls inside a frame or does not speak Remoting. An unreadable request gets an error
 //! response if its id is readable. Other connections are not affected.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -46,9 +47,8 @@ pub(crate) async fn serve(server: Arc<Server>, id: ConnectionId, listener: Liste
     // Disable Nagle's algorithm, because latency matters more than the number of packets. The
     // socket is still usable if this fails.
     let _ = socket.set_nodelay(true);
-    let Ok(address) = socket.peer_addr() else { return };
     let (outbox, queued) = outbox::outbox(server.config.unread_bytes_max);
-    let Some(stream) = handshake(&server, &slot, &outbox, socket).await else {
+    let Some((stream, address)) = handshake(&server, &slot, &outbox, socket).await else {
         return debug!(connection = id, "connection ended before its first request");
     };
     let (reader, writer, origin) = stream.into_parts();
@@ -83,11 +83,21 @@ pub(crate) async fn serve(server: Arc<Server>, id: ConnectionId, listener: Liste
     }
 }
 
-/// Finds out whether the peer uses TLS, and if so does the handshake. Returns `None` if that fails
-/// or times out, or if the connection is evicted or the server stops meanwhile.
-async fn handshake(server: &Server, slot: &Slot, outbox: &Outbox, socket: TcpStream) -> Option<Stream> {
+/// Reads a PROXY header and does the TLS handshake, if the peer begins them. Returns the stream and
+/// the client's address. Returns `None` after a failure, a timeout, an eviction or a stop.
+async fn handshake(
+    server: &Server,
+    slot: &Slot,
+    outbox: &Outbox,
+    mut socket: TcpStream,
+) -> Option<(Stream, SocketAddr)> {
+    let accepting = async {
+        let peer = socket.peer_addr().ok()?;
+        let client = server.config.proxy_protocol_from.read_client(&mut socket).await.ok()?;
+        Some((server.tls.accept(socket).await.ok()?, client.unwrap_or(peer)))
+    };
     tokio::select! {
-        accepted = server.tls.accept(socket) => accepted.ok(),
+        accepted = accepting => accepted,
         () = tokio::time::sleep(Duration::from_millis(server.config.idle_ms)) => None,
         () = server.admission.evicted(slot, outbox) => None,
         () = server.stopped() => None,

@@ -5,6 +5,7 @@
 mod bad_input;
 mod full;
 mod peer;
+mod proxy_protocol;
 mod routes;
 mod secured;
 mod tls;

@@ -29,6 +29,7 @@
 //! caller                        the identified sender of a request
 //! user, policy, refusal         one stored user; ACL entries; the reasons to refuse
 //! tls, sealing, config          encrypted connections; encrypted passwords; the config tables
+//! proxy_protocol                the address of a client behind a load balancer
 //! need, words                   what a request requires; RocketMQ's words for users and rights
 //! whole_file, secret, encoding  files that appear whole; secrets in configs; UTF-16 files
 //! ```
@@ -44,6 +45,7 @@ mod guard;
 mod need;
 pub mod plain_acl;
 mod policy;
+mod proxy_protocol;
 mod refusal;
 mod sealing;
 pub mod secret;
@@ -62,6 +64,7 @@ pub use config::{AclConfig, AuditConfig};
 pub use guard::{Guard, SyncError};
 pub use ledgermq_protocol::acl::{Mode, TableVersion};
 pub use need::Need;
+pub use proxy_protocol::TrustedProxies;
 pub use refusal::Refusal;
 pub use sealing::PasswordKeys;
 pub use secret::{Secret, SecretError};

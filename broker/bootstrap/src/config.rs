@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS;
 use ledgermq_protocol::message::record::DEFAULT_MAX_BODY_LEN;
 use ledgermq_security::tls::TlsConfig;
-use ledgermq_security::{AclConfig, AuditConfig, Secret};
+use ledgermq_security::{AclConfig, AuditConfig, Secret, TrustedProxies};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -184,6 +184,11 @@ pub struct BrokerConfig {
     /// true.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
     pub vip_channel: bool,
+    /// IP addresses or networks of load balancers, such as `["10.0.0.0/24"]`. A connection from
+    /// there may begin with a header of the PROXY protocol, version 1 or 2, which names the
+    /// client's address. Default: none, so every connection with such a header is closed.
+    #[serde(default, skip_serializing_if = "TrustedProxies::is_empty")]
+    pub proxy_protocol_from: TrustedProxies,
     /// The secret from which nodes and name servers make their keys for mutual TLS. Passwords are
     /// encrypted with it too, unless `acl.password_key_file` is set. It must be random, have at
     /// least 24 bytes, and be the same on all nodes. Default: the environment variable

@@ -97,18 +97,22 @@ pub(super) async fn run(shared: Arc<Shared>, socket: TcpStream, connection: Arc<
     logged_reason(&connection);
 }
 
-/// Finds out whether the client uses TLS, and if so does the handshake.
+/// Reads a PROXY header and does the TLS handshake, if the client begins them.
 async fn handshake(
     shared: &Shared,
-    socket: TcpStream,
+    mut socket: TcpStream,
     connection: &Connection,
     due: Instant,
 ) -> Result<StreamIo, CloseReason> {
     // A socket that refuses these options still works.
     let _ = socket.set_nodelay(true);
     let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let accepting = async {
+        connection.read_proxy_header(&mut socket, &shared.settings.proxies).await?;
+        shared.tls.accept(socket).await
+    };
     let stream = tokio::select! {
-        accepted = shared.tls.accept(socket) => accepted.map_err(|_| CloseReason::Peer)?,
+        accepted = accepting => accepted.map_err(|_| CloseReason::Peer)?,
         () = sleep_until(due) => return Err(CloseReason::SlowFrame),
         // The connection was closed elsewhere and keeps the reason recorded then, so the reason
         // returned here has no effect.

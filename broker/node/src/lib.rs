@@ -41,7 +41,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use ledgermq_bootstrap::config::{BrokerConfig, ConfigError, GroupConfig, Limits};
+use ledgermq_bootstrap::config::{BrokerConfig, ConfigError, GroupConfig};
 use ledgermq_broker::access::{Exchange, Keeper, Peers};
 use ledgermq_broker::connection::accept::{ServerSettings, serve};
 use ledgermq_broker::connection::answer_budget::AnswerBudget;
@@ -300,7 +300,7 @@ impl BrokerNode {
             }
         };
 
-        let settings = server_settings(&config.limits, acceptor);
+        let settings = server_settings(&config, acceptor);
         let (stop_clients, clients_stop) = watch::channel(false);
         let (stop_reports, reports_stop) = watch::channel(false);
         let (mut clients, mut reports) = (JoinSet::new(), JoinSet::new());
@@ -533,13 +533,15 @@ fn make_replica(
     }
 }
 
-fn server_settings(limits: &Limits, tls: Acceptor) -> ServerSettings {
+fn server_settings(config: &BrokerConfig, tls: Acceptor) -> ServerSettings {
+    let limits = &config.limits;
     ServerSettings {
         connection: ConnectionSettings {
             frame: FrameLimits::default(),
             idle: Duration::from_millis(limits.idle_ms),
             first_frame: Duration::from_millis(limits.first_frame_ms),
             tls,
+            proxies: config.proxy_protocol_from.clone(),
             unread_bytes_max: limits.unread_bytes_max,
             requests: RequestBudget::new(limits.inflight_bytes_max),
             answers: AnswerBudget::new(limits.answer_bytes_max),

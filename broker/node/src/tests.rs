@@ -48,6 +48,7 @@ mod old_passwords;
 pub(super) mod patience;
 mod pop_starts;
 mod pops;
+mod proxy_protocol;
 mod prunes;
 mod pulls;
 mod queries;

@@ -54,7 +54,7 @@ impl Connection {
 
     /// Creates a connection without a socket that has a share of the response budget of its own.
     pub fn apart(&self) -> Arc<Self> {
-        Self::of_node(next_id(), self.peer, self.unread_bytes_max, Arc::clone(&self.answers.node))
+        Self::of_node(next_id(), self.peer(), self.unread_bytes_max, Arc::clone(&self.answers.node))
     }
 
     /// Waits until handlers have sent commands on a connection without a socket, and takes them.

@@ -5,7 +5,8 @@
 //! socket -> read buffer -> frame::decode -> Service::handle   (responses come later, in any order)
 //! socket <- vectored write <- frame::encode <- Connection (outbox)
 //! ```
-//! A connection may begin with a TLS handshake. The [`Stream`] then decrypts and encrypts.
+//! A connection may begin with a PROXY header, and then with a TLS handshake. The [`Stream`]
+//! decrypts and encrypts.
 //!
 //! The reader charges a request's bytes to the node's budget as they arrive, and pauses while the
 //! client is not reading its responses. Bytes that are not a valid frame close this connection
@@ -25,6 +26,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::frame::{self, FrameError, FrameHead, FrameLimits, HeaderError};
 use ledgermq_protocol::remoting::long_header::LongHeader;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_security::TrustedProxies;
 use ledgermq_security::tls::{Acceptor, ReadHalf, Stream};
 use ledgermq_state::stamp::Refusal;
 use tokio::net::TcpStream;
@@ -109,6 +111,8 @@ pub struct ConnectionSettings {
     pub first_frame: Duration,
     /// The node's rules and certificates for TLS.
     pub tls: Acceptor,
+    /// The load balancers that may name a client's address.
+    pub proxies: TrustedProxies,
     /// Maximum bytes of responses that may be queued for the client.
     pub unread_bytes_max: usize,
     /// The node's memory budget for requests that are read but not yet answered.
@@ -193,15 +197,19 @@ pub(super) async fn run<S: Service>(
     reason
 }
 
-/// Finds out whether the peer uses TLS, and if so does the handshake. Meanwhile the connection
-/// counts against the node's connection limit, and can be closed in favour of another one.
+/// Reads a PROXY header and does the TLS handshake, if the peer begins them. Meanwhile the
+/// connection counts against the node's connection limit, and can be closed in favour of another.
 async fn handshake(
-    socket: TcpStream,
+    mut socket: TcpStream,
     connection: &Connection,
     settings: &ConnectionSettings,
 ) -> Result<Stream, CloseReason> {
+    let accepting = async {
+        connection.read_proxy_header(&mut socket, &settings.proxies).await?;
+        settings.tls.accept(socket).await
+    };
     tokio::select! {
-        accepted = settings.tls.accept(socket) => accepted.map_err(|_| CloseReason::Peer),
+        accepted = accepting => accepted.map_err(|_| CloseReason::Peer),
         () = tokio::time::sleep(settings.first_frame) => Err(CloseReason::SlowFrame),
         // The connection was closed during the handshake and already has a close reason, so the
         // reason returned here is not used.

@@ -60,7 +60,7 @@ impl Responder {
         let pool = if claim.has_budget() { Pool::Node } else { Pool::Allowance };
         connection.requests.add(pool, claim.bytes());
         Self {
-            span: RequestSpan::draw(request, connection.peer),
+            span: RequestSpan::draw(request, connection.peer()),
             connection,
             request_code: request.code,
             opaque: request.opaque,
@@ -117,7 +117,7 @@ impl Responder {
 
     /// Returns the address of the original client, even if a member forwarded its request.
     pub fn client(&self) -> SocketAddr {
-        self.forwarded.map_or(self.connection.peer, |forwarded| forwarded.client)
+        self.forwarded.map_or(self.connection.peer(), |forwarded| forwarded.client)
     }
 
     /// Returns the connection on which the request arrived.

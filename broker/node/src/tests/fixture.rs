@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::BytesMut;
-use ledgermq_bootstrap::config::{FlushMode, GrpcConfig, MemberConfig};
+use ledgermq_bootstrap::config::{FlushMode, GrpcConfig, Limits, MemberConfig};
 use ledgermq_dledger::fs::Fs;
 use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::log::{GroupFormat, Identity as LogIdentity, Member as LogMember};
@@ -139,6 +139,7 @@ fn born_in_format(dir: &Path, cluster_id: Uuid, name: &str, members: usize, form
         // Disable the VIP port (client port minus 2): with random ports it could collide with
         // another node's port.
         vip_channel: false,
+        proxy_protocol_from: Default::default(),
         cluster_secret: None,
         cluster_secret_file: None,
         peer_tls: None,
@@ -352,7 +353,10 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) async fn connect(address: SocketAddr) -> Self {
-        let socket = TcpStream::connect(address).await.unwrap();
+        Self::over(TcpStream::connect(address).await.unwrap())
+    }
+
+    pub(super) fn over(socket: TcpStream) -> Self {
         Self { socket, buffer: BytesMut::new(), opaque: 0, credentials: None, pushed: VecDeque::new() }
     }
 

@@ -103,6 +103,7 @@ pub(super) async fn start(change: impl FnOnce(&mut ConnectionSettings, &mut usiz
         idle: Duration::from_secs(60),
         first_frame: Duration::from_secs(30),
         tls: Acceptor::default(),
+        proxies: Default::default(),
         unread_bytes_max: 8 << 20,
         requests: RequestBudget::new(64 << 20),
         answers: AnswerBudget::new(96 << 20),
