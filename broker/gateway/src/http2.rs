@@ -9,7 +9,8 @@
 //! | does not finish its handshakes in `limits.first_frame_ms` | closed |
 //! | has no open call, and begins none for `limits.idle_ms` | closed with GOAWAY |
 //! | has an open call, and begins none for `limits.idle_ms` | pinged, and closed without a pong |
-//! | leaves responses unread | closed, as a Remoting client is |
+//! | reads nothing of its connection | closed, as a Remoting client is |
+//! | leaves one response unread | that stream is reset, and its messages are given back |
 //! | leaves many refusals unread | those streams are reset |
 //! | breaks the rules of HTTP/2, or floods | closed with GOAWAY, by [`ledgermq_grpc::http2`] |
 
@@ -156,7 +157,7 @@ impl<'a> Calls<'a> {
                 }
                 () = &mut stall_check, if stall.is_some() => {
                     stall.take_if(|_| outbox.is_empty());
-                    if stall.as_mut().is_some_and(|stall| stall.has_stalled(outbox)) {
+                    if stall.as_mut().is_some_and(|stall| self.check_stalls(wire, stall)) {
                         return CloseReason::NotReading;
                     }
                     stall_check.as_mut().reset(Instant::now() + STALL_CHECK_INTERVAL);
@@ -171,6 +172,26 @@ impl<'a> Calls<'a> {
                 }
             }
         }
+    }
+
+    /// Resets the streams that the client does not read. Returns true if the client reads nothing
+    /// of the whole connection, which must then close.
+    fn check_stalls(&mut self, wire: &Wire<'_>, stall: &mut StallWatch) -> bool {
+        if !wire.is_blocked() {
+            *stall = StallWatch::new(self.outbox);
+        } else if stall.has_stalled(self.outbox) {
+            return true;
+        }
+        // A paused client stalls all its streams together, and has the connection's longer time.
+        if stall.has_progressed() {
+            let (checks_max, progress_bytes_min) = (self.outbox.stall_checks_max(), self.outbox.progress_bytes_min());
+            let stalled = self.session.lock().check_stalls(checks_max, progress_bytes_min);
+            for id in stalled {
+                self.open.cancel(id);
+                self.session.lock().abort(id, ErrorCode::Cancel);
+            }
+        }
+        false
     }
 
     /// Returns the reason to close a silent connection. Pings a silent client that has open calls.

@@ -91,7 +91,7 @@ pub(super) async fn response(
         Err(failure) => (framed(failure.status(), Vec::new()), None),
     };
     let end = tokio_stream::iter(unsent).then(|unsent| async move {
-        // Yielding makes the encoder flush its buffered frames. The flush can still fail, so the
+        // Yielding makes the reply queue its last frames, and wait until they are written. The
         // messages count as sent only afterwards.
         tokio::task::yield_now().await;
         unsent.mark_sent();

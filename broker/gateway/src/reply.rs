@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use ledgermq_broker::connection::multiplexed::Outbox;
+use ledgermq_broker::connection::multiplexed::{Chunk, Outbox};
 use ledgermq_grpc::pb::Code;
+use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::failure::Failure;
@@ -67,12 +68,17 @@ impl<'a> Reply<'a> {
         self.end(result);
     }
 
-    /// Queues the messages of a stream. The stream advances only as the client reads.
+    /// Queues the messages of a stream. The stream advances only once its previous chunk is
+    /// written, so a call still owns its popped messages if its client stops reading.
     async fn queue_stream(&mut self, mut messages: Pin<Box<dyn Messages>>) -> Result<(), Status> {
         self.session.lock().begin_response(self.stream);
+        let mut departure: Option<oneshot::Receiver<()>> = None;
         loop {
             let (outbox, mut chunk) = (self.outbox, Vec::new());
             let filling = async {
+                if let Some(departure) = departure.take() {
+                    let _ = departure.await;
+                }
                 outbox.room().await;
                 poll_fn(|context| poll_chunk(messages.as_mut(), context, &mut chunk)).await
             };
@@ -84,7 +90,9 @@ impl<'a> Reply<'a> {
                 }
             };
             if !chunk.is_empty() {
-                self.queue(chunk.into())?;
+                let mut chunk = self.charge(chunk.into())?;
+                departure = Some(chunk.departure());
+                self.session.lock().send_data(self.stream, chunk);
             }
             if let Some(result) = end {
                 return result;
@@ -94,6 +102,13 @@ impl<'a> Reply<'a> {
 
     /// Queues whole messages for the client. Fails if the response budget has no space for them.
     fn queue(&mut self, messages: Bytes) -> Result<(), Status> {
+        let chunk = self.charge(messages)?;
+        self.session.lock().send_data(self.stream, chunk);
+        Ok(())
+    }
+
+    /// Charges whole messages to the response budget, and counts the call by the first of them.
+    fn charge(&mut self, messages: Bytes) -> Result<Chunk, Status> {
         let code = self.metrics.is_some().then(|| first_code(&messages));
         let Some(chunk) = self.outbox.charge(messages) else {
             self.count(Code::TooManyRequests.as_str_name());
@@ -104,8 +119,7 @@ impl<'a> Reply<'a> {
         if let Some(code) = code {
             self.count(code.as_str_name());
         }
-        self.session.lock().send_data(self.stream, chunk);
-        Ok(())
+        Ok(chunk)
     }
 
     fn end(&mut self, result: Result<(), Status>) {

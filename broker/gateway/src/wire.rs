@@ -106,6 +106,11 @@ impl<'a> Wire<'a> {
         }
     }
 
+    /// Whether no stream can be written, because the socket or the connection's window is full.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.unsent.is_some() || self.session.lock().is_blocked()
+    }
+
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if let Some(unsent) = &mut self.unsent {
             ready!(poll_write_all(&mut self.socket, unsent, context))?;

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Connection;
@@ -107,12 +108,15 @@ pub struct Outbox {
     chunks: AtomicUsize,
     /// Total bytes of responses that were written. The count wraps around.
     written_bytes: AtomicUsize,
+    /// Each call that waits in [`Self::room`] holds a clone.
+    waiting: Arc<()>,
 }
 
 impl Outbox {
     /// Creates an empty outbox.
     pub fn new(connection: Arc<Connection>) -> Arc<Self> {
-        Arc::new(Self { connection, chunks: AtomicUsize::new(0), written_bytes: AtomicUsize::new(0) })
+        let (chunks, written_bytes, waiting) = Default::default();
+        Arc::new(Self { connection, chunks, written_bytes, waiting })
     }
 
     /// Whether all responses have been written.
@@ -122,10 +126,25 @@ impl Outbox {
 
     /// Waits until the client has read enough of its responses to be given more messages.
     pub async fn room(&self) {
+        let _waiting = Arc::clone(&self.waiting);
         // Stop waiting once the outbox is empty. A response's records count towards the
         // connection's share of the memory budget before they are encoded, so a large response
         // would otherwise wait for itself.
         self.connection.answers.share_room(|| self.is_empty()).await;
+    }
+
+    /// Returns the number of stall checks without progress after which a single response is given
+    /// up. The time is short while other calls of the connection or of the node need its memory.
+    pub fn stall_checks_max(&self) -> u8 {
+        let is_in_the_way = Arc::strong_count(&self.waiting) > 1 || self.connection.answers.holds_scarce_room();
+        let time = if is_in_the_way { WRITE_STALL_WHEN_SHORT } else { WRITE_STALL };
+        (time.as_millis() / STALL_CHECK_INTERVAL.as_millis()) as u8
+    }
+
+    /// Returns the number of written bytes that count as a client's progress. While response memory
+    /// is scarce, a client must not keep it by reading a few bytes.
+    pub fn progress_bytes_min(&self) -> usize {
+        if self.connection.answers.holds_scarce_room() { answer_budget::ALLOWANCE_BYTES } else { 1 }
     }
 
     /// Charges a chunk of a response to the response budget. Returns `None` if it does not fit.
@@ -143,7 +162,7 @@ impl Outbox {
         self.chunks.fetch_add(1, Relaxed);
         let large = (bytes.len() > answer_budget::ALLOWANCE_BYTES).then(|| (Instant::now(), bytes.len()));
         let _charge = self.connection.answers.charge(bytes.len() + CHUNK_OVERHEAD_BYTES);
-        Chunk { bytes, large, outbox: Arc::clone(self), _charge }
+        Chunk { bytes, large, outbox: Arc::clone(self), _charge, on_drop: None }
     }
 }
 
@@ -155,6 +174,16 @@ pub struct Chunk {
     large: Option<(Instant, usize)>,
     outbox: Arc<Outbox>,
     _charge: Charge,
+    on_drop: Option<oneshot::Sender<()>>,
+}
+
+impl Chunk {
+    /// Returns a receiver that completes, with an error, once the chunk is written or discarded.
+    pub fn departure(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.on_drop = Some(sender);
+        receiver
+    }
 }
 
 impl Buf for Chunk {
@@ -199,19 +228,20 @@ impl StallWatch {
         Self { written_bytes: outbox.written_bytes.load(Relaxed), stalled: Duration::ZERO }
     }
 
+    /// Whether the client has made progress at the last check.
+    pub fn has_progressed(&self) -> bool {
+        self.stalled.is_zero()
+    }
+
     /// Whether the connection must be closed because its client has stopped reading.
     pub fn has_stalled(&mut self, outbox: &Outbox) -> bool {
         let account = &outbox.connection.answers;
-        let is_scarce = account.holds_scarce_room();
-        // While response memory is scarce, a few written bytes do not count as progress. Heartbeat
-        // responses would otherwise hide a stream that the client never reads.
-        let progress_bytes_min = if is_scarce { answer_budget::ALLOWANCE_BYTES } else { 1 };
-        if outbox.written_bytes.load(Relaxed).wrapping_sub(self.written_bytes) >= progress_bytes_min {
+        if outbox.written_bytes.load(Relaxed).wrapping_sub(self.written_bytes) >= outbox.progress_bytes_min() {
             *self = Self::new(outbox);
             return false;
         }
         self.stalled += STALL_CHECK_INTERVAL;
-        if is_scarce && self.stalled >= WRITE_STALL_WHEN_SHORT {
+        if account.holds_scarce_room() && self.stalled >= WRITE_STALL_WHEN_SHORT {
             account.node.evicted.fetch_add(1, Relaxed);
             return true;
         }

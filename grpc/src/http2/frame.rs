@@ -54,6 +54,8 @@ pub enum ErrorCode {
     FrameSize = 6,
     /// The server has not looked at the stream, so the client may repeat the call.
     RefusedStream = 7,
+    /// The server has given up the stream.
+    Cancel = 8,
     /// A header block cannot be decoded.
     Compression = 9,
     /// The peer causes too much work.

@@ -69,6 +69,10 @@ pub(super) struct Stream<B> {
     pub(super) is_listed: bool,
     /// Whether the response earns the client credit.
     pub(super) is_rewarded: bool,
+    /// Bytes of the response that were written since the stream last counted as making progress.
+    pub(super) progress_bytes: u32,
+    /// Number of checks since then at which the response waited for the stream's own window.
+    pub(super) stalled_checks: u8,
 }
 
 impl<B> Stream<B> {
@@ -86,6 +90,8 @@ impl<B> Stream<B> {
             trailers: Cow::default(),
             is_listed: false,
             is_rewarded: true,
+            progress_bytes: 0,
+            stalled_checks: 0,
         }
     }
 

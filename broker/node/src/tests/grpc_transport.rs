@@ -40,7 +40,11 @@ impl RawClient {
     }
 
     async fn over(socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Self {
-        let (calls, connection) = h2::client::handshake(socket).await.unwrap();
+        Self::with(&h2::client::Builder::new(), socket).await
+    }
+
+    async fn with(options: &h2::client::Builder, socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Self {
+        let (calls, connection) = options.handshake(socket).await.unwrap();
         let connection = tokio::spawn(async move { drop(connection.await) });
         Self { calls, headers: Headers::of("raw").with(header::TIMEOUT, "1H"), connection }
     }
@@ -379,5 +383,42 @@ async fn unread_refusals_hold_none_of_the_response_budget() {
         closed = timeout(PATIENCE, flooding) => closed.expect("the node closes the connection"),
         () = watching => {}
     }
+    cluster.stop().await;
+}
+
+/// A proxy puts many clients on one connection. A client that stops reading must lose only its own
+/// call, and the call's messages must go to another consumer.
+#[tokio::test]
+async fn an_unread_response_is_reset_and_its_connection_serves_on() {
+    let cluster = Cluster::start_large_with(1, |config| config.limits.unread_bytes_max = MIB).await;
+    let (cluster, mut producer) = fill(cluster, 0, group()).await;
+    producer.produce("T", 0, &"x".repeat(3 * MIB), "").await;
+    cluster.await_applied().await;
+    let mut shared = h2::client::Builder::new();
+    let raw = RawClient::with(shared.initial_connection_window_size(1 << 30), socket(&cluster).await).await;
+    let receive = async || {
+        let (response, mut stream) = raw.begin("ReceiveMessage", framed(&waiting(1))).await;
+        stream.send_data(Bytes::new(), true).unwrap();
+        timeout(PATIENCE, response).await.expect("the call begins its response").unwrap().into_body()
+    };
+    let (mut frozen, mut begun_bytes) = (receive().await, 0);
+    // The status may come ahead of the message.
+    while begun_bytes < 1_000 {
+        begun_bytes += frozen.data().await.unwrap().unwrap().len();
+    }
+
+    let (mut calm, mut read_bytes) = (receive().await, 0);
+    while let Some(data) = calm.data().await {
+        let len = data.unwrap().len();
+        calm.flow_control().release_capacity(len).unwrap();
+        read_bytes += len;
+    }
+    assert!(read_bytes > 3 * MIB, "the message is given back");
+    let reset = loop {
+        if let Err(error) = frozen.data().await.expect("the response does not end normally") {
+            break error;
+        }
+    };
+    assert_eq!(reset.reason(), Some(h2::Reason::CANCEL));
     cluster.stop().await;
 }

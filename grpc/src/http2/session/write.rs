@@ -28,6 +28,26 @@ impl<B: Buf> Session<B> {
         }
     }
 
+    /// Whether the client's window for the whole connection is used up.
+    pub fn is_blocked(&self) -> bool {
+        self.send_window <= 0
+    }
+
+    /// Returns the streams whose responses have waited for their own windows at `checks_max` calls
+    /// of this method, and have advanced by less than `progress_bytes_min` meanwhile.
+    pub fn check_stalls(&mut self, checks_max: u8, progress_bytes_min: usize) -> Vec<u32> {
+        let mut stalled = Vec::new();
+        for (id, stream) in self.streams.iter_mut() {
+            if stream.chunks.is_empty() || stream.progress_bytes as usize >= progress_bytes_min {
+                (stream.progress_bytes, stream.stalled_checks) = (0, 0);
+            } else if stream.send_window <= 0 {
+                stream.stalled_checks = stream.stalled_checks.saturating_add(1);
+                stalled.extend((stream.stalled_checks >= checks_max).then_some(id));
+            }
+        }
+        stalled
+    }
+
     /// Writes a stream's headers, one DATA frame and its trailers, as far as they are due.
     fn write_turn(&mut self, id: u32, out: &mut Vec<u8>) {
         let stream = self.streams.get_mut(id).expect("a removed stream leaves the lists");
@@ -48,6 +68,7 @@ impl<B: Buf> Session<B> {
             out.put(Buf::take(&mut *chunk, len));
             stream.send_window -= len as i64;
             self.send_window -= len as i64;
+            stream.progress_bytes = stream.progress_bytes.saturating_add(len as u32);
             if len >= SMALL_DATA_BYTES && stream.is_rewarded {
                 self.credit.reward();
             } else if chunk.has_remaining() {
