@@ -28,6 +28,7 @@ mod stream_map;
 
 pub use self::frame::{Error, ErrorCode};
 pub use self::head::{HEADERS_BYTES_MAX, Head};
+pub use self::response::HttpStatus;
 pub use self::session::{Event, STREAMS_MAX, Session};
 pub use self::stream::WINDOW_BYTES;
 pub use self::stream_map::StreamMap;

@@ -7,7 +7,7 @@ use ledgermq_tests::{go, program};
 
 /// The method that all cases call.
 ///
-/// h2spec sends no client id, so the node answers each call as soon as it has the headers. For any
+/// h2spec makes no gRPC calls, so the node answers each case as soon as it has the headers. For any
 /// other method, the node then resets the stream, and must ignore later frames of that stream. Six
 /// cases would pass only when their faulty frame arrives in the same read as the headers. A
 /// telemetry stream stays open after its response, so the node checks every frame.

@@ -25,7 +25,7 @@ use ledgermq_broker::connection::io::{ConnectionSettings, logged_reason};
 use ledgermq_broker::connection::multiplexed::{CallIntake, Outbox, STALL_CHECK_INTERVAL, StallWatch};
 use ledgermq_broker::connection::places::{Place, Rank};
 use ledgermq_broker::connection::{CloseReason, Connection};
-use ledgermq_grpc::http2::{ErrorCode, Event, Head};
+use ledgermq_grpc::http2::{ErrorCode, Event, Head, HttpStatus};
 use ledgermq_grpc::pb::Code;
 use ledgermq_security::tls::{GrpcAcceptor, StreamIo};
 use socket2::SockRef;
@@ -38,6 +38,7 @@ use super::call::Call;
 use super::exchange;
 use super::failure::Failure;
 use super::gateway::Gateway;
+use super::health::{self, Readiness};
 use super::metrics::{Counted, Metrics};
 use super::open_calls::OpenCalls;
 use super::reply::{self, Reply};
@@ -57,6 +58,9 @@ pub(super) const SHARED_CALLS_MAX: usize = 50_000;
 /// a refusal.
 const UNREAD_REFUSALS_MAX: usize = 8;
 
+/// Maximum number of open health checks on one connection.
+const HEALTH_CHECKS_MAX: usize = 8;
+
 /// Time that the open calls of a closing connection have to finish.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -69,6 +73,7 @@ pub(super) struct Shared {
     /// The node's permits for open calls. A call needs one if its connection already has
     /// `OWN_CALLS` open calls.
     pub(super) calls: Arc<Semaphore>,
+    pub(super) is_ready: Readiness,
     /// Whether the listener is `grpc.external_listen`.
     pub(super) is_external: bool,
 }
@@ -82,9 +87,7 @@ pub(super) async fn run(shared: Arc<Shared>, socket: TcpStream, connection: Arc<
         Ok(socket) => {
             let (session, outbox) = (SharedSession::default(), Outbox::new(Arc::clone(&connection)));
             let mut wire = Wire::new(socket, &session, &outbox);
-            let (open, refused, active_at) = (OpenCalls::default(), Vec::new(), Instant::now());
-            let mut calls =
-                Calls { shared: &shared, session: &session, outbox: &outbox, place, open, refused, active_at };
+            let mut calls = Calls::new(&shared, &session, &outbox, place);
             connection.close(calls.serve(&mut wire, greeting_due).await);
             if matches!(connection.close_reason(), Some(CloseReason::Idle | CloseReason::Stopping)) {
                 // Serve the calls that the client began before it saw GOAWAY.
@@ -133,11 +136,18 @@ struct Calls<'a> {
     open: OpenCalls<'a>,
     /// The streams of calls that were not admitted, and whose responses may still be unsent.
     refused: Vec<u32>,
+    /// Each open health check holds a clone.
+    health_checks: Arc<()>,
     /// When the client last began a call, or was last pinged.
     active_at: Instant,
 }
 
 impl<'a> Calls<'a> {
+    fn new(shared: &'a Shared, session: &'a SharedSession, outbox: &'a Arc<Outbox>, place: Place) -> Self {
+        let (open, refused, health_checks) = Default::default();
+        Self { shared, session, outbox, place, open, refused, health_checks, active_at: Instant::now() }
+    }
+
     /// Serves calls until the connection must close, and returns the reason.
     async fn serve(&mut self, wire: &mut Wire<'_>, greeting_due: Instant) -> CloseReason {
         let (outbox, idle) = (self.outbox, self.shared.settings.idle);
@@ -257,16 +267,56 @@ impl<'a> Calls<'a> {
 
     /// Refuses a new call, or adds it to the open calls.
     fn begin(&mut self, id: u32, head: &Head) {
-        let Some(rpc) = head.get(":path").and_then(Rpc::of_path) else {
-            let unknown = Status::unimplemented("this port serves only apache.rocketmq.v2.MessagingService");
-            self.note_refusal(id);
-            return reply::end(self.session, id, &unknown);
-        };
-        if rpc.kind == Kind::Telemetry {
+        let path = head.get(":path").unwrap_or_default();
+        let rpc = Rpc::of_path(path);
+        if rpc.is_some_and(|rpc| rpc.kind == Kind::Telemetry) {
             // A reset of its telemetry stream sends the Rust client 5.0.0 into an endless busy
             // loop.
             self.session.lock().spare_from_reset(id);
         }
+        if head.get(":method") != Some("POST") {
+            return self.refuse_request(id, head, HttpStatus::MethodNotAllowed);
+        }
+        if !head.get("content-type").is_some_and(is_grpc_type) {
+            return self.refuse_request(id, head, HttpStatus::UnsupportedMediaType);
+        }
+        match rpc {
+            Some(rpc) => self.begin_rpc(id, rpc, head),
+            None if path == health::PATH => self.begin_health_check(id),
+            None => {
+                self.note_refusal(id);
+                let problem = format!("this port serves only apache.rocketmq.v2.MessagingService and {}", health::PATH);
+                reply::end(self.session, id, &Status::unimplemented(problem));
+            }
+        }
+    }
+
+    /// Answers an HTTP request that is no gRPC call.
+    fn refuse_request(&mut self, id: u32, head: &Head, status: HttpStatus) {
+        const TEXT: &str = "this port serves only gRPC: use the method POST and the content type application/grpc\n";
+        self.note_refusal(id);
+        self.session.lock().set_status(id, status);
+        if head.get(":method") != Some("HEAD") {
+            self.session.lock().send_data(id, self.outbox.hold(TEXT.into()));
+        }
+        reply::end(self.session, id, &Status::internal(TEXT));
+    }
+
+    fn begin_health_check(&mut self, id: u32) {
+        if Arc::strong_count(&self.health_checks) > HEALTH_CHECKS_MAX {
+            self.note_refusal(id);
+            let problem = format!("a connection may have {HEALTH_CHECKS_MAX} open health checks");
+            return reply::end(self.session, id, &Status::resource_exhausted(problem));
+        }
+        let (shared, session, outbox, held) = (self.shared, self.session, self.outbox, Arc::clone(&self.health_checks));
+        let checking = async move {
+            health::check(&shared.is_ready, session, id, outbox).await;
+            drop(held);
+        };
+        self.open.add(id, Box::pin(checking));
+    }
+
+    fn begin_rpc(&mut self, id: u32, rpc: &'static Rpc, head: &Head) {
         let shared = self.shared;
         let mut reply = Reply::new(rpc, self.session, id, self.outbox, &shared.metrics);
         let (call, permit) = match self.admit(rpc, head) {
@@ -294,4 +344,10 @@ impl<'a> Calls<'a> {
         call.connection.answers.sign_in();
         Ok((Call { is_external: shared.is_external, ..call }, permit))
     }
+}
+
+/// Whether a content type is `application/grpc`, possibly with a suffix such as `+proto`.
+fn is_grpc_type(content_type: &str) -> bool {
+    const GRPC: &str = "application/grpc";
+    content_type.get(..GRPC.len()).is_some_and(|start| start.eq_ignore_ascii_case(GRPC))
 }

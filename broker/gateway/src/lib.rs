@@ -24,6 +24,7 @@ mod exchange;
 mod failure;
 mod gateway;
 mod handle;
+mod health;
 mod heartbeat;
 mod http2;
 mod limits;
@@ -65,6 +66,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 pub use self::gateway::Gateway;
+pub use self::health::Readiness;
 pub use self::listener::Server;
 pub use self::metrics::Metrics;
 

@@ -8,6 +8,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
 use super::gateway::Gateway;
+use super::health::Readiness;
 use super::http2::{self, SHARED_CALLS_MAX, Shared};
 use super::metrics::Metrics;
 
@@ -19,6 +20,8 @@ pub struct Server {
     pub metrics: Arc<Metrics>,
     /// The limits and budgets, which gRPC clients share with Remoting clients.
     pub settings: ServerSettings,
+    /// Answers the health checks.
+    pub is_ready: Readiness,
 }
 
 impl Server {
@@ -40,6 +43,7 @@ impl Server {
                 tls: tls.clone(),
                 settings: self.settings.connection.clone(),
                 calls: Arc::clone(&calls),
+                is_ready: Arc::clone(&self.is_ready),
                 is_external,
             });
             let run = move |socket, connection, place| http2::run(Arc::clone(&shared), socket, connection, place);

@@ -80,7 +80,8 @@ pub(super) fn encoded_failure(failure: Failure) -> Bytes {
     encoded(&StatusOnly { status: Some(failure.status()) })
 }
 
-fn encoded(message: &impl Message) -> Bytes {
+/// Encodes a message with its prefix.
+pub(super) fn encoded(message: &impl Message) -> Bytes {
     let mut bytes = Vec::new();
     put(&mut bytes, message);
     bytes.into()

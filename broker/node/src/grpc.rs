@@ -15,8 +15,8 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::StartError;
 use super::port::Port;
+use super::{StartError, health};
 
 /// The gRPC ports of a node, bound but not yet listening.
 pub(super) struct GrpcPorts {
@@ -79,7 +79,9 @@ pub(super) fn start(
     clients: &mut JoinSet<()>,
 ) -> Arc<Metrics> {
     let (gateway, metrics) = (Gateway::new(dispatches), Arc::new(Metrics::default()));
-    let server = Server { gateway: Arc::clone(&gateway), metrics: Arc::clone(&metrics), settings };
+    let replicas: Vec<_> = gateway.local_groups().map(|group| Arc::clone(group.replica())).collect();
+    let is_ready = Arc::new(move || health::report(&replicas).ready);
+    let server = Server { gateway: Arc::clone(&gateway), metrics: Arc::clone(&metrics), settings, is_ready };
     match ports {
         // If all Raft groups have the data format level for gRPC, open the port before startup
         // returns, so that a restarted node refuses no client.

@@ -20,21 +20,26 @@ pub(super) struct Health(pub(super) Arc<Sources>);
 
 impl Readiness for Health {
     async fn report(&self) -> ReadyReport {
-        let (mut ready, mut text) = (true, String::new());
-        for report in self.0.replicas.iter().map(|replica| report_of(replica)) {
-            ready &= report.ready;
-            text.push_str(&report.text);
-        }
-        if let Some(reason) = self.0.replicas.first().and_then(|replica| lockout(&replica.guard)) {
-            ready = false;
-            text.push_str(&format!("{reason}\n"));
-        }
-        ReadyReport { ready, text }
+        report(&self.0.replicas)
     }
 
     async fn metrics(&self) -> Option<Metrics> {
         Arc::clone(&self.0).collect().await
     }
+}
+
+/// Returns whether the node with these replicas is ready, with the reasons.
+pub(super) fn report(replicas: &[Arc<Replica>]) -> ReadyReport {
+    let (mut ready, mut text) = (true, String::new());
+    for report in replicas.iter().map(|replica| report_of(replica)) {
+        ready &= report.ready;
+        text.push_str(&report.text);
+    }
+    if let Some(reason) = replicas.first().and_then(|replica| lockout(&replica.guard)) {
+        ready = false;
+        text.push_str(&format!("{reason}\n"));
+    }
+    ReadyReport { ready, text }
 }
 
 /// Returns whether a replica does its part in its group, with one line about it.

@@ -3,8 +3,27 @@
 
 use std::borrow::Cow;
 
-/// `:status: 200` and `content-type: application/grpc`.
-pub(super) const HEAD: &[u8] = b"\x88\x0f\x10\x10application/grpc";
+/// The HTTP status of a response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HttpStatus {
+    /// 200, which every gRPC call gets, even a failed one.
+    Ok,
+    /// 405, for a request whose method is not POST. The body is plain text.
+    MethodNotAllowed,
+    /// 415, for a request whose content type is not gRPC's. The body is plain text.
+    UnsupportedMediaType,
+}
+
+impl HttpStatus {
+    /// Returns the encoded `:status` and `content-type`, and for 405 also `allow`.
+    pub(super) fn head(self) -> &'static [u8] {
+        match self {
+            Self::Ok => b"\x88\x0f\x10\x10application/grpc",
+            Self::MethodNotAllowed => b"\x08\x03405\x0f\x10\x0atext/plain\x0f\x07\x04POST",
+            Self::UnsupportedMediaType => b"\x08\x03415\x0f\x10\x0atext/plain",
+        }
+    }
+}
 
 /// Sets the size of the client's dynamic table to 0. A client that has changed its limit for that
 /// size expects this instruction at the start of the next block.

@@ -13,6 +13,7 @@ use self::requests::HeaderBlock;
 use super::credit::{CHEAP, Credit};
 use super::frame::{self, ErrorCode, PING, PREFACE, SETTINGS, U31_MAX, WINDOW_UPDATE};
 use super::head::HEADERS_BYTES_MAX;
+use super::response::HttpStatus;
 use super::stream::{Inflow, Progress, Stream, WINDOW_BYTES};
 use super::stream_map::StreamMap;
 use super::{hpack, response};
@@ -163,6 +164,13 @@ impl<B: Buf> Session<B> {
         if let Some(stream) = self.streams.get_mut(id) {
             stream.is_read = false;
             let _ = self.take_data(id);
+        }
+    }
+
+    /// Sets the HTTP status of a response that has not begun. The default is [`HttpStatus::Ok`].
+    pub fn set_status(&mut self, id: u32, status: HttpStatus) {
+        if let Some(stream) = self.streams.get_mut(id) {
+            stream.status = status;
         }
     }
 

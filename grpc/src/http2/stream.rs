@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use super::frame::{self, WINDOW_UPDATE};
+use super::response::HttpStatus;
 
 /// Bytes that a client may send before the calls have taken them, on one stream and on the whole
 /// connection: HTTP/2's flow-control window.
@@ -59,6 +60,7 @@ pub(super) struct Stream<B> {
     pub(super) has_request_ended: bool,
     /// Bytes that the client allows the server to send. New settings can make the value negative.
     pub(super) send_window: i64,
+    pub(super) status: HttpStatus,
     pub(super) head: Progress,
     /// The parts of the response's body that are not framed yet. No chunk is empty.
     pub(super) chunks: VecDeque<B>,
@@ -84,6 +86,7 @@ impl<B> Stream<B> {
             is_read: true,
             has_request_ended: false,
             send_window,
+            status: HttpStatus::Ok,
             head: Progress::Unknown,
             chunks: VecDeque::new(),
             end: Progress::Unknown,

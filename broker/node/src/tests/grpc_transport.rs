@@ -52,6 +52,14 @@ impl RawClient {
     /// Sends the headers of a call and these bytes, and leaves the stream open.
     async fn begin(&self, method: &str, bytes: impl Into<Bytes>) -> (ResponseFuture, SendStream<Bytes>) {
         let request = http::Request::post(format!("http://node/apache.rocketmq.v2.MessagingService/{method}"));
+        self.begin_request(request.header("content-type", "application/grpc"), bytes).await
+    }
+
+    async fn begin_request(
+        &self,
+        request: http::request::Builder,
+        bytes: impl Into<Bytes>,
+    ) -> (ResponseFuture, SendStream<Bytes>) {
         let request = self.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
         let mut calls = self.calls.clone().ready().await.unwrap();
         let (response, mut stream) = calls.send_request(request.body(()).unwrap(), false).unwrap();
@@ -269,7 +277,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// Returns the frames of a whole call. Its authority is a list, as the Go client sends it.
 fn call_frames(stream: u32, method: &str, request: &impl Message) -> Vec<u8> {
     let path = format!("/apache.rocketmq.v2.MessagingService/{method}");
-    let fields = [(":path", &*path), (":authority", "10.0.0.1:8081,10.0.0.2:8081"), (header::CLIENT_ID, "raw")];
+    let (authority, kind) = ("10.0.0.1:8081,10.0.0.2:8081", "application/grpc+proto");
+    let fields = [(":path", &*path), (":authority", authority), ("content-type", kind), (header::CLIENT_ID, "raw")];
     let fields = fields.map(|(name, value)| {
         [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
     });
@@ -420,5 +429,48 @@ async fn an_unread_response_is_reset_and_its_connection_serves_on() {
         }
     };
     assert_eq!(reset.reason(), Some(h2::Reason::CANCEL));
+    cluster.stop().await;
+}
+
+/// An HTTP check of the port must be able to fail, and only a gRPC call may store a message.
+#[tokio::test]
+async fn a_request_that_is_no_grpc_call_gets_an_http_error() {
+    let (cluster, _) = fill(Cluster::start(1).await, 1, group()).await;
+    let raw = RawClient::connect(&cluster).await;
+    for (method, kind, status) in [("GET", "application/grpc", 405), ("HEAD", "", 405), ("POST", "text/plain", 415)] {
+        let request = http::Request::builder().uri("http://node/apache.rocketmq.v2.MessagingService/SendMessage");
+        let request = request.method(method).header("content-type", kind);
+        let (response, _stream) = raw.begin_request(request, framed(&send(1))).await;
+        let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+        assert_eq!(response.status(), status);
+        assert_eq!(response.headers().get("allow").is_some_and(|allowed| allowed == "POST"), status == 405);
+    }
+    assert_eq!(receive(&cluster.grpc(0).await, at_once(32)).await.len(), 1);
+    cluster.stop().await;
+}
+
+/// Kubernetes and load balancers send gRPC's health check without a user.
+#[tokio::test]
+async fn the_health_check_follows_the_readiness_of_the_node() {
+    let cluster = Cluster::start_secured(1).await;
+    let raw = RawClient::connect(&cluster).await;
+    let check = async |request: &[u8]| {
+        let head = http::Request::post("http://node/grpc.health.v1.Health/Check");
+        let bytes = [&prefix(request.len()), request].concat();
+        let (response, mut stream) = raw.begin_request(head.header("content-type", "application/grpc"), bytes).await;
+        let _ = stream.send_data(Bytes::new(), true);
+        let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+        match tonic::Status::from_header_map(response.headers()) {
+            Some(status) => Err(status.code()),
+            None => Ok(response.into_body().data().await.unwrap().unwrap()[5..].to_vec()),
+        }
+    };
+    let (serving, not_serving) = (Ok(vec![8, 1]), Ok(vec![8, 2]));
+    assert_eq!(check(b"").await, serving);
+    assert_eq!(check(b"\x0a\x23apache.rocketmq.v2.MessagingService").await, serving);
+    assert_eq!(check(b"\x0a\x05other").await, Err(tonic::Code::NotFound));
+    assert_eq!(check(&[0; 2_000]).await, Err(tonic::Code::ResourceExhausted));
+    cluster.nodes[0].replicas[0].draining.store(true, std::sync::atomic::Ordering::Release);
+    assert_eq!(check(b"").await, not_serving);
     cluster.stop().await;
 }

@@ -58,7 +58,7 @@ impl<B: Buf> Session<B> {
         };
         if stream.head == Progress::Queued {
             stream.head = Progress::Written;
-            put_block(out, 0, response::HEAD, &[]);
+            put_block(out, 0, stream.status.head(), &[]);
         }
         if let Some(chunk) = stream.chunks.front_mut()
             && let window @ 1.. = stream.send_window.min(self.send_window)
@@ -86,7 +86,7 @@ impl<B: Buf> Session<B> {
             return;
         }
         // A response without a body has only one header block. gRPC calls that form Trailers-Only.
-        let head = if stream.head == Progress::Unknown { response::HEAD } else { &[] };
+        let head = if stream.head == Progress::Unknown { stream.status.head() } else { &[] };
         put_block(out, END_STREAM, head, &std::mem::take(&mut stream.trailers));
         stream.end = Progress::Written;
         if stream.is_rewarded {
