@@ -7,6 +7,7 @@ use ledgermq_broker::connection::multiplexed::Outbox;
 use ledgermq_grpc::pb::Code;
 use tokio::sync::SemaphorePermit;
 use tokio::time::sleep_until;
+use tonic::Status;
 
 use super::call::Call;
 use super::failure::Failure;
@@ -17,7 +18,7 @@ use super::reply::Reply;
 use super::response::Response;
 use super::rpc::{Kind, Rpc};
 use super::service::{self, Handler};
-use super::upload::Upload;
+use super::upload::{Upload, UploadError};
 
 /// A call's part of the node's limit on open calls, and of their metric.
 type Held<'a> = (Option<SemaphorePermit<'a>>, Counted<'a>);
@@ -77,7 +78,11 @@ async fn answer(
         outbox.room().await;
     }
     let (answering, _share) = {
-        let request = upload.only().await?;
+        let request = match upload.only().await {
+            Ok(request) => request,
+            Err(UploadError::Refused(failure)) => return Err(failure),
+            Err(UploadError::Invalid(status)) => return Ok(Response::Invalid(status)),
+        };
         *call.claim.lock() = request.claim;
         // A long poll must not keep its part of the connection's request budget, or the client's
         // acks would have to wait.
@@ -85,6 +90,6 @@ async fn answer(
     };
     Ok(match answering {
         Ok(answering) => answering.await,
-        Err(error) => Response::Undecodable(error),
+        Err(error) => Response::Invalid(Status::internal(error.to_string())),
     })
 }

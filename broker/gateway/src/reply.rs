@@ -63,7 +63,7 @@ impl<'a> Reply<'a> {
         let result = match response {
             Response::One(message) => self.queue(message),
             Response::Stream(messages) => self.queue_stream(messages).await,
-            Response::Undecodable(error) => Err(Status::internal(error.to_string())),
+            Response::Invalid(status) => Err(status),
         };
         self.end(result);
     }
@@ -123,7 +123,7 @@ impl<'a> Reply<'a> {
     }
 
     fn end(&mut self, result: Result<(), Status>) {
-        // Only an undecodable request, or a telemetry stream without good settings, ends uncounted.
+        // Only an invalid request, or a telemetry stream without good settings, ends uncounted.
         self.count(Code::BadRequest.as_str_name());
         match result {
             Ok(()) => self.session.lock().finish(self.stream, tonic::Code::Ok as u8, ""),

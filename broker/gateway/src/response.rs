@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes};
 use ledgermq_grpc::pb::{self, Code};
-use prost::{DecodeError, Message};
+use prost::Message;
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 
@@ -19,8 +19,8 @@ pub(super) enum Response {
     /// One encoded message, with its prefix.
     One(Bytes),
     Stream(Pin<Box<dyn Messages>>),
-    /// The request is not a valid message of its type.
-    Undecodable(DecodeError),
+    /// The request breaks a rule of gRPC, or is not a valid message of its type.
+    Invalid(Status),
 }
 
 /// Any response of the protocol, reduced to its status. The status is field 1 of every response.

@@ -14,6 +14,7 @@ use super::call::Call;
 use super::failure::Failure;
 use super::gateway::Gateway;
 use super::response::{Messages, Response, encoded_failure};
+use super::upload::UploadError;
 use super::{ack, assignment, dead_letter, delivery, offsets, pull, recall, receive, route, send, transaction};
 
 /// The future of a decoded request. Each handler's future is boxed at its own size, so a waiting
@@ -70,10 +71,13 @@ pub(super) fn pull_message<'a>(gateway: &'a Arc<Gateway>, call: &'a Call, reques
 pub(super) fn telemetry(
     gateway: &Arc<Gateway>,
     call: Call,
-    incoming: impl Stream<Item = Result<Bytes, Failure>> + Send + 'static,
+    incoming: impl Stream<Item = Result<Bytes, UploadError>> + Send + 'static,
 ) -> Pin<Box<dyn Messages>> {
     let commands = incoming.map(|command| {
-        let command = command.map_err(|failure| Status::invalid_argument(failure.text))?;
+        let command = command.map_err(|error| match error {
+            UploadError::Refused(failure) => Status::invalid_argument(failure.text),
+            UploadError::Invalid(status) => status,
+        })?;
         pb::TelemetryCommand::decode(command).map_err(|error| Status::internal(error.to_string()))
     });
     Box::pin(super::telemetry::telemetry(Arc::clone(gateway), call, commands))

@@ -15,6 +15,7 @@ use ledgermq_broker::connection::multiplexed::{CallIntake, Share};
 use ledgermq_grpc::pb::Code;
 use tokio::time::{Instant, timeout_at};
 use tokio_stream::Stream;
+use tonic::Status;
 
 use super::failure::Failure;
 use super::limits;
@@ -24,6 +25,24 @@ use super::wire::SharedSession;
 
 /// Timeout for the first byte of a request. Clients send it together with the headers.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for which a complete request waits for the end of its stream, which shows that no second
+/// request follows. A client that leaves its stream open is served after this time.
+const END_WAIT: Duration = Duration::from_secs(1);
+
+/// The reason why a request is not served.
+pub(super) enum UploadError {
+    /// The request breaks a limit of the broker. The client gets RocketMQ's status.
+    Refused(Failure),
+    /// The request breaks a rule of gRPC. The client gets gRPC's status.
+    Invalid(Status),
+}
+
+impl From<Failure> for UploadError {
+    fn from(failure: Failure) -> Self {
+        Self::Refused(failure)
+    }
+}
 
 /// A complete request message without its prefix, and its memory reservation.
 pub(super) struct Uploaded {
@@ -49,16 +68,23 @@ impl Upload {
     }
 
     /// Reads the request of a call that has only one.
-    pub(super) async fn only(mut self: Box<Self>) -> Result<Uploaded, Failure> {
+    pub(super) async fn only(mut self: Box<Self>) -> Result<Uploaded, UploadError> {
         let has_begun = match self.poll_fill() {
             Poll::Ready(has_begun) => Ok(has_begun),
             // Boxing this rare wait keeps the timer out of every other call.
             Poll::Pending => Box::pin(tokio::time::timeout(FIRST_BYTE_TIMEOUT, self.fill())).await,
         };
         if !has_begun.map_err(|_| Failure::new(Code::RequestTimeout, "the request did not follow its headers"))? {
-            return Err(Failure::new(Code::BadRequest, "the call has no request"));
+            return Err(Failure::new(Code::BadRequest, "the call has no request").into());
         }
         let request = self.message().await?;
+        let has_second = match self.poll_fill() {
+            Poll::Ready(has_second) => has_second,
+            Poll::Pending => Box::pin(tokio::time::timeout(END_WAIT, self.fill())).await.unwrap_or(false),
+        };
+        if has_second {
+            return Err(UploadError::Invalid(Status::internal("this method takes one request, and the call has more")));
+        }
         if self.kind == Kind::Send {
             limits::check_send(&request.message)?;
         }
@@ -88,7 +114,7 @@ impl Upload {
     }
 
     /// Reads the next gRPC message, whose first bytes are in `self.rest`.
-    async fn message(&mut self) -> Result<Uploaded, Failure> {
+    async fn message(&mut self) -> Result<Uploaded, UploadError> {
         let mut message = match self.length(&self.rest)? {
             Some(len) if len <= self.rest.len() && self.intake.try_admit(len, len) => self.rest.split_to(len),
             // Box the future that assembles a request from several frames, so that this function's
@@ -102,10 +128,10 @@ impl Upload {
 
     /// Returns the length, including the prefix, of the gRPC message whose first bytes are `start`.
     /// Returns `None` while the prefix is incomplete.
-    fn length(&self, start: &[u8]) -> Result<Option<usize>, Failure> {
+    fn length(&self, start: &[u8]) -> Result<Option<usize>, UploadError> {
         let Some([is_compressed, len @ ..]) = start.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         if *is_compressed != 0 {
-            return Err(Failure::new(Code::Unsupported, "gRPC compression is not supported: turn it off"));
+            return Err(UploadError::Invalid(Status::unimplemented("gRPC compression is not supported: turn it off")));
         }
         let len = u32::from_be_bytes(*len) as usize;
         limits::check_length(self.kind, len)?;
@@ -114,7 +140,7 @@ impl Upload {
 
     /// Joins the HTTP/2 frames of a gRPC message, and reserves memory from the node's request
     /// budget as they arrive.
-    async fn assemble(&mut self) -> Result<Bytes, Failure> {
+    async fn assemble(&mut self) -> Result<Bytes, UploadError> {
         let mut message = BytesMut::new();
         let began = Instant::now();
         let (mut pace_due, mut len_before) = (began + PACE_TIME, 0);
@@ -125,7 +151,7 @@ impl Upload {
                 let asked = Instant::now();
                 if !self.intake.admit(message.len(), len).await {
                     let problem = "too many bytes of requests are in flight on this broker, try again later";
-                    return Err(Failure::new(Code::TooManyRequests, problem));
+                    return Err(Failure::new(Code::TooManyRequests, problem).into());
                 }
                 if message.len() == len {
                     return Ok(message.freeze());
@@ -135,12 +161,14 @@ impl Upload {
                 pace_due += asked.elapsed();
             }
             if let Ok(false) = timeout_at(pace_due, self.fill()).await {
-                return Err(Failure::new(Code::BadRequest, "the request is shorter than its announced length"));
+                return Err(Failure::new(Code::BadRequest, "the request is shorter than its announced length").into());
             }
             let now = Instant::now();
             if now >= pace_due {
                 if now - began >= FRAME_TIMEOUT || self.intake.evicts(len_before, message.len() + self.rest.len()) {
-                    return Err(Failure::new(Code::TooManyRequests, "the request stalled in transit, send it again"));
+                    return Err(
+                        Failure::new(Code::TooManyRequests, "the request stalled in transit, send it again").into()
+                    );
                 }
                 (pace_due, len_before) = (now + PACE_TIME, message.len());
             }
@@ -155,13 +183,13 @@ impl Drop for Upload {
 }
 
 /// The future that reads the next command of a telemetry stream, and then returns the reader.
-type NextCommand = Pin<Box<dyn Future<Output = Option<Result<(Bytes, Box<Upload>), Failure>>> + Send>>;
+type NextCommand = Pin<Box<dyn Future<Output = Option<Result<(Bytes, Box<Upload>), UploadError>>> + Send>>;
 
 /// The encoded commands that a client sends on its telemetry stream. A failure ends the stream.
 pub(super) struct Commands(Option<NextCommand>);
 
 impl Stream for Commands {
-    type Item = Result<Bytes, Failure>;
+    type Item = Result<Bytes, UploadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some(reading) = &mut self.0 else { return Poll::Ready(None) };

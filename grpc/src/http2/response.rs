@@ -32,6 +32,12 @@ pub(super) const NO_TABLE: &[u8] = b"\x20";
 /// `grpc-status: 0`.
 const OK: &[u8] = b"\x00\x0bgrpc-status\x010";
 
+/// The gRPC status code for an unknown method or compression.
+const UNIMPLEMENTED: u8 = 12;
+
+/// `grpc-accept-encoding: identity`, which tells a client that no compression is served.
+const NO_COMPRESSION: &[u8] = b"\x00\x14grpc-accept-encoding\x08identity";
+
 /// Maximum length of an encoded `grpc-message`. Clients refuse trailers of more than 8 KiB.
 const MESSAGE_BYTES_MAX: usize = 2 << 10;
 
@@ -51,7 +57,7 @@ pub(super) fn trailers(status: u8, message: &str) -> Cow<'static, [u8]> {
             escaped.extend(character.encode_utf8(&mut [0; 4]).bytes().map(|byte| format!("%{byte:02X}")));
         }
     }
-    let mut block = Vec::new();
+    let mut block = if status == UNIMPLEMENTED { NO_COMPRESSION.to_vec() } else { Vec::new() };
     for (name, value) in [("grpc-status", status.to_string().as_str()), ("grpc-message", escaped.trim_end())] {
         block.push(0);
         put_string(&mut block, name);

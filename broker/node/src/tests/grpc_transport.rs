@@ -125,7 +125,7 @@ async fn a_bad_request_gets_its_code_and_leaves_the_connection_usable() {
         ("Heartbeat", Vec::new(), Ok(Code::BadRequest)),
         ("Heartbeat", vec![0, 0], Ok(Code::BadRequest)),
         ("Heartbeat", prefix(9), Ok(Code::BadRequest)),
-        ("Heartbeat", vec![1, 0, 0, 0, 0], Ok(Code::Unsupported)),
+        ("Heartbeat", vec![1, 0, 0, 0, 0], Err(tonic::Code::Unimplemented)),
         ("Heartbeat", [prefix(1), vec![0xff]].concat(), Err(tonic::Code::Internal)),
         ("Unknown", Vec::new(), Err(tonic::Code::Unimplemented)),
         ("SendMessage", framed(&send(4 * MIB)), Ok(Code::Ok)),
@@ -472,5 +472,19 @@ async fn the_health_check_follows_the_readiness_of_the_node() {
     assert_eq!(check(&[0; 2_000]).await, Err(tonic::Code::ResourceExhausted));
     cluster.nodes[0].replicas[0].draining.store(true, std::sync::atomic::Ordering::Release);
     assert_eq!(check(b"").await, not_serving);
+    cluster.stop().await;
+}
+
+/// A client must not take a call for stored if the node has dropped its second request. A client
+/// that compresses must learn what the node accepts.
+#[tokio::test]
+async fn a_second_request_and_compression_fail_the_call() {
+    let (cluster, _) = fill(Cluster::start(1).await, 1, group()).await;
+    let raw = RawClient::connect(&cluster).await;
+    assert_eq!(raw.call("SendMessage", framed(&send(1)).repeat(2)).await, Err(tonic::Code::Internal));
+    assert_eq!(receive(&cluster.grpc(0).await, at_once(32)).await.len(), 1);
+    let (response, _stream) = raw.begin("SendMessage", vec![1, 0, 0, 0, 0]).await;
+    let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+    assert_eq!(["grpc-status", "grpc-accept-encoding"].map(|name| &response.headers()[name]), ["12", "identity"]);
     cluster.stop().await;
 }
