@@ -185,4 +185,5 @@ export LEDGERMQ_BIN="$work/ledgermq"
 use_fresh_seeds
 # Not run through `part`: it changes this shell's PATH, and exits if a tool is missing.
 setup_tests
+if [ "$drills" = yes ]; then setup_balancers; fi
 if [ "$((hunts + ${#names[@]}))" -eq 0 ]; then whole_run; else chosen_tests; fi

@@ -241,6 +241,26 @@ setup_prometheus() {
     rm -rf "$work"
 }
 
+# Provides haproxy and nginx, unless PATH has them. Like Prometheus, they are only unpacked.
+setup_balancers() {
+    local program work library
+    for program in haproxy nginx; do
+        command -v "$program" >/dev/null 2>&1 && continue
+        command -v apt-get >/dev/null 2>&1 || fail "put $program into PATH, then run this script again"
+        apt-cache show "$program" >/dev/null 2>&1 || apt-get update -qq
+        say "unpacking Debian package: $program"
+        work=$(mktemp -d)
+        (cd "$work" && apt-get download -qq "$program") || fail "apt could not download: $program"
+        for library in $(dpkg-deb -f "$work"/*.deb Depends | tr , '\n' | awk '$1 ~ /^lib/ { print $1 }'); do
+            dpkg -s "$library" >/dev/null 2>&1 || missing+=("a library of $program|$library")
+        done
+        dpkg -x "$work"/*.deb "$work/root"
+        install -D -t "$LEDGERMQ_TOOLS/bin" "$work/root/usr/sbin/$program" || fail "$program was not unpacked"
+        rm -rf "$work"
+    done
+    install_missing
+}
+
 # Installs ruff and mypy, and sets $python_linters to their folder.
 setup_python_linters() {
     local ruff=0.17.5 mypy=2.4.1

@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod alone;
+pub mod balancer;
 pub mod built_once;
 pub mod checker;
 pub mod cluster;

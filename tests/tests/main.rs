@@ -43,6 +43,7 @@ mod interfaces;
 mod java;
 mod layers;
 mod level_data;
+mod load_balancers;
 mod logs;
 mod main_paths;
 mod members;

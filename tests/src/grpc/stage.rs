@@ -11,7 +11,8 @@ use anyhow::{Context, Result};
 use super::peer::Peer;
 use super::topics::create_topic;
 use super::{Language, Scene};
-use crate::cluster::{Cluster, LARGE_MESSAGES, PATIENCE, await_that, report, tail};
+use crate::balancer::Balancer;
+use crate::cluster::{Cluster, LARGE_MESSAGES, NODES, PATIENCE, await_that, http_get, report, tail};
 use crate::replicas;
 use crate::together;
 use crate::trimmed::create_trimmed;
@@ -68,6 +69,8 @@ pub struct Stage {
     pub(super) request_timeout: Duration,
     /// Whether retention has trimmed the scenarios' topics.
     pub(super) is_trimmed: bool,
+    /// The load balancer through which the clients connect, and whether it takes TLS.
+    balancer: Option<(Balancer, bool)>,
     /// Whether the killed node stays down until the scenarios have ended.
     stays_down: bool,
     /// Number of scenarios that are ready for a node to be killed, or have already ended.
@@ -89,6 +92,27 @@ impl Stage {
         stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)])?;
         create_trimmed(&stage.cluster, &Vec::from_iter(scenarios.iter().map(|(name, _)| (*name).to_owned())))?;
         Ok(stage)
+    }
+
+    /// Starts a calm cluster behind the load balancer whose config has this heading in the manual.
+    pub fn behind(language: Language, heading: &str, takes_tls: bool) -> Result<Stage> {
+        let stage = Stage::start(language, &["--groups", "2", "--set", "proxy_protocol_from=['127.0.0.1']"])?;
+        let (cluster, mut addresses) = (&stage.cluster, Vec::new());
+        // The last ports of the cluster's range are free.
+        let spare = |n: u64| format!("127.0.0.1:{}", u64::from(cluster.base_port()) + 90 + n);
+        addresses.push(("10.0.0.5:8081".to_owned(), spare(0)));
+        for id in 1..=NODES {
+            cluster.kill(id)?;
+            cluster.configure(id, "[limits]", &format!("[grpc]\nexternal_listen = '{}'\n[limits]", spare(id)))?;
+            cluster.restart(id)?;
+            await_that("the node is ready", PATIENCE, || {
+                Ok(http_get(&cluster.node(id)?.http, "/readyz").is_ok_and(|page| page.starts_with("HTTP/1.1 200")))
+            })?;
+            addresses.push((format!("10.0.0.{id}:8082"), spare(id)));
+        }
+        cluster.await_led(&[(1, 1), (2, 1)])?;
+        let balancer = Balancer::start(heading, &addresses, cluster.dir())?;
+        Ok(Stage { balancer: Some((balancer, takes_tls)), ..stage })
     }
 
     /// Starts a secure cluster. The clients may send and consume, and have no other right.
@@ -142,6 +166,7 @@ impl Stage {
             user: None,
             request_timeout: PATIENT_TIMEOUT,
             is_trimmed: false,
+            balancer: None,
             stays_down: true,
             arrived: AtomicUsize::new(0),
             is_killed: AtomicBool::new(false),
@@ -215,6 +240,7 @@ impl Stage {
     /// Python and Node need a certificate authority, which only a secure cluster has.
     pub(super) fn uses_tls(&self) -> bool {
         match self.language {
+            _ if matches!(self.balancer, Some((_, false))) => false,
             Language::Java => true,
             Language::Go => self.fault.is_none(),
             Language::Python | Language::Node => self.user.is_some(),
@@ -224,6 +250,9 @@ impl Stage {
 
     /// Returns the addresses that a new client starts with.
     pub(super) fn access_point(&self) -> Result<String> {
+        if let Some((balancer, _)) = &self.balancer {
+            return Ok(balancer.address.clone());
+        }
         let nodes = self.cluster.nodes()?.into_iter();
         // Only the Java client can combine TLS with a list of addresses.
         let is_list = self.language == Language::Java || self.language.fails_over() && !self.uses_tls();
