@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ledgermq_protocol::extension::{LISTENERS_MAX, ListenerAddresses};
 use ledgermq_security::tls::{PeerTlsConfig, TlsConfig, TlsError};
@@ -166,35 +166,10 @@ impl Default for NamesrvConfig {
     }
 }
 
-/// Formats a TOML error as one line with its location and message, without the source excerpt that
-/// the parser appends.
-fn one_line(error: &toml::de::Error) -> String {
-    let text = error.to_string();
-    let place = text.lines().next().unwrap_or_default();
-    let message = error.message().replace('\n', " ");
-    if place == message { message } else { format!("{place}: {message}") }
-}
-
 /// The reason why a config cannot be used. Each message names the key or file and says how to fix
 /// it.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// The config file cannot be read.
-    #[error("cannot read the config {path}: {error}; name a readable file with -c")]
-    Read {
-        /// Path of the config file that cannot be read.
-        path: PathBuf,
-        /// The operating system's error.
-        error: std::io::Error,
-    },
-    /// The file is not valid TOML, or has an unknown key or a value of the wrong type.
-    #[error("config {path} is not valid: {}; correct or remove the setting concerned", one_line(error))]
-    Parse {
-        /// Path of the invalid config file.
-        path: PathBuf,
-        /// The parser's error, with its location.
-        error: Box<toml::de::Error>,
-    },
     /// A number in the config is out of range.
     #[error("config key {key} is {value}: give {min} to {max}")]
     Range {
@@ -234,18 +209,6 @@ pub enum ConfigError {
 }
 
 impl NamesrvConfig {
-    /// Reads and validates a name server's config file.
-    ///
-    /// # Errors
-    /// [`ConfigError`] if the file cannot be read or is invalid.
-    pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError::Read { path: path.to_owned(), error })?;
-        let config: Self = toml::from_str(&text)
-            .map_err(|error| ConfigError::Parse { path: path.to_owned(), error: Box::new(error) })?;
-        config.validate()?;
-        Ok(config)
-    }
-
     /// Returns the cluster secret from the config, its file or the environment.
     ///
     /// # Errors
@@ -299,11 +262,10 @@ mod tests {
     /// An unknown key or an unusable value must fail the start, with an error that names it.
     #[test]
     fn bad_files_are_refused_by_name() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("namesrv.toml");
-        let load = |text: &str| {
-            std::fs::write(&path, text).unwrap();
-            NamesrvConfig::load(&path)
+        let load = |text: &str| -> Result<NamesrvConfig, Box<dyn std::error::Error>> {
+            let config: NamesrvConfig = toml::from_str(text)?;
+            config.validate()?;
+            Ok(config)
         };
         assert_eq!(load("expiry_ms = 2000").unwrap().expiry_ms, 2000);
         assert!(load("expiry = 2000").unwrap_err().to_string().contains("expiry"));
@@ -313,7 +275,6 @@ mod tests {
         load("listeners.external = \"127.0.0.1:19876\"").unwrap();
         assert!(load("listeners.external = \"0.0.0.0:19876\"").unwrap_err().to_string().contains("0.0.0.0:19876"));
         assert!(load("listeners.\"a b\" = \"127.0.0.1:1\"").unwrap_err().to_string().contains("a b"));
-        assert!(matches!(NamesrvConfig::load(&dir.path().join("none")), Err(ConfigError::Read { .. })));
     }
 
     /// The error for an exposed listen address recommends two config lines. Both together must be

@@ -31,7 +31,7 @@
 //! tls, sealing, config          encrypted connections; encrypted passwords; the config tables
 //! proxy_protocol                the address of a client behind a load balancer
 //! need, words                   what a request requires; RocketMQ's words for users and rights
-//! whole_file, secret, encoding  files that appear whole; secrets in configs; UTF-16 files
+//! whole_file, secret, encoding  files that appear whole; secrets in configs; the reader of text files
 //! ```
 
 #![forbid(unsafe_code)]

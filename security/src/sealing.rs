@@ -122,10 +122,13 @@ impl PasswordKeys {
     pub fn load(file: Option<&Path>, cluster_secret: Option<&Secret>) -> Result<Self, SecretError> {
         let mut keys = Vec::new();
         if let Some(path) = file {
-            for (n, line) in secret::read(path)?.expose().lines().map(str::trim).enumerate() {
+            let text = secret::read_text(path)?;
+            for (n, line) in text.verbatim().lines().map(str::trim).enumerate() {
                 if line.is_empty() || line.starts_with('#') {
                     continue;
                 }
+                secret::check_decoding(path, &text, line)?;
+                secret::warn_of_invisible(path, line);
                 if line.len() < KEY_LEN_MIN {
                     return Err(SecretError::TooShort { name: format!("line {} of {}", n + 1, path.display()) });
                 }
@@ -215,5 +218,10 @@ mod tests {
         assert_eq!(loaded.ids(), PasswordKeys::new([key.expose(), cluster.expose()]).ids());
         assert!(load("# new\nshort").unwrap_err().to_string().contains("line 2"));
         assert!(load("# nothing").unwrap_err().to_string().contains("no key"));
+
+        std::fs::write(&path, [b"# f\xfcr 2027\n", key.expose().as_bytes()].concat()).unwrap();
+        assert_eq!(PasswordKeys::load(Some(&path), Some(&cluster)).unwrap().ids(), loaded.ids());
+        std::fs::write(&path, [b"\xfc", key.expose().as_bytes()].concat()).unwrap();
+        assert!(PasswordKeys::load(Some(&path), None).unwrap_err().to_string().contains("not UTF-8"));
     }
 }

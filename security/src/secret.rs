@@ -1,14 +1,13 @@
 //! Secrets in a config: each comes from the config itself, a file or an environment variable.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use ledgermq_protocol::base64;
 use ring::rand::{SecureRandom, SystemRandom};
 use thiserror::Error;
 
-use crate::encoding::decode;
+use crate::encoding::Text;
 
 pub use ledgermq_protocol::acl::Password as Secret;
 
@@ -91,32 +90,54 @@ pub(crate) fn from_environment(variable: &str) -> Option<Secret> {
     std::env::var(variable).ok().filter(|text| !text.is_empty()).map(Secret::new)
 }
 
-/// Reads a file that holds a secret. Line breaks at its end are not part of the secret.
+/// Reads a file that holds a secret. Line breaks at its end are not part of the secret. Any other
+/// invisible character is, and causes a warning.
 ///
 /// # Errors
 /// Fails if the file is unreadable, empty, too large, or neither UTF-8 nor UTF-16.
 pub fn read(path: &Path) -> Result<Secret, SecretError> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| SecretError::file(path, error))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(SecretError::contents(path, "the file is larger than 64 KiB"));
+    let text = read_text(path)?;
+    let contents = text.verbatim();
+    let secret = contents.trim_end_matches(['\r', '\n']);
+    if secret.is_empty() {
+        return Err(SecretError::contents(path, "the file is empty"));
     }
-    let text = decode(bytes).map_err(|error| SecretError::file(path, error))?;
-    // The mark must stay. Running clusters have derived their keys from it, and other keys could
-    // not decrypt the stored passwords.
-    if text.starts_with('\u{feff}') && path.extension().is_none_or(|extension| extension != "toml") {
-        tracing::warn!(
-            "{} starts with a byte order mark, which counts as part of the secret. Unless the secret is already in \
-             use, save the file as UTF-8 without BOM",
-            path.display()
-        );
+    check_decoding(path, &text, secret)?;
+    warn_of_invisible(path, secret);
+    Ok(Secret::new(secret))
+}
+
+/// Reads a file that holds one or several secrets.
+pub(crate) fn read_text(path: &Path) -> Result<Text, SecretError> {
+    Text::read(path, FILE_BYTES_MAX).map_err(|error| SecretError::file(path, error))
+}
+
+/// Fails if `secret`, a part of `text`, was saved in a code page.
+pub(crate) fn check_decoding(path: &Path, text: &Text, secret: &str) -> Result<(), SecretError> {
+    if text.has_garbled(secret) {
+        return Err(SecretError::contents(path, "the file is not UTF-8: save it so"));
     }
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(SecretError::contents(path, "the file is empty")),
-        secret => Ok(Secret::new(secret)),
-    }
+    Ok(())
+}
+
+/// Warns of characters in a secret that its author cannot see. They must stay in the secret:
+/// running clusters have derived their keys from it, and other keys could not decrypt the stored
+/// passwords.
+pub(crate) fn warn_of_invisible(path: &Path, secret: &str) {
+    let is_blank = |c: char| c.is_whitespace() || c == '\u{200b}';
+    let (finding, remedy) = if secret.starts_with('\u{feff}') {
+        ("starts with a byte order mark", "save the file as UTF-8 without BOM")
+    } else if secret.starts_with(is_blank) || secret.ends_with(is_blank) {
+        ("starts or ends with white space", "remove the white space")
+    } else if secret.contains(|c: char| c.is_control() && !c.is_whitespace()) {
+        ("has a control character", "type the secret into a new file in UTF-8")
+    } else {
+        return;
+    };
+    tracing::warn!(
+        "{} {finding}, which counts as part of the secret. Unless the secret is already in use, {remedy}",
+        path.display()
+    );
 }
 
 /// Generates a random secret of 32 letters, digits, '-' and '_'. It starts with a letter, so that

@@ -104,3 +104,25 @@ fn two_users_in_the_environment_get_a_warning() {
     let said = words(command.env("LEDGERMQ_CREDENTIALS", "orders.toml").env("LEDGERMQ_USER", "admin"), 1);
     assert!(said.contains("LEDGERMQ_USER names the user admin, and overrides the user orders"), "{said}");
 }
+
+/// A password with an invisible character is refused as a wrong one, so the tool must name the
+/// cause.
+#[test]
+fn invisible_characters_in_a_password_get_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let said_for = |password: &str| {
+        std::fs::write(dir.path().join("password"), password).unwrap();
+        // Without a user the command fails before it connects.
+        words(&mut ledgermq(dir.path(), "admin topic list --password-file password"), 1)
+    };
+    for (password, finding) in [
+        ("271828 \r\n", "white space"),
+        ("\u{a0}271828", "white space"),
+        ("\u{feff}271828", "byte order mark"),
+        ("271828\r\n\u{1a}", "control character"),
+    ] {
+        let said = said_for(password);
+        assert!(said.contains(finding) && !said.contains("271828"), "{said}");
+    }
+    assert!(!said_for("2718 28\r\n").contains("counts as part of the secret"));
+}

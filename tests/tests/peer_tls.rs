@@ -88,3 +88,14 @@ fn certificates_are_replaced_under_load_without_a_failed_send() {
     assert_eq!(result.sends, result.acked, "a send failed");
     replicas::judge(&mut cluster).unwrap();
 }
+
+/// The Raft port must take the same files as the other ports, or a node would pass
+/// `--check-config` and then fail to start.
+#[test]
+fn a_certificate_saved_on_windows_is_loaded() {
+    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--tls"]).unwrap();
+    let ca = cluster.dir().join("tls/ca.pem");
+    let text = format!("\u{feff}{}", std::fs::read_to_string(&ca).unwrap().replace('\n', "\r\n"));
+    std::fs::write(&ca, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    await_that("the node loads the file", PATIENCE, || Ok(reload_count(&cluster, 1)? > 0)).unwrap();
+}

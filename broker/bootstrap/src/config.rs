@@ -21,7 +21,7 @@ mod validate;
 pub mod vip;
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS;
 use ledgermq_protocol::message::record::DEFAULT_MAX_BODY_LEN;
@@ -252,18 +252,6 @@ pub enum FlushMode {
 }
 
 impl BrokerConfig {
-    /// Reads and validates a config file.
-    ///
-    /// # Errors
-    /// [`ConfigError`] if the file cannot be read or the config is invalid.
-    pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError::Read { path: path.to_owned(), error })?;
-        let config: Self = toml::from_str(&text)
-            .map_err(|error| ConfigError::Parse { path: path.to_owned(), reason: error::one_line(&error) })?;
-        config.validate()?;
-        Ok(config)
-    }
-
     /// Returns the settings for checks of half messages.
     pub fn transaction_checks(&self) -> TransactionChecks {
         TransactionChecks { interval_ms: self.transaction_check_interval_ms, max: self.transaction_check_max }

@@ -7,6 +7,7 @@ use ledgermq_bootstrap::birth;
 use ledgermq_bootstrap::config::{BrokerConfig, ConfigError};
 use ledgermq_broker::access::InForce;
 use ledgermq_dledger::{ClusterKeys, PeerTlsFiles, SideProtocol};
+use ledgermq_security::encoding::Text;
 use ledgermq_security::tls::{Acceptor, Dialer, NodeKeys, PeerTlsConfig};
 use ledgermq_security::{Audit, Guard, Mode, secret};
 
@@ -57,7 +58,7 @@ impl Security {
                 );
             }
             let required = if allow_plain { guard.enforce_flag() } else { Arc::new(true.into()) };
-            PeerTlsFiles { cert, key, ca, required }
+            PeerTlsFiles { cert, key, ca, required, decode: |bytes| Text::new(bytes).decoded().into_bytes() }
         });
         let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref());
         let birth_answers = birth::answers_of_running_node(config, secret.map_err(ConfigError::from)?.as_ref());

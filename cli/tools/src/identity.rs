@@ -25,6 +25,7 @@ use clap::Args;
 use ledgermq_client::{AccessKey, ClientConfig, RequestSigner, Tls};
 use ledgermq_protocol::acl::Password;
 use ledgermq_protocol::remoting::signature::SigningKey;
+use ledgermq_security::encoding::Text;
 use ledgermq_security::secret;
 
 pub use self::advice::{advice, with_advice};
@@ -39,6 +40,9 @@ pub(crate) const OPTIONS_WITH_VALUE: [&str; 7] =
 /// The files in which Linux distributions keep the trusted CA certificates.
 const SYSTEM_AUTHORITIES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+/// Maximum size of a PEM file: far more than a system's list of CA certificates.
+const PEM_BYTES_MAX: u64 = 16 << 20;
 
 /// Heading in `--help` for the user and TLS options.
 const HEADING: &str = "User and TLS";
@@ -234,7 +238,10 @@ impl Identity {
 }
 
 fn load_tls(settings: &CredentialsFile) -> Result<Tls> {
-    let read = |path: &Path| std::fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+    let read = |path: &Path| {
+        let text = Text::read(path, PEM_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()));
+        text.map(|text| text.decoded())
+    };
     let ca = settings.tls_ca.clone().or_else(system_authorities);
     let ca = ca.context("this system has no list of trusted certificate authorities: add --tls-ca")?;
     let mut tls = Tls::trusting(read(&ca)?).with_context(|| format!("cannot use {}", ca.display()))?;
@@ -319,6 +326,15 @@ mod tests {
         assert!(uses_tls(IdentityArgs { tls: true, ..none() }, local, &[("LEDGERMQ_TLS", "false")]).unwrap());
         assert!(!uses_tls(IdentityArgs { no_tls: true, ..none() }, local, &[]).unwrap());
         assert!(uses_tls(none(), local, &[("LEDGERMQ_TLS_CERT", "without-a-key.pem")]).is_err());
+    }
+
+    /// Notepad's byte order mark must not hide the first certificate of a file.
+    #[test]
+    fn an_authority_may_start_with_a_byte_order_mark() {
+        let dir = cluster();
+        let ca = dir.path().join("ca.pem");
+        std::fs::write(&ca, format!("\u{feff}{}", std::fs::read_to_string(&ca).unwrap())).unwrap();
+        load_tls(&CredentialsFile { tls_ca: Some(ca), ..CredentialsFile::default() }).unwrap();
     }
 
     /// `OPTIONS_WITH_VALUE` must list every user and TLS option that takes a value.

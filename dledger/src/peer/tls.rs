@@ -48,6 +48,9 @@ pub struct PeerTlsFiles {
     /// plaintext, and any peer may dial in plaintext. Setting the flag closes the open plaintext
     /// connections.
     pub required: Arc<AtomicBool>,
+    /// Turns the bytes of a file into PEM text, so that the application chooses the encodings that
+    /// it takes. [`std::convert::identity`] takes plain ASCII.
+    pub decode: fn(Vec<u8>) -> Vec<u8>,
 }
 
 /// Why certificates cannot be used.
@@ -231,7 +234,7 @@ fn read(files: &PeerTlsFiles) -> Result<Contents, PeerTlsError> {
         if size > FILE_MAX {
             return Err(error(format!("the file has {size} bytes, more than the limit of {FILE_MAX}")));
         }
-        std::fs::read(path).map_err(|found| error(found.to_string()))
+        std::fs::read(path).map(files.decode).map_err(|found| error(found.to_string()))
     };
     Ok(Contents { cert: read("cert", &files.cert)?, key: read("key", &files.key)?, ca: read("ca", &files.ca)? })
 }

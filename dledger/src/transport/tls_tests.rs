@@ -60,8 +60,13 @@ impl Authority {
         std::fs::create_dir_all(&dir).unwrap();
         let (cert, key) = self.sign(host);
         let required = Arc::new(true.into());
-        let files =
-            PeerTlsFiles { cert: dir.join("cert.pem"), key: dir.join("key.pem"), ca: dir.join("ca.pem"), required };
+        let files = PeerTlsFiles {
+            cert: dir.join("cert.pem"),
+            key: dir.join("key.pem"),
+            ca: dir.join("ca.pem"),
+            required,
+            decode: std::convert::identity,
+        };
         std::fs::write(&files.cert, cert).unwrap();
         std::fs::write(&files.key, key).unwrap();
         std::fs::write(&files.ca, trusted.iter().map(|ca| ca.issuer.pem()).collect::<String>()).unwrap();

@@ -35,12 +35,15 @@ pub(super) fn read_or_draw(path: &Path, user: &str) -> Result<CredentialsFile, S
             Err(error) => return Err(SecretError::file(path, error)),
         }
     }
-    let contents = secret::read(path)?;
     if !is_toml {
-        return Ok(CredentialsFile { user: None, password: contents });
+        return Ok(CredentialsFile { user: None, password: secret::read(path)? });
     }
+    let text = secret::read_text(path)?;
     // Replace the TOML parser's error, which would quote a line of the file and so could reveal the
     // password.
-    toml::from_str(contents.expose())
-        .map_err(|_| SecretError::contents(path, "a credentials file is TOML with the line password = \"...\""))
+    let file: CredentialsFile = toml::from_str(&text.decoded())
+        .map_err(|_| SecretError::contents(path, "a credentials file is TOML with the line password = \"...\""))?;
+    secret::check_decoding(path, &text, file.password.expose())?;
+    secret::check_decoding(path, &text, file.user.as_deref().unwrap_or_default())?;
+    Ok(file)
 }

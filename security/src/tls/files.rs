@@ -1,7 +1,5 @@
 //! PEM files, and the TLS settings that are rebuilt from them when they change.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,6 +11,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::TlsError;
 use super::provider::provider;
+use crate::encoding::Text;
 
 /// Maximum size of a PEM file in bytes: enough for a bundle of several hundred certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -29,12 +28,10 @@ impl Pem {
     /// Reads the PEM file at `path`. `key` is the config key that names the file, for error
     /// messages.
     pub(super) fn read(key: &'static str, path: &Path) -> Result<Self, TlsError> {
-        let mut pem = Self { key, path: path.to_owned(), bytes: Vec::new() };
-        match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut pem.bytes)) {
-            Ok(len) if len as u64 <= FILE_BYTES_MAX => Ok(pem),
-            Ok(_) => Err(pem.error(format!("it has more than {FILE_BYTES_MAX} bytes; name a PEM file"))),
-            Err(error) => Err(pem.error(format!("{error}; name a readable PEM file"))),
-        }
+        let pem = Self { key, path: path.to_owned(), bytes: Vec::new() };
+        let text = Text::read(path, FILE_BYTES_MAX);
+        let text = text.map_err(|error| pem.error(format!("{error}; name a readable PEM file")))?;
+        Ok(Self { bytes: text.decoded().into_bytes(), ..pem })
     }
 
     /// Wraps PEM text that was generated in memory rather than read from a file. `key` is the

@@ -354,6 +354,19 @@ async fn unusable_files_leave_the_old_certificate_in_use() {
     }
 }
 
+/// Certificates and keys that were pasted into a Windows editor must work.
+#[tokio::test]
+async fn files_saved_on_windows_serve() {
+    let site = Site::new();
+    let (config, server) = (site.config(), site.servers.issue("server", &["127.0.0.1"]).unwrap());
+    let [certs, keys] = [&server.cert_pem, &server.key_pem].map(|pem| crate::encoding::saved_on_windows(pem));
+    for (cert, key) in certs.into_iter().zip(keys) {
+        std::fs::write(config.cert.as_ref().unwrap(), cert).unwrap();
+        std::fs::write(config.key.as_ref().unwrap(), key).unwrap();
+        assert_eq!(origin_of(&Acceptor::new(&config, None).unwrap(), site.client(&TLS13, None)).await, user(&[]));
+    }
+}
+
 /// Contradictory `[tls]` settings must be refused, because they would silently protect less than
 /// the operator intended.
 #[test]

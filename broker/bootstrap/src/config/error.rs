@@ -9,14 +9,6 @@ use thiserror::Error;
 /// Why a config cannot be used. Each message names the key and says how to fix it.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// The config file cannot be read.
-    #[error("cannot read the config {path}: {error}; pass the path of a readable broker.toml with -c")]
-    Read {
-        /// Path of the config file that cannot be read.
-        path: PathBuf,
-        /// The error from the operating system.
-        error: std::io::Error,
-    },
     /// The file is not valid TOML, or has an unknown key, a missing key or a wrong type.
     #[error("config {path} is not valid: {reason}; correct or remove the setting concerned")]
     Parse {

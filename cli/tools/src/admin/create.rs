@@ -26,6 +26,7 @@ use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::log::{GroupFormat, Identity, Member};
 use ledgermq_dledger::{GroupId, replica};
+use ledgermq_security::encoding::Text;
 use ledgermq_security::{AclConfig, Mode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -146,14 +147,8 @@ impl Birth {
     }
 
     fn read(path: &Path) -> Result<Birth> {
-        let len = std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?.len();
-        ensure!(
-            len <= BIRTH_LEN_MAX,
-            "{} is too large ({len} bytes) to be a file written by `admin group draw`",
-            path.display()
-        );
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        serde_json::from_str(&text)
+        let text = Text::read(path, BIRTH_LEN_MAX).with_context(|| format!("cannot read {}", path.display()))?;
+        serde_json::from_str(&text.decoded())
             .with_context(|| format!("{} is not a file written by `ledgermq admin group draw`", path.display()))
     }
 

@@ -3,13 +3,11 @@
 //! No error quotes a line of the file, because the line may hold a secret.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::ops::Range;
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use ledgermq_security::encoding::from_utf16;
+use anyhow::{Context, Result, anyhow};
+use ledgermq_security::encoding::Text;
 use toml::de::{DeTable, DeValue};
 
 use super::shape::join;
@@ -38,18 +36,11 @@ impl Document {
     }
 }
 
-/// Reads a text file in UTF-8 or UTF-16, and returns it without a byte order mark. A byte that is
-/// not UTF-8 becomes U+FFFD, so that a comment in a Windows code page does no harm.
+/// Reads the text of a config file.
 pub(crate) fn read_text(path: &Path) -> Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .with_context(|| format!("cannot read the config {}", path.display()))?;
-    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "{} is larger than 1 MiB, so it is no config", path.display());
-    let text = from_utf16(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
-    // DOS programs end a file with Ctrl-Z.
-    let text = text.trim_start_matches('\u{feff}').trim_end_matches('\u{1a}');
-    Ok(if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") })
+    let text =
+        Text::read(path, FILE_BYTES_MAX).with_context(|| format!("cannot read the config {}", path.display()))?;
+    Ok(text.decoded())
 }
 
 /// Explains a syntax error by the usual slips that the faulty line shows.

@@ -9,14 +9,17 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use ledgermq_protocol::acl::Password;
-use ledgermq_security::encoding::decode;
+use ledgermq_security::encoding::Text;
 use ledgermq_security::whole_file;
 use serde::{Deserialize, Serialize};
 
 /// Name of the credentials file inside the folder of a local cluster.
 pub(crate) const FILE_NAME: &str = "credentials.toml";
+
+/// Maximum size of a credentials file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The contents of a credentials file. Options and environment variables give the same settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +49,8 @@ impl CredentialsFile {
 
     /// Reads a credentials file, and resolves the paths in it.
     pub(crate) fn read(path: &Path) -> Result<CredentialsFile> {
-        let text = std::fs::read(path).and_then(decode).with_context(|| format!("cannot read {}", path.display()))?;
+        let saved = Text::read(path, FILE_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))?;
+        let text = saved.decoded();
         // Do not pass on the TOML parser's error: it quotes the faulty line or value, which may be
         // the password.
         let mut file: CredentialsFile = toml::from_str(&text).map_err(|error| {
@@ -58,6 +62,8 @@ impl CredentialsFile {
                 path.display()
             )
         })?;
+        let values = toml::to_string(&file).context("cannot encode the credentials")?;
+        ensure!(!saved.has_garbled(&values), "a value in {} is not UTF-8: save the file so", path.display());
         let folder = path.parent().unwrap_or(Path::new(""));
         for named in [&mut file.tls_ca, &mut file.tls_cert, &mut file.tls_key].into_iter().flatten() {
             *named = folder.join(&*named);
@@ -125,6 +131,20 @@ mod tests {
         CredentialsFile::new("other", secret::draw()).create(&path).unwrap_err();
         let resolved = CredentialsFile { tls_ca: Some(dir.path().join("ca.pem")), ..file };
         assert_eq!(CredentialsFile::of_cluster(dir.path()).unwrap(), Some(resolved));
+    }
+
+    /// A comment in a code page must do no harm. A password in a code page must be refused, because
+    /// its requests would fail with no hint of the cause.
+    #[test]
+    fn a_code_page_is_taken_only_in_comments() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            CredentialsFile::read(file.path())
+        };
+        let expected = CredentialsFile::new("a", Password::new("b"));
+        assert_eq!(read(b"# f\xfcr a\r\nuser = 'a'\r\npassword = 'b'\r\n\x1a").unwrap(), expected);
+        assert!(read(b"user = 'a'\npassword = 'gr\xfcn'").unwrap_err().to_string().contains("not UTF-8"));
     }
 
     /// Errors and debug output end up in logs, so they must not quote a password.
