@@ -1,9 +1,15 @@
 //! The one reader of text files that people save: configs, credentials, secrets, certificates and
 //! ACL files. Editors and shells on Windows add a byte order mark, or write UTF-16 or a code page.
+//!
+//! [`Text`] reads a whole file. [`Lines`] reads a stream that may also be binary.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+
+mod lines;
+
+pub use lines::Lines;
 
 const MARK: char = '\u{feff}';
 

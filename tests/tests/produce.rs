@@ -16,15 +16,15 @@ fn command(cluster: &Cluster, words: &[&str]) -> Command {
     command
 }
 
-fn produce(cluster: &Cluster, words: &[&str], input: &str) -> Output {
+fn produce(cluster: &Cluster, words: &[&str], input: impl AsRef<[u8]>) -> Output {
     let mut file = tempfile::tempfile().unwrap();
-    file.write_all(input.as_bytes()).unwrap();
+    file.write_all(input.as_ref()).unwrap();
     file.rewind().unwrap();
     command(cluster, words).stdin(file).output().unwrap()
 }
 
 /// Runs a `ledgermq produce` command that must succeed, and returns the receipts that it prints.
-fn receipts(cluster: &Cluster, words: &[&str], input: &str) -> Vec<Value> {
+fn receipts(cluster: &Cluster, words: &[&str], input: impl AsRef<[u8]>) -> Vec<Value> {
     let output = produce(cluster, words, input);
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     output.stdout.lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect()
@@ -128,4 +128,22 @@ fn a_signal_ends_the_input_and_tells_what_is_stored() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("interrupted by a signal\nstored: line 1\nnot stored: all other lines"), "{said}");
     assert_eq!(output.status.code(), Some(1));
+}
+
+/// A file from Windows must give the messages that its author typed, and binary input its bytes.
+#[test]
+fn saved_text_is_decoded_and_binary_input_is_not() {
+    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let bodies = |words: &[&str], input: &[u8]| -> Vec<Vec<u8>> {
+        let receipts = receipts(&cluster, &[&["-t", "saved"], words].concat(), input);
+        assert_eq!(receipts.iter().map(queue).collect::<BTreeSet<_>>().len(), 1);
+        receipts.iter().map(|receipt| message(&cluster, receipt, "offset_id").stored_body().to_vec()).collect()
+    };
+    let text = "\u{feff}42:paid\r\n42:sent\r\n";
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for input in [text.as_bytes(), &utf16] {
+        assert_eq!(bodies(&["--key-separator", ":"], input), [b"paid", b"sent"]);
+    }
+    assert_eq!(bodies(&[], b"\xff\xfe\x01\x00\x80\n"), [b"\xff\xfe\x01\x00\x80"]);
+    assert_eq!(bodies(&["--binary"], b"\xef\xbb\xbfa\n"), [b"\xef\xbb\xbfa"]);
 }

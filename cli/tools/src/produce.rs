@@ -79,6 +79,10 @@ pub struct ProduceArgs {
     /// Skip empty input lines. Without this option, an empty line is an error
     #[arg(long)]
     skip_empty: bool,
+    /// Never decode standard input. Without this option, a text that starts with a byte order mark
+    /// (UTF-8 or UTF-16) is sent as UTF-8 without the mark
+    #[arg(long)]
+    binary: bool,
     /// Maximum number of concurrent send requests. With 1, sending stops at the first message that
     /// fails
     #[arg(long, value_name = "COUNT", default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=1_024))]

@@ -1,11 +1,11 @@
 //! Turns the arguments or the lines of standard input into messages.
 
-use std::io::{BufRead, Read};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use ledgermq_client::{Message, MessageError};
 use ledgermq_protocol::message::record::MAX_BODY_LEN;
+use ledgermq_security::encoding::Lines;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -41,8 +41,7 @@ pub(super) fn start(args: ProduceArgs, runtime: Handle) -> mpsc::Receiver<Result
     std::thread::spawn(move || {
         let room = Arc::new(Semaphore::new(BYTES_MAX));
         let lines: Box<dyn Iterator<Item = Result<Vec<u8>>>> = if args.bodies.is_empty() {
-            let mut stdin = std::io::stdin().lock();
-            Box::new(std::iter::from_fn(move || read_line(&mut stdin).transpose()))
+            standard_input(args.binary)
         } else {
             Box::new(args.bodies.iter().map(|body| Ok(body.clone().into_bytes())))
         };
@@ -64,16 +63,18 @@ pub(super) fn start(args: ProduceArgs, runtime: Handle) -> mpsc::Receiver<Result
     receiver
 }
 
-/// Reads the next line without its line ending. Returns `None` at the end of the input.
-fn read_line(input: &mut impl BufRead) -> Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    let read =
-        input.take(MAX_BODY_LEN as u64 + 2).read_until(b'\n', &mut line).context("cannot read standard input")?;
-    if line.pop_if(|byte| *byte == b'\n').is_some() {
-        line.pop_if(|byte| *byte == b'\r');
+/// Returns the lines of standard input, without their ends.
+fn standard_input(is_binary: bool) -> Box<dyn Iterator<Item = Result<Vec<u8>>>> {
+    let explain = |error: std::io::Error| match error.kind() {
+        std::io::ErrorKind::InvalidData => anyhow::Error::new(error),
+        _ => anyhow::Error::new(error).context("cannot read standard input"),
+    };
+    let stdin = std::io::stdin().lock();
+    let lines = if is_binary { Ok(Lines::binary(stdin)) } else { Lines::decoding(stdin) };
+    match lines {
+        Ok(mut lines) => Box::new(std::iter::from_fn(move || lines.read(MAX_BODY_LEN).map_err(explain).transpose())),
+        Err(error) => Box::new(std::iter::once(Err(explain(error)))),
     }
-    ensure!(line.len() <= MAX_BODY_LEN, "the line has more than {MAX_BODY_LEN} bytes");
-    Ok((read > 0).then_some(line))
 }
 
 /// Builds the message for a line and returns it with its ordering key.
@@ -113,14 +114,6 @@ fn take_key(line: &mut Vec<u8>, separator: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lines_keep_all_bytes_but_their_ends() {
-        let mut input = &b"a\r\n\n\xff\rb"[..];
-        let lines: Vec<Vec<u8>> = std::iter::from_fn(|| read_line(&mut input).unwrap()).collect();
-        assert_eq!(lines, [&b"a"[..], b"", b"\xff\rb"]);
-        read_line(&mut &vec![b'x'; MAX_BODY_LEN + 1][..]).unwrap_err();
-    }
 
     #[test]
     fn the_first_separator_ends_the_key() {
