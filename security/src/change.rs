@@ -281,7 +281,11 @@ impl Draft<'_> {
             return Ok(());
         };
         let resource = Resource::parse(resource)?;
-        if let Some(entries) = user.policies.get_mut(&policy_type(header.policy_type.as_deref())?) {
+        // RocketMQ takes a missing policy type for Custom. But `mqadmin` cannot name a type, so it
+        // would report success while an imported Default entry stays.
+        let named = header.policy_type.as_deref().filter(|word| !word.is_empty());
+        let only = named.map(|word| policy_type(Some(word))).transpose()?;
+        for (_, entries) in user.policies.iter_mut().filter(|(own, _)| only.is_none_or(|only| only == **own)) {
             entries.retain(|entry| entry.resource != resource);
         }
         user.policies.retain(|_, entries| !entries.is_empty());

@@ -203,3 +203,16 @@ fn the_table_stays_within_its_limits() {
     assert!(refusal(&large, "admin", put("alice", &["Allow Pub Topic:a"])).1.contains("at most 4096 entries"));
     assert!(refusal(&large, "admin", many("admin", MAX_ENTRIES)).1.contains("is full"));
 }
+
+/// `mqadmin deleteAcl` names no policy type. It must still revoke an imported Default entry.
+#[test]
+fn a_deletion_without_a_policy_type_covers_both_policies() {
+    let default = acl("alice", "Default", &["Allow Pub Topic:*"]);
+    let before =
+        table(Mode::Enforce).after(put("alice", &["Allow Sub Topic:*"])).after(Change::PutAcl(default.clone()));
+    assert_eq!(before.after(delete_acl("User:alice", Some("Topic:*"))).acl("alice"), None);
+
+    let (subject, resource) = (Some("User:alice".to_owned()), Some("Topic:*".to_owned()));
+    let custom_only = DeleteAcl { subject, policy_type: Some("Custom".to_owned()), resource };
+    assert_eq!(before.after(Change::DeleteAcl(custom_only)).acl("alice"), Some(default));
+}
