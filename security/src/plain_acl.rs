@@ -11,6 +11,8 @@
 //! permission still denies, a name that ends in `*` does not become a prefix, and a permission on
 //! one name still overrides the account's default permission.
 
+use std::collections::BTreeSet;
+
 use ledgermq_protocol::acl::{AclInfo, EntryInfo, PolicyInfo, SUBJECT_PREFIX, UserInfo};
 use ledgermq_protocol::remoting::headers::acl::UpdateAclConfig;
 
@@ -18,9 +20,12 @@ use crate::policy::Resource;
 use crate::secret::Secret;
 use crate::words::{Action, Decision, PolicyType, ResourceKind, UserType};
 
+mod account;
 mod file;
+mod yaml;
 
 pub use file::{Conversion, FileError, convert_file};
+pub use yaml::YamlError;
 
 /// An account of RocketMQ's older ACL 1.0. In an update, the fields that are `None` stay unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -115,8 +120,11 @@ impl Permissions {
         default.retain(|it| !is_named(it) || custom.iter().all(|named| named.resource != it.resource));
         if let Some(lines) = &self.named {
             custom.retain(|entry| !is_named(entry));
-            let named = lines.iter().filter_map(|line| split_line(line));
-            custom.extend(named.map(|(name, word)| permission_entry(format!("{kind}:{name}"), word)));
+            // The last line for a name counts.
+            let mut seen = BTreeSet::new();
+            let named = lines.iter().rev().filter_map(|line| split_line(line)).filter(|(name, _)| seen.insert(*name));
+            let entries: Vec<_> = named.map(|(name, word)| permission_entry(format!("{kind}:{name}"), word)).collect();
+            custom.extend(entries.into_iter().rev());
         }
         if let Some(word) = &self.default {
             default.retain(|entry| entry.resource != all_names);
@@ -138,14 +146,20 @@ impl Permissions {
 
 /// Splits "name=PERMISSION". Returns `None` if the line can match no topic or group in ACL 1.0.
 fn split_line(line: &str) -> Option<(&str, &str)> {
-    let (name, word) = line.split_once('=')?;
-    Some((name.trim(), word)).filter(|(name, _)| !name.is_empty() && !name.ends_with('*'))
+    // RocketMQ takes any number of `=` as one, and ignores them at both ends.
+    let (name, word) = line.trim_start_matches('=').split_once('=')?;
+    Some((trim(name), word.trim_matches('='))).filter(|(name, _)| !name.is_empty() && !name.ends_with('*'))
+}
+
+/// Trims a text as Java does. A no-break space stays, so RocketMQ takes "PUB" with one for unknown.
+fn trim(text: &str) -> &str {
+    text.trim_matches(|c| c <= ' ')
 }
 
 /// Returns the actions that an ACL 1.0 permission such as "PUB|SUB" allows, or `None` if the
 /// permission is unknown.
 fn actions_of(word: &str) -> Option<&'static [Action]> {
-    match word.trim() {
+    match trim(word) {
         "DENY" => Some(&[]),
         "PUB" => Some(&[Action::Pub]),
         "SUB" => Some(&[Action::Sub]),

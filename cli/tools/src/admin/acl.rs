@@ -15,6 +15,7 @@ use ledgermq_admin::rights;
 use ledgermq_admin::users::clash;
 use ledgermq_protocol::acl::Mode;
 use ledgermq_security::Decision;
+use ledgermq_security::encoding::Text;
 use ledgermq_security::plain_acl::{self, Conversion};
 use serde_json::{Value, json};
 
@@ -22,6 +23,9 @@ use self::entries::{PutArgs, RemoveArgs, TestArgs};
 use super::session::Session;
 use super::user;
 use crate::terminal::{confirm, say};
+
+/// Maximum size of a `plain_acl.yml`: several times the largest table of users.
+const IMPORT_BYTES_MAX: u64 = 16 << 20;
 
 /// Subcommands of `admin acl`.
 #[derive(Debug, Clone, Subcommand)]
@@ -123,7 +127,7 @@ async fn set_mode(session: &Session, mode: Mode) -> Result<()> {
 }
 
 async fn import(session: &Session, file: &Path, dry_run: bool) -> Result<()> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = Text::read(file, IMPORT_BYTES_MAX).with_context(|| format!("cannot read {}", file.display()))?;
     let Conversion { import, mut notes } =
         plain_acl::convert_file(&text).with_context(|| format!("cannot convert {}", file.display()))?;
     if dry_run {
