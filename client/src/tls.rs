@@ -67,8 +67,9 @@ impl Tls {
         // Do not pass on the PEM parser's error, which may quote a part of the private key.
         let key = PrivateKeyDer::from_pem_slice(key.as_ref())
             .map_err(|_| bad("the PEM text of the client's key contains no unencrypted private key"))?;
-        let certified = CertifiedKey::from_der(chain, key, self.config.crypto_provider())
-            .map_err(|error| bad(&format!("the client certificate does not work with its key: {error}")))?;
+        let certified = CertifiedKey::from_der(chain, key, self.config.crypto_provider()).map_err(|error| {
+            bad(&format!("the client certificate does not work with its key: {}", in_words(&error)))
+        })?;
         let config = Arc::make_mut(&mut self.config);
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
         // Use a new TLS session cache. Clones of a config share theirs, so a resumed session could
@@ -104,8 +105,22 @@ impl Tls {
             None => server_name(host.trim_start_matches('[').trim_end_matches(']'))?,
         };
         let connected = TlsConnector::from(Arc::clone(&self.config)).connect(name, socket).await;
-        connected.map_err(|error| io::Error::new(error.kind(), format!("{HANDSHAKE_FAILED}: {error}")))
+        connected.map_err(|error| io::Error::new(error.kind(), format!("{HANDSHAKE_FAILED}: {}", in_words(&error))))
     }
+}
+
+/// Explains the usual faults of a certificate or a key. rustls prints only their names in its
+/// source code, and has no variants of its own for some.
+fn in_words(error: &dyn fmt::Display) -> String {
+    const WORDS: [(&str, &str); 5] = [
+        ("CaUsedAsEndEntity", "the certificate is marked as a CA: have it issued anew with basicConstraints=CA:FALSE"),
+        ("UnsupportedCertVersion", "the certificate has X.509 version 1: have it issued anew as version 3"),
+        ("UnknownIssuer", "no trusted CA has signed the server's certificate: trust the CA that has"),
+        ("KeyMismatch", "the certificate belongs to another key"),
+        ("failed to parse private key", "the key must be RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"),
+    ];
+    let text = error.to_string();
+    WORDS.iter().find(|(name, _)| text.contains(name)).map_or(text, |(_, words)| (*words).to_owned())
 }
 
 fn server_name(host: &str) -> io::Result<ServerName<'static>> {

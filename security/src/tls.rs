@@ -22,6 +22,7 @@ mod files;
 mod node_keys;
 mod origin;
 mod provider;
+mod reasons;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -126,3 +126,19 @@ fn invisible_characters_in_a_password_get_a_warning() {
     }
     assert!(!said_for("2718 28\r\n").contains("counts as part of the secret"));
 }
+
+/// A server starts with a certificate that is marked as a CA. It must warn that the tools refuse
+/// it.
+#[test]
+fn a_server_certificate_that_is_a_ca_gets_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = ledgermq_security::tls::Authority::generate("self-signed").unwrap();
+    let issued = ca.issue("server", &["localhost"]).unwrap();
+    for (cert, key, is_ca) in [(ca.cert_pem(), ca.key_pem(), true), (issued.cert_pem, issued.key_pem, false)] {
+        for (name, text) in [("c", cert.as_str()), ("k", &key), ("namesrv.toml", "tls = { cert = 'c', key = 'k' }")] {
+            std::fs::write(dir.path().join(name), text).unwrap();
+        }
+        let said = words(&mut ledgermq(dir.path(), "namesrv -c namesrv.toml --check-config"), 0);
+        assert_eq!(said.contains("basicConstraints=CA:FALSE"), is_ca, "{said}");
+    }
+}

@@ -92,3 +92,25 @@ async fn a_client_shows_its_certificate() {
     admin(without.clone()).cluster().await.unwrap_err();
     assert!(matches!(with(&server.signing_key), Err(ConfigError::Tls(_))), "the key is another certificate's");
 }
+
+/// `openssl req -x509` marks a certificate as a CA, and other tools accept it. The error must say
+/// in words why this client does not.
+#[tokio::test]
+async fn unusable_certificates_and_keys_are_explained() {
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let signing_key = KeyPair::generate().unwrap();
+    let identity = CertifiedKey { cert: params.self_signed(&signing_key).unwrap(), signing_key };
+    let other = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let broker = Fake::start(|request| Reply::Answer(stored(request, 0))).await;
+    let addr = secured(broker.addr.clone(), &identity).await;
+    let tls = Tls::trusting(identity.cert.pem()).unwrap();
+    let error = tls.connect(&addr, TcpStream::connect(&addr).await.unwrap()).await.err().unwrap();
+    assert!(error.to_string().contains("basicConstraints=CA:FALSE"), "{error}");
+
+    let unknown_type = "-----BEGIN PRIVATE KEY-----\nMAA=\n-----END PRIVATE KEY-----\n".to_owned();
+    for (key, words) in [(unknown_type, "P-256"), (other.signing_key.serialize_pem(), "another key")] {
+        let error = tls.clone().with_client_certificate(identity.cert.pem(), key).unwrap_err();
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}

@@ -19,6 +19,7 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::client_keys::{ClientKeys, unverifiable_http2};
 use super::node_keys::{NODE_PROTOCOL, WELCOME};
+use super::reasons::reworded;
 use super::{ClientCertificates, NodeKeys, Origin, Stream, TlsConfig, TlsError, TlsMode, certificate};
 
 /// The first byte of every TLS connection, which tells it from plain text. A Remoting frame that
@@ -256,6 +257,7 @@ impl Acceptor {
 
     /// Counts a refused connection, logs it at a limited rate, and returns `error`.
     fn refuse(&self, peer: std::net::SocketAddr, error: io::Error) -> io::Error {
+        let error = reworded(error);
         let refused_total = self.0.refused.fetch_add(1, Ordering::Relaxed) + 1;
         let mut logged_at = self.0.refusal_logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_PAUSE) {

@@ -11,6 +11,8 @@ use yasna::models::TaggedDerValue;
 use yasna::tags::{TAG_IA5STRING, TAG_OID, TAG_PRINTABLESTRING, TAG_UTF8STRING};
 use yasna::{BERReader, PCBit};
 
+use super::reasons::webpki_cause;
+
 /// The object identifier of a common name, 2.5.4.3, in DER.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
@@ -60,6 +62,15 @@ fn text(value: &TaggedDerValue) -> Option<String> {
 pub(super) fn names_issuer_in(certificate: &CertificateDer<'_>, roots: &RootCertStore) -> bool {
     let Ok(parsed) = EndEntityCert::try_from(certificate) else { return false };
     roots.roots.iter().any(|root| *root.subject == *parsed.issuer())
+}
+
+/// Whether the certificate is valid now, but marked as a CA. `openssl req -x509` marks it so.
+pub(super) fn is_marked_as_ca(certificate: &CertificateDer<'_>) -> bool {
+    // No CA is needed, because the mark is checked before the issuer.
+    let verified = ParsedCertificate::try_from(certificate).and_then(|parsed| {
+        verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], UnixTime::now(), &[])
+    });
+    verified.is_err_and(|error| matches!(webpki_cause(&error), Some(webpki::Error::CaUsedAsEndEntity)))
 }
 
 /// Returns the last second in which the certificate is valid, as a Unix time.

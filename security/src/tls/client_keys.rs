@@ -103,6 +103,13 @@ impl ClientConfigs {
         if let Some((client_ca, nodes)) = files.client_ca.as_ref().zip(nodes) {
             configs.check_unrelated(client_ca, &nodes.current())?;
         }
+        // Only warn: clients that use OpenSSL or Java accept such a certificate.
+        if files.cert.certificates()?.first().is_some_and(certificate::is_marked_as_ca) {
+            tracing::warn!(
+                "tls.cert is marked as a CA, so LedgerMQ's tools and the Rust client refuse it: have it issued anew \
+                 with basicConstraints=CA:FALSE"
+            );
+        }
         Ok(configs)
     }
 

@@ -20,6 +20,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::node_keys::{NODE_PROTOCOL, WELCOME};
 use super::provider::provider;
+use super::reasons::reworded;
 use super::verifier::AnyHost;
 use super::{NodeKeys, Origin, Stream};
 
@@ -140,5 +141,5 @@ pub async fn connect_unverified(socket: TcpStream) -> io::Result<impl AsyncRead 
 /// not verify host names.
 async fn handshake(config: Arc<ClientConfig>, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     let host = ServerName::from(socket.peer_addr()?.ip());
-    TlsConnector::from(config).connect(host, socket).await
+    TlsConnector::from(config).connect(host, socket).await.map_err(reworded)
 }

@@ -11,6 +11,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::TlsError;
 use super::provider::provider;
+use super::reasons::in_words;
 use crate::encoding::Text;
 
 /// Maximum size of a PEM file in bytes: enough for a bundle of several hundred certificates.
@@ -56,17 +57,28 @@ impl Pem {
     pub(super) fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
-            roots.add(certificate).map_err(|error| self.error(error))?;
+            roots.add(certificate).map_err(|error| self.error(in_words(&error)))?;
         }
         Ok(Arc::new(roots))
     }
 
     /// Pairs the file's certificates with the private key in `key`.
     pub(super) fn with_key(&self, key: &Pem) -> Result<Arc<SingleCertAndKey>, TlsError> {
-        let private = PrivateKeyDer::from_pem_slice(&key.bytes)
-            .map_err(|_| key.error("it holds no unencrypted private key in PEM format (PKCS#8, PKCS#1 or SEC 1)"))?;
+        let private = PrivateKeyDer::from_pem_slice(&key.bytes).map_err(|_| {
+            key.error(
+                "it holds no unencrypted private key in PEM format (PKCS#8, PKCS#1 or SEC 1); `openssl pkey` \
+                 decrypts a key",
+            )
+        })?;
+        // Try the key alone first, so that its error does not blame the certificate's file.
+        provider().key_provider.load_private_key(private.clone_key()).map_err(|_| {
+            key.error(
+                "the key is damaged or has an unsupported type, such as P-521 or RSA-PSS; use RSA with 2048 to 4096 \
+                 bits, ECDSA with P-256 or P-384, or Ed25519",
+            )
+        })?;
         let pair = CertifiedKey::from_der(self.certificates()?, private, &provider()).map_err(|error| {
-            self.error(format!("{error}; it must be an X.509 v3 certificate for the key in {}", key.key))
+            self.error(format!("{}; name a certificate for the key in {}", in_words(&error), key.key))
         })?;
         Ok(Arc::new(pair.into()))
     }

@@ -17,6 +17,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::files::{Pem, Reloadable};
 use super::provider::provider;
+use super::reasons::in_words;
 use super::verifier::AnyHost;
 use super::{Authority, PeerTlsConfig, TlsError};
 
@@ -136,10 +137,8 @@ impl NodeConfigs {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
         let verifier = verifier.map_err(|error| files.ca.error(error))?;
         verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map_err(|error| {
-            files.cert.error(format!(
-                "it fails verification against peer_tls.ca: {error}; peers would refuse it, so have the CA sign a \
-                 new one"
-            ))
+            let reason = in_words(&error);
+            files.cert.error(format!("it fails verification against peer_tls.ca, so peers would refuse it: {reason}"))
         })?;
 
         let mut server = ServerConfig::builder_with_provider(provider())

@@ -20,6 +20,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 mod grpc;
+mod unusual;
 
 use super::node_keys::NODE_PROTOCOL;
 use super::provider::provider;
