@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the commands of docs/deployment.md on three fresh Debian machines with systemd: install the
-# package, write six lines, start, send. Then it upgrades the package under load, reboots, cuts the
-# power with late disks, replaces a machine, adds a group and purges the package. Exit status 0 only
-# if each step works, and every acknowledged message can be read after it.
+# package, write six lines, start, send. Then it renews a certificate, upgrades the package under
+# load, reboots, cuts the power with late disks, replaces a machine, adds a group and purges the
+# package. Exit status 0 only if each step works, and every acknowledged message can be read after it.
 #
 #   scripts/package-test.sh [--late SECONDS] [--kill] [--birth-only]
 #
@@ -47,6 +47,7 @@ done
 
 if [ -z "$work" ]; then
     need_command strace strace
+    need_command openssl openssl
     setup_machines
     mkdir -p "$CARGO_TARGET_DIR/tmp"
     work=$(mktemp -d "$CARGO_TARGET_DIR/tmp/ledgermq-package.XXXXXX")
@@ -191,6 +192,34 @@ create_user() {
     [[ $words == *"username cannot be null"* ]] || fail "a client without a user got: $words"
 }
 
+# issue NAME: makes a self-signed certificate in machine 1's folder /root/NAME, as certbot names it.
+issue() {
+    local folder="$work/1/root/root/$1"
+    mkdir "$folder"
+    openssl req -x509 -newkey ed25519 -nodes -subj "/CN=$1" -addext basicConstraints=CA:FALSE \
+        -keyout "$folder/privkey.pem" -out "$folder/fullchain.pem" 2>/dev/null
+}
+shows_certificate() { openssl s_client -connect "10.0.0.1:$1" </dev/null 2>/dev/null | grep "^subject=CN *= *$2" >/dev/null; }
+
+# Runs the manual's hook for certbot, whose files only root can read at first.
+renew_certificate() {
+    local before port
+    issue first
+    issue second
+    on 1 "cp $config without-tls.toml; cp first/privkey.pem /etc/ledgermq/server.key
+        cp first/fullchain.pem /etc/ledgermq/server.pem
+        printf '%s\n' [tls] 'cert = \"/etc/ledgermq/server.pem\"' 'key = \"/etc/ledgermq/server.key\"' >>$config
+        systemctl restart ledgermq-namesrv ledgermq"
+    for port in 9876 10911; do until_done "the first certificate at port $port" shows_certificate "$port" first; done
+    before=$(node_pid 1)
+    on 1 "RENEWED_LINEAGE=second; $(page "Renew a certificate")"
+    for port in 9876 10911; do until_done "the second certificate at port $port" shows_certificate "$port" second; done
+    on 1 'echo damaged >/etc/ledgermq/server.key; systemctl reload ledgermq' 2>/dev/null &&
+        fail "a reload has accepted a damaged key"
+    [ "$(node_pid 1)" = "$before" ] || fail "a reload has ended the node"
+    on 1 "cp without-tls.toml $config; systemctl restart ledgermq-namesrv ledgermq"
+}
+
 send_until_told() {
     local n=0
     while [ ! -e "$work/enough" ]; do
@@ -295,6 +324,8 @@ on 1 'systemd-analyze security --threshold=20 ledgermq.service ledgermq-namesrv.
 create_user
 check_messages birth
 [ "$birth_only" = no ] || exit 0
+renew_certificate
+check_messages renewal
 upgrade
 check_messages upgrade
 reboot_machine 1

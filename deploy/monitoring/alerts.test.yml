@@ -317,6 +317,23 @@ tests:
               summary: "A certificate of n1 expires within 14 days."
               runbook_url: docs/metrics.md#a-certificate-expires
 
+  - name: A half-finished renewal is no failure
+    interval: 5s
+    input_series:
+      - series: ledgermq_tls_certificate_reload_failed{job="ledgermq", cluster="c", instance="n1"}
+        values: 1 0x3 1x20
+      - series: ledgermq_peer_certificate_reload_failed{job="ledgermq", cluster="c", instance="n1"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - { eval_time: 70s, alertname: LedgerMQCertificateNotLoaded }
+      - eval_time: 100s
+        alertname: LedgerMQCertificateNotLoaded
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, instance: n1, job: ledgermq }
+            exp_annotations:
+              summary: "n1 cannot use its new certificate files, and would not start with them."
+              runbook_url: docs/metrics.md#a-certificate-is-not-loaded
+
   - name: One slow sync is no hanging disk
     interval: 5s
     input_series:

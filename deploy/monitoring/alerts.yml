@@ -179,6 +179,14 @@ groups:
           summary: "A certificate of {{ $labels.instance }} expires within 14 days."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-certificate-expires"
 
+      - alert: LedgerMQCertificateNotLoaded
+        expr: ledgermq_tls_certificate_reload_failed == 1 or ledgermq_peer_certificate_reload_failed == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its new certificate files, and would not start with them."
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-certificate-is-not-loaded"
+
   - name: ledgermq-disks
     rules:
       - alert: LedgerMQDiskHangs

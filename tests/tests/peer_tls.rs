@@ -99,3 +99,22 @@ fn a_certificate_saved_on_windows_is_loaded() {
     std::fs::write(&ca, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     await_that("the node loads the file", PATIENCE, || Ok(reload_count(&cluster, 1)? > 0)).unwrap();
 }
+
+/// A failed renewal logs one line, and then the old certificate expires. So the metrics must show
+/// the failure for as long as it lasts.
+#[test]
+fn the_metrics_show_a_failed_renewal() {
+    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--tls"]).unwrap();
+    let await_metrics = |value: u64| {
+        for name in ["ledgermq_tls_certificate_reload_failed", "ledgermq_peer_certificate_reload_failed"] {
+            await_that(name, PATIENCE, || Ok(cluster.figure(1, name)? == value)).unwrap();
+        }
+    };
+    await_metrics(0);
+    let ca = cluster.dir().join("tls/ca.pem");
+    let intact = std::fs::read(&ca).unwrap();
+    std::fs::write(&ca, "no certificate").unwrap();
+    await_metrics(1);
+    std::fs::write(&ca, intact).unwrap();
+    await_metrics(0);
+}

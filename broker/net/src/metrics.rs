@@ -7,6 +7,8 @@
 pub mod process;
 mod text;
 
+use ledgermq_security::tls::Acceptor;
+
 /// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -125,11 +127,13 @@ impl Metrics {
         self.add_single("ledgermq_waits_for_birth", help, waits);
     }
 
-    /// Adds the expiry time of the certificate that a server shows to clients, if it has one.
-    pub fn add_certificate_expiry(&mut self, unix_seconds: Option<u64>) {
+    /// Adds the state of a server's certificate files, and the expiry of the certificate for clients.
+    pub fn add_certificates(&mut self, tls: &Acceptor) {
+        let help = "1 while the files of tls or peer_tls are unusable, so that older ones stay in use, otherwise 0.";
+        self.add_single("ledgermq_tls_certificate_reload_failed", help, tls.has_reload_failed());
         let help = "Expiry time of the TLS certificate that this process shows to clients, in seconds since 1970. \
             Present only with tls.cert.";
-        if let Some(seconds) = unix_seconds {
+        if let Some(seconds) = tls.certificate_expiry_seconds() {
             self.add_single("ledgermq_tls_certificate_expiry_timestamp_seconds", help, seconds);
         }
     }

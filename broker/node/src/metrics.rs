@@ -91,6 +91,9 @@ impl Sources {
             let help = "Expiry time of this node's TLS certificate for Raft traffic, in seconds since 1970. Present \
                 only with peer_tls.";
             metrics.add_single("ledgermq_peer_certificate_expiry_timestamp_seconds", help, expiry.unix_seconds());
+            let help = "1 while the Raft port cannot use the files of peer_tls, so that older ones stay in use, \
+                otherwise 0. Present only with peer_tls.";
+            metrics.add_single("ledgermq_peer_certificate_reload_failed", help, expiry.is_renewal_refused());
         }
     }
 }

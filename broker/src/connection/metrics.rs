@@ -94,5 +94,5 @@ pub fn add(server: &ServerSettings, metrics: &mut Metrics) {
     for (name, help, value) in figures {
         metrics.add_single(name, help, value);
     }
-    metrics.add_certificate_expiry(server.connection.tls.certificate_expiry_seconds());
+    metrics.add_certificates(&server.connection.tls);
 }

@@ -44,7 +44,7 @@ impl Readiness for Watched {
         let family = metrics.add("ledgermq_namesrv_lists_leader", help);
         figures.broker_names.iter().for_each(|it| family.put(&[("broker_name", &it.name)], it.has_leader));
 
-        metrics.add_certificate_expiry(self.0.tls().certificate_expiry_seconds());
+        metrics.add_certificates(self.0.tls());
         Some(metrics)
     }
 }

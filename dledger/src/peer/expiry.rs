@@ -2,7 +2,7 @@
 //! certificate until they break.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustls::CertificateError;
@@ -16,16 +16,28 @@ const WARN_AHEAD_SECONDS: u64 = 21 * DAY_SECONDS;
 
 /// The expiry time of a node's peer certificate. Clones see renewals.
 #[derive(Debug, Clone, Default)]
-pub struct CertificateExpiry(Arc<AtomicU64>);
+pub struct CertificateExpiry {
+    unix_seconds: Arc<AtomicU64>,
+    is_renewal_refused: Arc<AtomicBool>,
+}
 
 impl CertificateExpiry {
     /// Returns the last second since 1970 in which the certificate and its intermediates are valid.
     pub fn unix_seconds(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.unix_seconds.load(Ordering::Relaxed)
+    }
+
+    /// Whether the files have changed but are unusable, so that the older certificate stays in use.
+    pub fn is_renewal_refused(&self) -> bool {
+        self.is_renewal_refused.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_renewal_refused(&self, is_refused: bool) {
+        self.is_renewal_refused.store(is_refused, Ordering::Relaxed);
     }
 
     pub(crate) fn set(&self, unix_seconds: u64) {
-        self.0.store(unix_seconds, Ordering::Relaxed);
+        self.unix_seconds.store(unix_seconds, Ordering::Relaxed);
     }
 
     /// Whether a warning is due: once a day when the expiry is near or past. Times are seconds

@@ -193,6 +193,7 @@ impl PeerTls {
             let (this, local) = (Arc::clone(&self), Arc::clone(&local));
             let looked = tokio::task::spawn_blocking(move || this.look(&local, seen)).await;
             seen = looked.unwrap_or_default();
+            self.expiry.set_renewal_refused(seen.is_some());
         }
     }
 

@@ -132,6 +132,12 @@ impl Acceptor {
         self.0.clients.as_ref()?.current().expiry_seconds
     }
 
+    /// Whether the files of `[tls]` or `peer_tls` are unusable, so that older ones stay in use.
+    pub fn has_reload_failed(&self) -> bool {
+        self.0.clients.as_ref().is_some_and(ClientKeys::has_reload_failed)
+            || self.0.nodes.as_ref().is_some_and(NodeKeys::has_reload_failed)
+    }
+
     /// Returns the numbers of unfinished TLS handshakes and of refused connections, for the
     /// metrics.
     pub fn handshakes(&self) -> HandshakeCounts {

@@ -61,6 +61,10 @@ impl ClientKeys {
         self.configs.current()
     }
 
+    pub(super) fn has_reload_failed(&self) -> bool {
+        self.configs.has_failed()
+    }
+
     /// Reads the certificate and key files of `[tls]` again, with blocking I/O.
     pub(super) fn reload(&self, nodes: Option<&NodeKeys>) {
         let read = ClientFiles::read(&self.config);

@@ -109,6 +109,11 @@ impl<Files: PartialEq, Value> Reloadable<Files, Value> {
         Arc::clone(&self.state.lock().value)
     }
 
+    /// Whether the last reload found the files unusable.
+    pub(super) fn has_failed(&self) -> bool {
+        self.state.lock().failure.is_some()
+    }
+
     /// Rebuilds the TLS settings if the file contents in `read` have changed. `table` is the name
     /// of the files' config table, for log lines.
     pub(super) fn reload(

@@ -90,6 +90,10 @@ impl NodeKeys {
         self.configs.current()
     }
 
+    pub(super) fn has_reload_failed(&self) -> bool {
+        self.configs.has_failed()
+    }
+
     /// Reads the `peer_tls` files again, with blocking I/O. Does nothing if the keys are derived
     /// from the cluster secret.
     pub(super) fn reload(&self) {

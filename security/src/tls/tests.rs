@@ -351,8 +351,12 @@ async fn unusable_files_leave_the_old_certificate_in_use() {
         let error = Acceptor::new(&config, None).unwrap_err().to_string();
         assert!(error.contains(name) && error.contains(words), "{error}");
         acceptor.reload();
+        assert!(acceptor.has_reload_failed());
         assert_eq!(origin_of(&acceptor, site.client(&TLS13, None)).await, user(&[]));
     }
+    site.install(&next);
+    acceptor.reload();
+    assert!(!acceptor.has_reload_failed());
 }
 
 /// Certificates and keys that were pasted into a Windows editor must work.
