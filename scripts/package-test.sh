@@ -220,6 +220,23 @@ renew_certificate() {
     on 1 "cp without-tls.toml $config; systemctl restart ledgermq-namesrv ledgermq"
 }
 
+main_pid() { on 1 "systemctl show --value --property MainPID $1"; }
+runs_anew() { [[ $(main_pid "$1") != @(0|"$2") ]]; }
+
+# Sends signals that do not come from systemd to the servers of machine 1.
+stray_signals() {
+    local unit before
+    operate 2 'ledgermq admin health --all-members --wait 3m' >/dev/null
+    for unit in ledgermq ledgermq-namesrv; do
+        before=$(main_pid "$unit")
+        on 1 "kill -HUP $before"
+        until_done "$unit to log SIGHUP" has_logged 1 "$unit" 'SIGHUP: changed' >/dev/null
+        [ "$(main_pid "$unit")" = "$before" ] || fail "SIGHUP has ended $unit"
+        on 1 "kill -INT $before"
+        until_done "$unit to restart after an exit with status 0" runs_anew "$unit" "$before"
+    done
+}
+
 send_until_told() {
     local n=0
     while [ ! -e "$work/enough" ]; do
@@ -326,6 +343,8 @@ check_messages birth
 [ "$birth_only" = no ] || exit 0
 renew_certificate
 check_messages renewal
+stray_signals
+check_messages signals
 upgrade
 check_messages upgrade
 reboot_machine 1

@@ -84,7 +84,7 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
     runtime.block_on(async {
         // Install the handlers first, so that a signal during the start is not lost.
-        let mut signals = Signals::watch()?;
+        let mut signals = Signals::watch_as_server()?;
         let http_listen = config.http_listen;
         let namesrv = Namesrv::start(config).await?;
         crate::telemetry::watch_namesrv(&namesrv, http_listen).await?;

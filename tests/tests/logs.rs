@@ -1,9 +1,9 @@
-//! Tests a server whose log output cannot be written.
+//! Tests servers whose log output cannot be written, or whose log script sends SIGHUP.
 
 use std::fs::File;
 use std::net::TcpStream;
 
-use ledgermq_tests::cluster::{PATIENCE, await_that, claim_ports, signal};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, claim_ports, signal};
 use ledgermq_tests::program;
 use rustix::process::Signal;
 
@@ -23,4 +23,24 @@ fn a_lost_log_line_ends_no_server() {
     await_that("the name server listens", PATIENCE, listens).unwrap();
     signal(server.id(), Signal::TERM).unwrap();
     assert!(server.wait().unwrap().success());
+}
+
+/// Log and certificate scripts send SIGHUP on all machines at once, so it must end no server. The
+/// renewed certificates must then be in use.
+#[test]
+fn sighup_ends_no_server() {
+    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--tls"]).unwrap();
+    let pids = || (cluster.node(1).unwrap().pid, cluster.namesrv_pids().unwrap());
+    let (node, namesrvs) = pids();
+    let mut renew = std::process::Command::new(program::ledgermq().unwrap());
+    program::run(renew.args(["dev", "renew-tls", "--dir"]).arg(cluster.dir())).unwrap();
+    signal(node, Signal::HUP).unwrap();
+    signal(namesrvs[0], Signal::HUP).unwrap();
+    for words in ["SIGHUP", "use the new certificates"] {
+        await_that(words, PATIENCE, || Ok(cluster.log(1)?.contains(words))).unwrap();
+    }
+    let namesrv_log = || std::fs::read_to_string(cluster.dir().join("namesrv.log"));
+    await_that("the name server logs the signal", PATIENCE, || Ok(namesrv_log()?.contains("SIGHUP"))).unwrap();
+    cluster.await_leading("broker-a").unwrap();
+    assert_eq!(pids(), (node, namesrvs));
 }

@@ -1,4 +1,4 @@
-//! The signals that ask a process to stop.
+//! The signals that ask a process to stop, and SIGHUP, which must not stop a server.
 
 use anyhow::{Context, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -28,7 +28,20 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal.
+    /// Works like [`Self::watch`], and also keeps SIGHUP from ending the process. Certificate and
+    /// log scripts send SIGHUP to mean "reload", often on all machines at once.
+    pub fn watch_as_server() -> Result<Signals> {
+        let mut hangups = signal(SignalKind::hangup()).context("cannot install a handler for SIGHUP")?;
+        tokio::spawn(async move {
+            while hangups.recv().await.is_some() {
+                // A server checks its certificate files every 2 s, so the signal need not wake it.
+                tracing::info!("SIGHUP: changed certificates are loaded within 2 s. A changed config needs a restart");
+            }
+        });
+        Self::watch()
+    }
+
+    /// Waits for the next signal that asks for a stop.
     pub async fn next(&mut self) -> Ending {
         let ending = tokio::select! {
             _ = self.interrupt.recv() => Ending::Soon,
