@@ -237,6 +237,18 @@ stray_signals() {
     done
 }
 
+# spares_servers N: whether needrestart would leave both units of machine N alone, and no other unit.
+# needrestart runs its config files as Perl, and matches each unit against the keys of override_rc.
+spares_servers() {
+    local spared
+    # shellcheck disable=SC2016
+    spared=$(on "$1" 'cat /etc/needrestart/conf.d/*.conf' | perl -e '
+        my %nrconf; eval join "", <STDIN>; die $@ if $@;
+        for my $unit (@ARGV) { print "$unit " if grep { $unit =~ $_ && !$nrconf{override_rc}{$_} } keys %{$nrconf{override_rc}} }
+    ' ledgermq.service ledgermq-namesrv.service ledgermq-shop.service)
+    [ "$spared" = "ledgermq.service ledgermq-namesrv.service " ]
+}
+
 send_until_told() {
     local n=0
     while [ ! -e "$work/enough" ]; do
@@ -294,6 +306,7 @@ replace() {
     boot 3
     give 3 "$work"/second/*.tar.gz
     follow 3 "The packages" 2>/dev/null
+    spares_servers 3 || fail "needrestart would restart the servers of the tar archive"
     copy_secrets 3
     configure 3
     start 3
@@ -338,6 +351,7 @@ for n in 1 2 3; do boot "$n"; done
 birth
 on 1 'systemd-analyze verify --man=no ledgermq.service ledgermq-namesrv.service'
 on 1 'systemd-analyze security --threshold=20 ledgermq.service ledgermq-namesrv.service' | grep Overall
+spares_servers 1 || fail "needrestart would restart the servers of the Debian package"
 create_user
 check_messages birth
 [ "$birth_only" = no ] || exit 0

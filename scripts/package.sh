@@ -115,7 +115,7 @@ add_files() {
     else
         fail "the third-party notices are incomplete"
     fi
-    for file in deploy/package/ledgermq.toml deploy/monitoring/{alerts.yml,dashboard.json,prometheus.yml}; do
+    for file in deploy/package/{ledgermq.toml,needrestart.conf} deploy/monitoring/{alerts.yml,dashboard.json,prometheus.yml}; do
         put "usr/share/doc/ledgermq/examples/${file##*/}" <"$file"
     done
     # The manual links to these files by their paths in the repository.
@@ -148,6 +148,7 @@ make_debian_package() {
     maintainer=$(git log -1 --format='%an <%ae>' 2>/dev/null) || maintainer="LedgerMQ <$(id -un)@$(uname -n)>"
     architecture=$(dpkg --print-architecture)
     put etc/ledgermq/ledgermq.toml <deploy/package/ledgermq.toml
+    put etc/needrestart/conf.d/ledgermq.conf <deploy/package/needrestart.conf
     put usr/share/lintian/overrides/ledgermq <deploy/package/debian/lintian-overrides
     printf 'ledgermq (%s) unstable; urgency=medium\n\n  * Release %s.\n\n -- %s  %s\n' \
         "$version-$revision" "$version" "$maintainer" "$(date -uR -d "@$SOURCE_DATE_EPOCH")" |
@@ -164,7 +165,7 @@ make_debian_package() {
     control=${control/@SIZE_KIB@/"$(du -sk --apparent-size "$root" | cut -f 1)"}
     control=${control/@LIBRARIES@/"${libraries#shlibs:Depends=}"}
     put DEBIAN/control <<<"$control"
-    put DEBIAN/conffiles <<<"/etc/ledgermq/ledgermq.toml"
+    (cd "$root" && find etc -type f -printf '/%p\n' | sort) | put DEBIAN/conffiles
     (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum) | put DEBIAN/md5sums
     for file in postinst prerm postrm; do
         put "DEBIAN/$file" 755 <"deploy/package/debian/$file"
