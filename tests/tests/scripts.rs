@@ -186,3 +186,33 @@ fn the_panic_of_a_node_fails_its_test() {
     cluster.stop().unwrap();
     std::fs::write(cluster.dir().join("node-1/broker.log"), "thread 'apply' panicked").unwrap();
 }
+
+/// A checkout by Git for Windows must give scripts that run, and test data with its exact bytes.
+#[test]
+fn a_checkout_on_windows_changes_no_byte() {
+    program::require("git", "git").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let git = |line: &str| {
+        let mut command = Command::new("git");
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).current_dir(&dir);
+        program::run(command.args(["-c", "core.autocrlf=true"]).args(line.split(' '))).unwrap();
+    };
+    std::fs::copy(crate::repository::in_repository(".gitattributes"), dir.path().join(".gitattributes")).unwrap();
+    let files = [
+        ("scripts/env.sh", "a\nb\n"),
+        ("Dockerfile", "a\nb\n"),
+        ("fuzz/seeds/http2/preface", "a\r\nb\n"),
+        ("protocol/tests/vectors/frames.json", "a\r\nb\n"),
+        ("tests/data/interfaces/config.toml", "a\r\nb\n"),
+    ];
+    for (name, text) in files {
+        std::fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
+        std::fs::write(dir.path().join(name), text).unwrap();
+    }
+    for line in ["init", "add .", "checkout-index --all --prefix=copy/"] {
+        git(line);
+    }
+    for (name, text) in files {
+        assert_eq!(std::fs::read_to_string(dir.path().join("copy").join(name)).unwrap(), text, "{name}");
+    }
+}
