@@ -19,7 +19,8 @@ x-ledgermq: &ledgermq
   # `docker compose up` builds only a missing image. Change the tag, also in docker/public.yml,
   # when this file no longer works with an older program.
   image: ledgermq:seeds
-  build: .
+  # No registry has this image. The service `namesrv` builds it for all services.
+  pull_policy: never
   # The program writes only to its volumes, and needs no privileges.
   read_only: true
   cap_drop: [ALL]
@@ -28,6 +29,9 @@ x-ledgermq: &ledgermq
 x-broker: &broker
   <<: *ledgermq
   command: broker --insecure --config /node.toml
+  # The dependency also makes a command for one broker build the image.
+  depends_on:
+    namesrv: { condition: service_started }
   restart: unless-stopped
   # On SIGTERM a broker hands its leaderships over, and forwards requests for up to 35 s.
   stop_grace_period: 45s
@@ -43,6 +47,8 @@ x-broker: &broker
 services:
   namesrv:
     <<: *ledgermq
+    # Only one service may build the image: parallel exports of one tag can fail.
+    build: .
     # `--insecure`: this cluster has no users, so any client that reaches a port has full access.
     # All `ports` below are therefore bound to this host's loopback address.
     command: namesrv --insecure --listen 0.0.0.0:9876 --listener external=0.0.0.0:19876

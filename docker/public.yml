@@ -28,7 +28,7 @@ x-broker-variables: &broker-variables
 
 x-one-off: &one-off
   image: ledgermq:seeds
-  build: .
+  pull_policy: never
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -164,7 +164,8 @@ say "sent by the Java client on the host and read by the one inside: $acknowledg
 say "opening the cluster to other machines"
 export COMPOSE_FILE=docker-compose.yml:docker/public.yml LEDGERMQ_HOST=192.0.2.7
 ip address add "$LEDGERMQ_HOST/32" dev lo
-compose config --quiet
+[ "$(compose --profile drill --profile admin config | grep -c '^ *build:')" -eq 1 ] ||
+    fail "exactly one service must build the image, or the exports of its tag collide"
 up
 healthy namesrv broker-1 broker-2 broker-3
 admin() { compose run --rm -T admin "$@"; }
