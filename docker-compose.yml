@@ -80,7 +80,7 @@ services:
       "127.0.0.1:10909:20909", "127.0.0.1:10919:20919", "127.0.0.1:10929:20929", # VIP
       "127.0.0.1:8081:18081", # gRPC
     ]
-    volumes: ["node-1:/nodes/1", "mark-1:/nodes/mark", "./docker/node.toml:/node.toml:ro"]
+    volumes: ["node-1:/nodes/1", "mark-1:/nodes/mark", "./docker/node.toml:/node.toml:ro,z"]
   broker-2:
     <<: *broker
     environment:
@@ -93,7 +93,7 @@ services:
       "127.0.0.1:11909:20909", "127.0.0.1:11919:20919", "127.0.0.1:11929:20929", # VIP
       "127.0.0.1:8082:18081", # gRPC
     ]
-    volumes: ["node-2:/nodes/2", "mark-2:/nodes/mark", "./docker/node.toml:/node.toml:ro"]
+    volumes: ["node-2:/nodes/2", "mark-2:/nodes/mark", "./docker/node.toml:/node.toml:ro,z"]
   broker-3:
     <<: *broker
     environment:
@@ -106,7 +106,7 @@ services:
       "127.0.0.1:12909:20909", "127.0.0.1:12919:20919", "127.0.0.1:12929:20929", # VIP
       "127.0.0.1:8083:18081", # gRPC
     ]
-    volumes: ["node-3:/nodes/3", "mark-3:/nodes/mark", "./docker/node.toml:/node.toml:ro"]
+    volumes: ["node-3:/nodes/3", "mark-3:/nodes/mark", "./docker/node.toml:/node.toml:ro,z"]
 
   # Only for `docker compose run`. The drill is an ordinary client, and cannot kill other
   # containers. It therefore hands leaderships over, and leaves a kill to you.
