@@ -2,7 +2,7 @@
 # has no shell and no packages, and does not run as root.
 #
 # `docker compose up` builds the image, and needs BuildKit. The first build takes about 20 minutes
-# on two cores. Later builds reuse the unchanged parts.
+# on two cores. Later builds reuse the compiled dependencies.
 
 FROM scratch AS runtime
 USER 65532:65532
@@ -23,8 +23,12 @@ WORKDIR /source
 COPY . .
 ENV CARGO_TARGET_DIR=/target
 # scripts/env.sh compiles RocksDB several times faster than cargo does.
-RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/target \
-    scripts/env.sh >/tmp/variables && . /tmp/variables \
+# All clones share these caches and the path /source, so cargo could take another clone's code for
+# this one's. Without the file last-clone, scripts/env.sh makes cargo rebuild LedgerMQ's own crates.
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,target=/target,sharing=locked \
+    rm -f /target/last-clone \
+    && scripts/env.sh >/tmp/variables && . /tmp/variables \
     && cargo build --locked --release -p ledgermq \
     && docker/files.sh /target/release/ledgermq /image
 
