@@ -70,6 +70,8 @@ setup_rust() {
 
 # setup_build [optimised|quick]: `quick` is for scripts that never build a release. See setup_rocksdb.
 setup_build() {
+    [ "$(uname -s)" = Linux ] ||
+        fail "the program compiles only on Linux: use \`docker compose up\`, whose image also has the tools (docs/containers.md)"
     setup_rust
     # RocksDB is compiled from source, and its bindings are made with libclang.
     need_command c++ g++
@@ -79,7 +81,7 @@ setup_build() {
     for at in "${LIBCLANG_PATH:-/nonexistent}" "/usr/lib/llvm-*/lib" /usr/lib /usr/lib64 "/usr/lib/*" /usr/local/lib; do
         libraries+=("$at/libclang.so*" "$at/libclang-[0-9]*.so*")
     done
-    need_file "libclang|libclang-dev" "${libraries[@]}" "/opt/homebrew/opt/llvm/lib/libclang*.dylib"
+    need_file "libclang|libclang-dev" "${libraries[@]}"
     install_missing
     setup_clone
     setup_rocksdb "$@"
@@ -104,12 +106,12 @@ ROCKSDB_UNUSED+='|transactions/(lock|optimistic|pessimistic|transaction|write)))
 # Compiles RocksDB as a few large files that include many sources each, as its own `make unity`
 # does. The headers are then parsed a few times instead of 350. That takes four minutes on two cores,
 # and the crate's build script takes almost thirty. Defines and include paths are the crate's. This
-# step is skipped if ROCKSDB_LIB_DIR is set, or on systems other than Linux.
+# step is skipped if ROCKSDB_LIB_DIR is set.
 #
 # With the argument `quick`, a lightly optimised library is enough, which takes two minutes. The
 # optimised library serves both purposes once it exists.
 setup_rocksdb() {
-    if [ -n "${ROCKSDB_LIB_DIR:-}" ] || [ "$(uname -s)" != Linux ]; then return; fi
+    [ -z "${ROCKSDB_LIB_DIR:-}" ] || return 0
     local sources lz4 library work
     cargo fetch --locked --quiet || fail "cargo could not fetch the dependencies"
     sources=$(crate_source librocksdb-sys) && lz4=$(crate_source lz4-sys) || exit

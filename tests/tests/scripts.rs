@@ -216,3 +216,14 @@ fn a_checkout_on_windows_changes_no_byte() {
         assert_eq!(std::fs::read_to_string(dir.path().join("copy").join(name)).unwrap(), text, "{name}");
     }
 }
+
+/// The program cannot compile on a Mac, so the scripts must not begin the long build there.
+#[test]
+fn a_build_on_a_mac_stops_at_once_and_names_the_image() {
+    const ON_A_MAC: &str = r#"uname() { echo Darwin; }; setup_rust() { exit 0; }; setup_build"#;
+    let mut shell = Command::new("bash");
+    let output =
+        program::output(shell.args(["-c", &format!(". \"$0\"; {ON_A_MAC}")]).arg(path("lib/setup.sh"))).unwrap();
+    let words = program::words(&output);
+    assert!(!output.status.success() && words.contains("docker compose up"), "{words}");
+}
