@@ -8,6 +8,7 @@
 //! broker, namesrv         the two server commands
 //! node                    the life of a broker process
 //! telemetry, open_files   logs and their export; the limit on open files
+//! systemd                 the report of a server's start
 //! examples, version       texts for `--help` and `--version`
 //! ```
 
@@ -18,6 +19,7 @@ mod examples;
 mod namesrv;
 mod node;
 mod open_files;
+mod systemd;
 mod telemetry;
 mod version;
 

@@ -85,6 +85,7 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
     runtime.block_on(async {
         // Install the handlers first, so that a signal during the start is not lost.
         let mut signals = Signals::watch_as_server()?;
+        crate::systemd::report_start();
         let http_listen = config.http_listen;
         let namesrv = Namesrv::start(config).await?;
         crate::telemetry::watch_namesrv(&namesrv, http_listen).await?;

@@ -52,6 +52,7 @@ async fn live(settings: NodeSettings, files_max: u64) -> Result<()> {
     // Install the handlers first, so that a signal during a long start is not lost. PID 1 in a
     // container ignores signals that it does not handle.
     let mut signals = Signals::watch_as_server()?;
+    crate::systemd::report_start();
     let (memberships, mut calls) = (Memberships::default(), JoinSet::new());
     let (mut config, unfinished) = match settings {
         NodeSettings::Listed(config) => (config, None),

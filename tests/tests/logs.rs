@@ -1,7 +1,9 @@
-//! Tests servers whose log output cannot be written, or whose log script sends SIGHUP.
+//! Tests servers whose log output cannot be written, whose log script sends SIGHUP, or that
+//! systemd starts.
 
 use std::fs::File;
 use std::net::TcpStream;
+use std::os::unix::net::UnixDatagram;
 
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, claim_ports, signal};
 use ledgermq_tests::program;
@@ -43,4 +45,27 @@ fn sighup_ends_no_server() {
     await_that("the name server logs the signal", PATIENCE, || Ok(namesrv_log()?.contains("SIGHUP"))).unwrap();
     cluster.await_leading("broker-a").unwrap();
     assert_eq!(pids(), (node, namesrvs));
+}
+
+/// A unit of `Type=notify` waits for this message. A check of the config must not send it.
+#[test]
+fn a_server_reports_its_start_to_systemd() {
+    let (dir, (port, _ports)) = (tempfile::tempdir().unwrap(), claim_ports().unwrap());
+    let socket_path = dir.path().join("notify");
+    let systemd = UnixDatagram::bind(&socket_path).unwrap();
+    systemd.set_nonblocking(true).unwrap();
+    let namesrv = || {
+        let mut command = program::tied(&program::ledgermq().unwrap()).unwrap();
+        command.args(["namesrv", "--listen", &format!("127.0.0.1:{port}")]).env("NOTIFY_SOCKET", &socket_path);
+        command
+    };
+    let mut message = [0; 64];
+    program::run(namesrv().arg("--check-config")).unwrap();
+    assert!(systemd.recv(&mut message).is_err());
+
+    let mut server = namesrv().spawn().unwrap();
+    await_that("the server reports its start", PATIENCE, || Ok(systemd.recv(&mut message).is_ok())).unwrap();
+    assert!(message.starts_with(b"READY=1\n"));
+    signal(server.id(), Signal::TERM).unwrap();
+    assert!(server.wait().unwrap().success());
 }
