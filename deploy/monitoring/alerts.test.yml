@@ -462,6 +462,31 @@ tests:
               summary: "The name server s1 does not answer."
               runbook_url: docs/metrics.md#a-name-server-fails
 
+  - name: A name server without a target is missed, and one with a target has only its own alert
+    interval: 5s
+    input_series:
+      - series: ledgermq_unreached_namesrvs{job="ledgermq", cluster="pending", instance="n1", broker_name="a"}
+        values: 1x70
+      - series: up{job="ledgermq-namesrv", cluster="pending", instance="s1"}
+        values: 1x70
+      - series: ledgermq_unreached_namesrvs{job="ledgermq", cluster="down", instance="n1", broker_name="a"}
+        values: 1x70
+      - series: up{job="ledgermq-namesrv", cluster="down", instance="s1"}
+        values: 0x70
+      - series: ledgermq_unreached_namesrvs{job="ledgermq", cluster="cut-off", instance="n1", broker_name="a"}
+        values: 3x70
+      - series: ledgermq_unreached_namesrvs{job="ledgermq", cluster="cut-off", instance="n2", broker_name="a"}
+        values: 0x70
+    alert_rule_test:
+      - { eval_time: 295s, alertname: LedgerMQNameServerMissing }
+      - eval_time: 5m
+        alertname: LedgerMQNameServerMissing
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: pending }
+            exp_annotations:
+              summary: "No node of pending reaches all name servers, and no failed scrape explains that."
+              runbook_url: docs/metrics.md#a-name-server-fails
+
   - name: A name server is not blamed for a group without a leader
     interval: 5s
     input_series:

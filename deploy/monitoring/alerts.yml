@@ -260,6 +260,19 @@ groups:
           summary: "The name server {{ $labels.instance }} does not answer."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-name-server-fails"
 
+      # A pod that Kubernetes cannot place is no target, so only the nodes miss it.
+      - alert: LedgerMQNameServerMissing
+        expr: |
+          min by (cluster) (ledgermq_unreached_namesrvs) > (
+            count by (cluster) (up{job="ledgermq-namesrv"} == 0)
+            or 0 * count by (cluster) (ledgermq_unreached_namesrvs)
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "No node of {{ $labels.cluster }} reaches all name servers, and no failed scrape explains that."
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-name-server-fails"
+
       - alert: LedgerMQLeaderUnlisted
         expr: count by (cluster, broker_name) (ledgermq_listed == 0 and ledgermq_leads == 1)
         for: 1m

@@ -45,6 +45,11 @@ impl Listings {
         all.is_empty() || all.values().any(Option::is_some)
     }
 
+    /// Returns the number of name servers to which the last report failed.
+    pub fn failed_count(&self) -> usize {
+        self.versions.borrow().values().filter(|version| version.is_none()).count()
+    }
+
     /// Records whether this node can connect to a name server, and has access there.
     pub fn note_access(&self, namesrv: &str, has_access: bool) {
         let mut closed = self.closed.lock();
@@ -90,5 +95,16 @@ mod tests {
         listings.note("ill", None);
         listings.reach(7).await;
         assert_eq!(began.elapsed(), WAIT_MAX);
+    }
+
+    /// An alert reads this count, so it must follow each name server's last report.
+    #[test]
+    fn only_name_servers_whose_last_report_failed_are_counted() {
+        let listings = Listings::new(&["well".to_owned(), "ill".to_owned()]);
+        assert_eq!(listings.failed_count(), 0);
+        listings.note("ill", None);
+        assert_eq!(listings.failed_count(), 1);
+        listings.note("ill", Some(1));
+        assert_eq!(listings.failed_count(), 0);
     }
 }

@@ -86,6 +86,12 @@ pub(super) fn add(statuses: &[(&Replica, GroupStatus)], metrics: &mut Metrics) {
         family.put(&[("broker_name", replica.identity().broker_name.as_str())], replica.listings.is_listed());
     }
 
+    let help = "Number of the configured name servers at which this replica cannot register. Only voters export it.";
+    let family = metrics.add("ledgermq_unreached_namesrvs", help);
+    for (replica, _) in statuses.iter().filter(|(_, status)| status.standing == Standing::Voter) {
+        family.put(&[("broker_name", replica.identity().broker_name.as_str())], replica.listings.failed_count());
+    }
+
     let help = "1 for the cause for which this replica should not lead, and 0 for the other causes: disk_hangs, \
         clock, abstains, damaged_log and lost_state. A replica shows one cause at a time.";
     let family = metrics.add("ledgermq_replica_unfit", help);
