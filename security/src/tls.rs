@@ -13,6 +13,7 @@
 
 mod acceptor;
 mod authority;
+mod by_name;
 mod certificate;
 mod client_keys;
 mod config;

@@ -309,6 +309,7 @@ mod tests {
             key: file("key", server.key_pem),
             client_ca: file("ca", authority.cert_pem()),
             client_certificates: Some(ClientCertificates::Required),
+            ..TlsConfig::default()
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

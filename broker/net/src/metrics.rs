@@ -132,7 +132,7 @@ impl Metrics {
         let help = "1 while the files of tls or peer_tls are unusable, so that older ones stay in use, otherwise 0.";
         self.add_single("ledgermq_tls_certificate_reload_failed", help, tls.has_reload_failed());
         let help = "Expiry time of the TLS certificate that this process shows to clients, in seconds since 1970. \
-            Present only with tls.cert.";
+            Present only with tls.cert. With tls.external_cert, the earlier of the two.";
         if let Some(seconds) = tls.certificate_expiry_seconds() {
             self.add_single("ledgermq_tls_certificate_expiry_timestamp_seconds", help, seconds);
         }

@@ -126,7 +126,7 @@ impl Acceptor {
         self.0.config.client_certificates() == ClientCertificates::Required
     }
 
-    /// Returns the expiry of the server's certificate `tls.cert`, as its last valid second
+    /// Returns the earlier expiry of `tls.cert` and `tls.external_cert`, as the last valid second
     /// since 1970. `None` if TLS for clients is off.
     pub fn certificate_expiry_seconds(&self) -> Option<u64> {
         self.0.clients.as_ref()?.current().expiry_seconds
@@ -289,7 +289,9 @@ impl Acceptor {
             {
                 warned_seconds = now_seconds;
                 let hours_left = expiry_seconds.saturating_sub(now_seconds) / 3_600;
-                tracing::warn!(hours_left, "clients refuse new connections once tls.cert has expired: renew it");
+                let keys =
+                    if self.0.config.external_cert.is_some() { "tls.cert or tls.external_cert" } else { "tls.cert" };
+                tracing::warn!(hours_left, "clients refuse new connections once {keys} has expired: renew it");
             }
             sleep(RELOAD_INTERVAL).await;
             let this = self.clone();

@@ -1,14 +1,15 @@
 //! TLS for clients, from the config's `[tls]` table: the server's certificate, and the CAs that
 //! sign the clients' certificates.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::sign::SingleCertAndKey;
 
+use super::by_name::CertificateByName;
 use super::files::{Pem, Reloadable};
 use super::node_keys::NodeConfigs;
 use super::provider::provider;
@@ -27,6 +28,8 @@ pub(super) struct ClientKeys {
 struct ClientFiles {
     cert: Pem,
     key: Pem,
+    /// `tls.external_cert` and its key.
+    external: Option<(Pem, Pem)>,
     client_ca: Option<Pem>,
 }
 
@@ -39,7 +42,7 @@ pub(super) struct ClientConfigs {
     pub(super) lenient: Arc<ServerConfig>,
     /// The settings of `strict`, for a port that speaks HTTP/2.
     pub(super) http2: Arc<ServerConfig>,
-    /// The last second since 1970 in which the server's certificate and its intermediates are
+    /// The last second since 1970 in which the server's certificates and their intermediates are
     /// valid.
     pub(super) expiry_seconds: Option<u64>,
     /// Verifies client certificates against `tls.client_ca`, if that is set.
@@ -75,9 +78,13 @@ impl ClientKeys {
 impl ClientFiles {
     fn read(config: &TlsConfig) -> Result<Self, TlsError> {
         let (cert, key) = config.cert.as_ref().zip(config.key.as_ref()).expect("a valid config with TLS names both");
+        let read_external = |(cert, key): (&PathBuf, &PathBuf)| {
+            Ok::<_, TlsError>((Pem::read("tls.external_cert", cert)?, Pem::read("tls.external_key", key)?))
+        };
         Ok(Self {
             cert: Pem::read("tls.cert", cert)?,
             key: Pem::read("tls.key", key)?,
+            external: config.external_cert.as_ref().zip(config.external_key.as_ref()).map(read_external).transpose()?,
             client_ca: config.client_ca.as_ref().map(|path| Pem::read("tls.client_ca", path)).transpose()?,
         })
     }
@@ -88,7 +95,11 @@ impl ClientConfigs {
     /// accepted: many clients do not verify it, and a node that refused to start would cost its
     /// Raft groups a replica.
     fn build(files: &ClientFiles, config: &TlsConfig, nodes: Option<&NodeKeys>) -> Result<Self, TlsError> {
-        let own = files.cert.with_key(&files.key)?;
+        let own = Arc::new(CertificateByName {
+            usual: files.cert.with_key(&files.key)?,
+            external: files.external.as_ref().map(|(cert, key)| cert.with_key(key)).transpose()?,
+        });
+        let shown = own.external.iter().chain([&own.usual]).flat_map(|pair| &pair.cert);
         let server = |certificates| {
             verifier(files.client_ca.as_ref(), certificates).map(|users| server_config(Arc::clone(&own), users))
         };
@@ -101,7 +112,7 @@ impl ClientConfigs {
             strict: Arc::new(server(certificates)?),
             lenient: Arc::new(server(at_most_optional)?),
             http2: for_http2(server(certificates)?),
-            expiry_seconds: files.cert.certificates()?.iter().filter_map(certificate::expiry_seconds).min(),
+            expiry_seconds: shown.filter_map(certificate::expiry_seconds).min(),
             users: files.client_ca.as_ref().map(|ca| verifier(Some(ca), ClientCertificates::Required)).transpose()?,
         };
         if let Some((client_ca, nodes)) = files.client_ca.as_ref().zip(nodes) {
@@ -145,11 +156,12 @@ impl ClientConfigs {
 /// Returns TLS settings for HTTP/2 with a new certificate that no client can verify.
 pub(super) fn unverifiable_http2() -> Result<Arc<ServerConfig>, TlsError> {
     let issued = Authority::generate("LedgerMQ without tls.cert")?.issue("LedgerMQ", &["localhost"])?;
-    let own = Pem::made_from("tls.cert", issued.cert_pem).with_key(&Pem::made_from("tls.key", issued.key_pem))?;
+    let usual = Pem::made_from("tls.cert", issued.cert_pem).with_key(&Pem::made_from("tls.key", issued.key_pem))?;
+    let own = Arc::new(CertificateByName { usual, external: None });
     Ok(for_http2(server_config(own, WebPkiClientVerifier::no_client_auth())))
 }
 
-fn server_config(own: Arc<SingleCertAndKey>, users: Arc<dyn ClientCertVerifier>) -> ServerConfig {
+fn server_config(own: Arc<CertificateByName>, users: Arc<dyn ClientCertVerifier>) -> ServerConfig {
     let mut server = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default versions")

@@ -25,6 +25,15 @@ pub struct TlsConfig {
     /// Path of the PEM file with the unencrypted private key of `cert`. Required with `cert`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
+    /// Path of the PEM file with a second certificate, such as one of a public CA, followed by any
+    /// intermediate certificates. A client gets it if the client asks for one of its host names
+    /// (SNI). All other clients get `cert`. Default: unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_cert: Option<PathBuf>,
+    /// Path of the PEM file with the unencrypted private key of `external_cert`. Required with
+    /// `external_cert`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_key: Option<PathBuf>,
     /// Path of the PEM file with the CA certificates that sign the clients' certificates. They must
     /// be unrelated to `peer_tls.ca`. Default: unset, so clients are not asked for a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -112,6 +121,10 @@ impl TlsConfig {
         let certificates = self.client_certificates();
         let problem = if self.cert.is_some() != self.key.is_some() {
             "only one of tls.cert and tls.key is set: set both"
+        } else if self.external_cert.is_some() != self.external_key.is_some() {
+            "only one of tls.external_cert and tls.external_key is set: set both"
+        } else if self.cert.is_none() && self.external_cert.is_some() {
+            "tls.external_cert is set, but the other clients have no certificate: set tls.cert and tls.key"
         } else if self.cert.is_none() && self.mode() != TlsMode::Off {
             "tls.mode asks for TLS, but the server has no certificate: set tls.cert and tls.key"
         } else if self.cert.is_none() && self.client_ca.is_some() {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 
 use super::TlsError;
 use super::provider::provider;
@@ -63,7 +63,7 @@ impl Pem {
     }
 
     /// Pairs the file's certificates with the private key in `key`.
-    pub(super) fn with_key(&self, key: &Pem) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    pub(super) fn with_key(&self, key: &Pem) -> Result<Arc<CertifiedKey>, TlsError> {
         let private = PrivateKeyDer::from_pem_slice(&key.bytes).map_err(|_| {
             key.error(
                 "it holds no unencrypted private key in PEM format (PKCS#8, PKCS#1 or SEC 1); `openssl pkey` \
@@ -80,7 +80,7 @@ impl Pem {
         let pair = CertifiedKey::from_der(self.certificates()?, private, &provider()).map_err(|error| {
             self.error(format!("{}; name a certificate for the key in {}", in_words(&error), key.key))
         })?;
-        Ok(Arc::new(pair.into()))
+        Ok(Arc::new(pair))
     }
 }
 

@@ -12,6 +12,7 @@ use ring::hkdf;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
@@ -137,7 +138,8 @@ impl NodeFiles {
 
 impl NodeConfigs {
     fn build(files: &NodeFiles) -> Result<Self, TlsError> {
-        let (chain, roots, own) = (files.cert.certificates()?, files.ca.roots()?, files.cert.with_key(&files.key)?);
+        let (chain, roots) = (files.cert.certificates()?, files.ca.roots()?);
+        let own = Arc::new(SingleCertAndKey::from(files.cert.with_key(&files.key)?));
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
         let verifier = verifier.map_err(|error| files.ca.error(error))?;
         verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map_err(|error| {
