@@ -111,8 +111,14 @@ helm template other "$chart" --set secrets.cluster=a,secrets.admin=b,secrets.tls
     --set 'external.enabled=true,external.type=LoadBalancer' --set "external.host=\$(POD_NAME).mq.example.com" |
     kubectl create --dry-run=server --warnings-as-errors --filename - >/dev/null
 
+# The Secret of an ACME issuer has only public names, and no ca.crt.
+issue_certificate DNS:mq.example.com
+mv "$work/own-ca.crt" "$work/public-ca.crt"
+kubectl create secret tls public --cert "$work/tls.crt" --key "$work/tls.key" >/dev/null
+says secrets.externalTls helm install ledgermq "$chart" --set secrets.tls=public || fail "a Secret without ca.crt is accepted"
+
 from=$SECONDS
-helm install ledgermq "$chart" --set image.tag=first,spread.machines=preferred,resources.requests.cpu=50m \
+helm install ledgermq "$chart" --set secrets.externalTls=public,image.tag=first,spread.machines=preferred,resources.requests.cpu=50m \
     --set "external.enabled=true,tls.extraHosts={$machine},birth.segmentMiB=16" >/dev/null
 rolled_out
 say "founded and ready after $((SECONDS - from)) s"
@@ -126,6 +132,8 @@ outside=(--namesrv "$machine:30976" --user shop --tls-ca "$work/ca.crt")
 sends_by_grpc "$machine:30981" ByGrpc "${outside[@]}"
 says "username cannot be null" env -u LEDGERMQ_PASSWORD "$program" produce --namesrv "$machine:30976" --topic Orders hello ||
     fail "BROKEN PROMISE: a client without a user is not refused"
+sends_by_grpc "$machine:30981" ByPublicName --namesrv "$machine:30976" --user shop \
+    --tls-ca "$work/public-ca.crt" --tls-server-name mq.example.com
 
 say "upgrading while a client inside and a client outside send"
 kubectl create --filename - >/dev/null <<END

@@ -55,6 +55,9 @@ secrets:
   admin: ""
   # Has the keys `tls.crt`, `tls.key` and `ca.crt`. docs/kubernetes.md lists the hosts to name.
   tls: ""
+  # Optional, and never generated. Has the keys `tls.crt` and `tls.key`, such as those of
+  # cert-manager's ACME issuer. Clients that ask for one of its hosts get this certificate.
+  externalTls: ""
 
 tls:
   # `permissive` serves TLS and plain text. `required` serves only TLS.

@@ -126,7 +126,7 @@ topologySpreadConstraints:
 - { name: LEDGERMQ_TLS_CA, value: /etc/ledgermq-secrets/ca.crt }
 {{- end -}}
 
-{{/* Takes (list ROOT FILE...). The volume `secrets`, with only the named files. */}}
+{{/* Takes (list ROOT FILE...). The volume `secrets`, with the named files and any external certificate. */}}
 {{- define "ledgermq.secretsVolume" -}}
 {{- $root := first . -}}
 {{- $kinds := dict "cluster-secret" "cluster" "password" "admin" "ca.crt" "tls" "tls.crt" "tls" "tls.key" "tls" -}}
@@ -138,6 +138,11 @@ topologySpreadConstraints:
       - secret:
           name: {{ include "ledgermq.secret" (list $root (get $kinds .)) }}
           items: [{ key: {{ . }}, path: {{ . }} }]
+      {{- end }}
+      {{- with $root.Values.secrets.externalTls }}
+      - secret:
+          name: {{ quote . }}
+          items: [{ key: tls.crt, path: external.crt }, { key: tls.key, path: external.key }]
       {{- end }}
 {{- end -}}
 
@@ -161,6 +166,10 @@ stopped upgrade to every pod that restarts.
 cluster_secret_file = "/etc/ledgermq-secrets/cluster-secret"
 tls.cert = "/etc/ledgermq-secrets/tls.crt"
 tls.key = "/etc/ledgermq-secrets/tls.key"
+{{- if .Values.secrets.externalTls }}
+tls.external_cert = "/etc/ledgermq-secrets/external.crt"
+tls.external_key = "/etc/ledgermq-secrets/external.key"
+{{- end }}
 tls.mode = {{ quote .Values.tls.mode }}
 {{- end -}}
 

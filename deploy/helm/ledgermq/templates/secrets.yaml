@@ -23,7 +23,12 @@ data:
 {{- end }}
 {{- end }}
 
-{{- if not .Values.secrets.tls }}
+{{- with .Values.secrets.tls }}
+{{- $keys := dig "data" dict (lookup "v1" "Secret" $.Release.Namespace .) }}
+{{- if and (hasKey $keys "tls.crt") (not (hasKey $keys "ca.crt")) }}
+{{- fail (printf "the Secret %s has no ca.crt, so no node could start: name a public CA's certificate in secrets.externalTls, not in secrets.tls" .) }}
+{{- end }}
+{{- else }}
 {{- $domain := include "ledgermq.domain" . }}
 {{- $hosts := list "localhost" "127.0.0.1" (printf "*.%s-nodes.%s" $name $domain) (printf "*.%s-namesrvs.%s" $name $domain) }}
 {{- range $service := list (printf "%s-namesrv" $name) (printf "%s-grpc" $name) }}
