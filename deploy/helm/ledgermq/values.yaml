@@ -34,7 +34,8 @@ storage:
     # Default: the Kubernetes cluster's default class. The disk must honour fdatasync.
     className: ""
   # The mark tells a node with an empty data volume that the node has lost its data. It needs only
-  # a few bytes, but some providers have no smaller volumes.
+  # a few bytes. Raise the size to your disks' minimum: 20Gi on Alibaba Cloud, 10Gi on Tencent
+  # Cloud, and 4Gi for Google's Hyperdisk.
   mark:
     size: 1Gi
     className: ""
