@@ -52,7 +52,7 @@ admin() { kubectl exec "ledgermq-$1" -- ledgermq admin "${@:2}"; }
 is_ready() { [ "$(field "pod/ledgermq-$1" '.status.conditions[?(@.type=="Ready")].status' 2>&1)" = True ]; }
 uids() { for pod; do field "pod/ledgermq-$pod" .metadata.uid; done; }
 secrets() { kubectl get secrets ledgermq-{cluster,admin,tls} --output 'jsonpath={.items[*].data}'; }
-upgrade() { helm upgrade ledgermq "$chart" --reuse-values "$@"; }
+upgrade() { helm upgrade ledgermq "$chart" --reset-then-reuse-values "$@"; }
 check_log() { kubectl logs job/ledgermq-upgrade-check --all-containers; }
 # evict POD: asks whether `kubectl drain` may evict the pod.
 evict() {
