@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests the Helm chart on a real Kubernetes cluster of one machine: birth, clients inside and outside,
-# a rolling upgrade under load, upgrades with a bad setting or a missing member, a lost volume,
-# another CA, and a fourth node.
+# Tests the Helm chart on a real Kubernetes cluster of one machine: a wrong image name, birth, clients
+# inside and outside, a rolling upgrade under load, upgrades with a bad setting or a missing member,
+# a lost volume, another CA, and a fourth node.
 # Exit status 0 only if every step works, and no acknowledged message is lost.
 #
 #   scripts/helm-test.sh
@@ -118,10 +118,16 @@ kubectl create secret tls public --cert "$work/tls.crt" --key "$work/tls.key" >/
 says secrets.externalTls helm install ledgermq "$chart" --set secrets.tls=public || fail "a Secret without ca.crt is accepted"
 
 from=$SECONDS
-helm install ledgermq "$chart" --set secrets.externalTls=public,image.tag=first,spread.machines=preferred,resources.requests.cpu=50m \
+helm install ledgermq "$chart" --set image.repository=misspelt,image.pullPolicy=Never,image.tag=first \
+    --set secrets.externalTls=public,spread.machines=preferred,resources.requests.cpu=50m \
     --set "external.enabled=true,tls.extraHosts={$machine},birth.segmentMiB=16" >/dev/null
+lacks_image() { [ "$(kubectl get pods | grep -c ErrImageNeverPull)" -eq 6 ]; }
+until_done "all pods to miss their image" lacks_image
+upgrade --set image.repository=ledgermq >"$work/notes"
+grep 'delete pod' "$work/notes" >"$work/advice" || fail "the upgrade does not say how to replace the broken pods"
+quietly bash "$work/advice"
 rolled_out
-say "founded and ready after $((SECONDS - from)) s"
+say "installed with a wrong image name, repaired, and ready after $((SECONDS - from)) s"
 
 export LEDGERMQ_PASSWORD=password-of-shop
 kubectl exec --stdin ledgermq-0 -- ledgermq admin user create shop --new-password-file /dev/stdin <<<"$LEDGERMQ_PASSWORD"
@@ -177,7 +183,7 @@ says "retention_ms" check_log || fail "the upgrade's check does not name the key
 upgrade --no-hooks --set 'settings=retension_ms = "1h"' >/dev/null
 until_done "the last pod to refuse the setting" says "retension_ms" kubectl logs ledgermq-2
 says retension_ms field pod/ledgermq-0 .metadata.annotations && fail "an old pod has got the bad setting"
-helm rollback ledgermq 2 >/dev/null
+helm rollback ledgermq 3 >/dev/null
 rolled_out
 say "a misspelt setting is refused, and reaches only one pod if it is forced"
 

@@ -85,7 +85,7 @@ external:
 
 rollout:
   # Whether an upgrade stops while a Raft group lacks a member. Turn this off only for an upgrade
-  # that repairs the missing member.
+  # that repairs the missing member. Helm skips the first check by itself if no node is ready.
   needsAllMembers: true
   # How long `helm upgrade` waits for missing members before it fails.
   waitSeconds: 60

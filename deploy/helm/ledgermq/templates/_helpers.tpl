@@ -50,6 +50,17 @@ helm.sh/chart: {{ $root.Chart.Name }}-{{ $root.Chart.Version }}
 {{- end -}}
 {{- end -}}
 
+{{/*
+Not empty if Helm upgrades a release in which no node is ready, or whose StatefulSet was deleted. Such
+an upgrade is a repair, and has no majority to protect.
+*/}}
+{{- define "ledgermq.isRepair" -}}
+{{- if and .Release.IsUpgrade (lookup "v1" "ConfigMap" .Release.Namespace (include "ledgermq.name" .)) -}}
+{{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ledgermq.name" .) -}}
+{{- if not (dig "status" "readyReplicas" 0 $nodes) }}yes{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The keys that all pods have in their `spec`. */}}
 {{- define "ledgermq.pod" -}}
 automountServiceAccountToken: false

@@ -12,6 +12,10 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    {{- if include "ledgermq.isRepair" . }}
+    # Without a partition, a deleted pod can return with its broken revision.
+    rollingUpdate: { partition: 0 }
+    {{- end }}
   selector:
     matchLabels: {{- include "ledgermq.selector" $component | nindent 6 }}
   template:

@@ -39,7 +39,7 @@ spec:
             - { name: config, mountPath: /etc/ledgermq, readOnly: true }
             - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
         {{- end }}
-        {{- if .Values.rollout.needsAllMembers }}
+        {{- if and .Values.rollout.needsAllMembers (not (include "ledgermq.isRepair" .)) }}
         - name: members
           {{- include "ledgermq.container" . | nindent 10 }}
           args: [admin, health, --all-members, --wait, {{ int .Values.rollout.waitSeconds }}s]
