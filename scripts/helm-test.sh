@@ -183,9 +183,12 @@ says "retention_ms" check_log || fail "the upgrade's check does not name the key
 upgrade --no-hooks --set 'settings=retension_ms = "1h"' >/dev/null
 until_done "the last pod to refuse the setting" says "retension_ms" kubectl logs ledgermq-2
 says retension_ms field pod/ledgermq-0 .metadata.annotations && fail "an old pod has got the bad setting"
+# The manual warns of this case, and promises that a rollback repairs it.
+kubectl delete pod ledgermq-1 >/dev/null
+until_done "the deleted pod to return with the bad setting" says "retension_ms" kubectl logs ledgermq-1
 helm rollback ledgermq 3 >/dev/null
 rolled_out
-say "a misspelt setting is refused, and reaches only one pod if it is forced"
+nothing_is_lost "a misspelt setting was refused, then forced on two pods, and rolled back"
 
 until_done "the permission to evict a pod" quietly evict 1
 say "deleting the data volume of ledgermq-0"

@@ -160,7 +160,7 @@ topologySpreadConstraints:
 {{/*
 The volume `config`, with the pod's annotations `ledgermq/FILE` as files. Takes (list FILE...).
 A pod thus keeps the config of its revision, while a shared ConfigMap would give a bad setting of a
-stopped upgrade to every pod that restarts.
+stopped upgrade to every container that restarts. A deleted pod can return with the new revision.
 */}}
 {{- define "ledgermq.configVolume" -}}
 - name: config
