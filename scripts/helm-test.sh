@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Helm chart on a real Kubernetes cluster of one machine: a wrong image name, birth, clients
 # inside and outside, a rolling upgrade under load, upgrades with a bad setting or a missing member,
-# a lost volume, another CA, and a fourth node.
+# a lost volume, another CA, a fourth node, and an installation by `helm template`.
 # Exit status 0 only if every step works, and no acknowledged message is lost.
 #
 #   scripts/helm-test.sh
@@ -75,6 +75,35 @@ issue_certificate() {
         -addext basicConstraints=CA:FALSE -addext "subjectAltName=$1" -keyout "$work/tls.key" -out "$work/tls.crt"
 }
 
+# Installs a cluster of one node as Argo CD and `kubectl apply` do, and deletes it again.
+install_without_helm() {
+    local own=(--selector app.kubernetes.io/instance=plain) hosts=DNS:plain-ledgermq-namesrv.$domain
+    render() {
+        helm template plain "$chart" --set secrets.cluster=plain,secrets.admin=plain,secrets.tls=plain,image.tag=first \
+            --set replicas=1,birth.seeds=1,birth.groups=1,birth.segmentMiB=16,namesrv.replicas=1 \
+            --set "resources.requests.cpu=50m,rollout.waitSeconds=$patience" "$@"
+    }
+    checks_pass() { kubectl wait --for condition=Complete job "${own[@]}" --timeout "${patience}s" >/dev/null; }
+    issue_certificate "$hosts,DNS:*.plain-ledgermq-nodes.$domain,DNS:*.plain-ledgermq-namesrvs.$domain"
+    kubectl create secret generic plain --from-file "ca.crt=$work/own-ca.crt,$work/tls.crt,$work/tls.key" \
+        --from-literal "cluster-secret=$(openssl rand -hex 20)" --from-literal password=password-of-admin >/dev/null
+
+    # Argo CD applies nothing else until the hook has passed, and then deletes the hook.
+    render --show-only templates/upgrade-check.yaml | kubectl apply --filename - >/dev/null
+    checks_pass || fail "the upgrade's check fails before the first installation"
+    kubectl delete job "${own[@]}" --cascade foreground >/dev/null
+
+    render | kubectl apply --filename - >/dev/null
+    kubectl rollout status statefulset/plain-ledgermq --timeout "${patience}s" >/dev/null
+    render --set image.tag=second | kubectl apply --filename - >/dev/null
+    kubectl rollout status statefulset/plain-ledgermq --timeout "${patience}s" >/dev/null
+    checks_pass || fail "the upgrade's check fails beside kubectl apply"
+    says "all is well|leader that serves" kubectl logs --selector app.kubernetes.io/component=upgrade-check --container members ||
+        fail "the upgrade's check has skipped an existing cluster"
+    kubectl delete statefulset,job "${own[@]}" >/dev/null
+    say "installed and upgraded by helm template and kubectl apply"
+}
+
 # Prints about 100 numbered lines a second, until the file `enough` exists.
 lines() {
     local n=0
@@ -100,7 +129,7 @@ docker tag ledgermq:first ledgermq:second
 isolate_machine
 start_control_plane
 start_machine ledgermq:first ledgermq:second
-add_volumes 10
+add_volumes 12
 kubectl create namespace mq >/dev/null
 kubectl label namespace mq pod-security.kubernetes.io/enforce=restricted >/dev/null
 until_done "the namespace's service account" quietly kubectl get serviceaccount default
@@ -128,6 +157,7 @@ grep 'delete pod' "$work/notes" >"$work/advice" || fail "the upgrade does not sa
 quietly bash "$work/advice"
 rolled_out
 say "installed with a wrong image name, repaired, and ready after $((SECONDS - from)) s"
+install_without_helm
 
 export LEDGERMQ_PASSWORD=password-of-shop
 kubectl exec --stdin ledgermq-0 -- ledgermq admin user create shop --new-password-file /dev/stdin <<<"$LEDGERMQ_PASSWORD"

@@ -6,9 +6,10 @@
 //! its part is an error too.
 
 use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_admin::health::Findings;
 use ledgermq_admin::problem::Problem;
@@ -37,6 +38,10 @@ pub(super) struct HealthArgs {
     /// Repeat the check until it passes, for at most this time, such as 90s or 5m
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "node")]
     wait: Option<Duration>,
+    /// Succeed without a check if this file does not exist. Intended for deployment tools that run
+    /// the check before the first installation too
+    #[arg(long, value_name = "FILE", env = "LEDGERMQ_ONLY_IF_EXISTS", conflicts_with = "node")]
+    only_if_exists: Option<PathBuf>,
     #[command(flatten)]
     revision: RevisionArgs,
 }
@@ -64,8 +69,14 @@ pub(super) async fn check_node(node: &str) -> Result<()> {
     }
 }
 
-/// Checks the cluster, unless `--revision-file` says that this revision has passed the check.
+/// Checks the cluster, unless `--only-if-exists` or `--revision-file` says that no check is needed.
 pub(super) async fn check_cluster(session: &Session, args: &HealthArgs) -> Result<()> {
+    if let Some(file) = &args.only_if_exists
+        && !file.try_exists().with_context(|| format!("cannot look for {}", file.display()))?
+    {
+        note(format_args!("nothing is checked, because {} does not exist", file.display()));
+        return Ok(());
+    }
     args.revision.once(report(session, args)).await
 }
 

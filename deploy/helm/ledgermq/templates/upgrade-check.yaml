@@ -6,7 +6,12 @@
 apiVersion: batch/v1
 kind: Job
 metadata:
+  {{- if .Release.IsUpgrade }}
   name: {{ $name }}-upgrade-check
+  {{- else }}
+  # `helm template` renders this form. `kubectl apply` cannot change a Job, so each needs its own name.
+  name: {{ $name }}-check-{{ list .Chart.Version .Values | toJson | sha256sum | trunc 8 }}
+  {{- end }}
   labels: {{- include "ledgermq.labels" (list . "upgrade-check") | nindent 4 }}
   annotations:
     helm.sh/hook: pre-upgrade
@@ -14,6 +19,9 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
+  {{- if not .Release.IsUpgrade }}
+  ttlSecondsAfterFinished: 86400
+  {{- end }}
   template:
     metadata:
       labels: {{ merge (include "ledgermq.selector" (list . "upgrade-check") | fromYaml) .Values.podLabels | toJson }}
@@ -46,11 +54,17 @@ spec:
           env:
             - name: NAMESRV_ADDR
               value: {{ $name }}-namesrv.{{ include "ledgermq.domain" . }}:9876
+            # Argo CD runs this Job before the first installation too. The ConfigMap is missing then.
+            # An older image ignores the variable, but would refuse the option.
+            - { name: LEDGERMQ_ONLY_IF_EXISTS, value: /etc/ledgermq-installed/birth.json }
             {{- include "ledgermq.toolVariables" . | nindent 12 }}
           resources: {{ toJson .Values.namesrv.resources }}
           volumeMounts:
             - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
+            - { name: installed, mountPath: /etc/ledgermq-installed, readOnly: true }
         {{- end }}
       volumes:
+        - name: installed
+          configMap: { name: {{ $name }}, optional: true }
         {{- include "ledgermq.configVolume" (list "ledgermq.toml" "namesrv.toml") | nindent 8 }}
         {{- include "ledgermq.secretsVolume" (list . "cluster-secret" "password" "ca.crt" "tls.crt" "tls.key") | nindent 8 }}
