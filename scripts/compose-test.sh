@@ -5,7 +5,10 @@
 # docker/public.yml. At the end, it upgrades clusters that `ledgermq admin birth` has created.
 # Exit status 0 only if no acknowledged message is lost, and a public cluster serves only users.
 #
-#   scripts/compose-test.sh
+#   scripts/compose-test.sh [--build]
+#
+#   --build   test only the README's `docker compose up`, in a clone of the last commit. The image's
+#             build downloads packages, and compiles a release for about 20 minutes on two cores.
 #
 # The engine runs in private namespaces and ends with the script. No container, firewall rule or
 # port of this machine is touched. No image is pulled: the program comes from LEDGERMQ_BIN, or is
@@ -13,6 +16,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib/containers.sh
+. scripts/lib/first-build.sh
 
 ### Outside the namespaces: install, build, and create the namespaces.
 
@@ -27,6 +31,15 @@ if [ $# -eq 0 ]; then
         mvn --batch-mode --quiet --file tests/java/pom.xml -Dclient.version=5.4.0 "-Dpeers.build=$peers" process-classes
     fi
     run_inside "$peers"
+elif [ "$*" = --build ]; then
+    setup_first_build
+    # The program comes from the new image. The descriptor keeps this machine's network for downloads.
+    program=""
+    run_inside --build 8</proc/self/ns/net
+elif [ $# -ne 3 ]; then
+    usage scripts/compose-test.sh
+    [[ $1 == @(-h|--help) ]] || fail "unknown option $1"
+    exit 0
 fi
 
 ### Inside the namespaces, as their first process.
@@ -62,6 +75,37 @@ healthy() {
 }
 # Prints the leaders, as clients outside the network see them.
 leaders() { "$program" admin cluster --namesrv 127.0.0.1:9876 | awk '$4 == "leader" { print $2, $5 }'; }
+
+# Runs the README's command as a newcomer does. The clone has the settings of Git for Windows.
+first_start() {
+    local from up
+    unset COMPOSE_FILE COMPOSE_PROJECT_NAME
+    git clone --quiet --config core.autocrlf=true . "$work/ledgermq"
+    cd "$work/ledgermq"
+    from=$SECONDS
+    docker compose up 2>&1 | tee "$work/up.log" | sed -u '/^Attaching to/,$d' &
+    up=$!
+    # The build has no timeout, because its length depends on the machine.
+    until grep -qs '^Attaching to' "$work/up.log"; do
+        kill -0 "$up" 2>/dev/null || fail "docker compose up has ended before its containers started"
+        sleep 1
+    done
+    healthy namesrv broker-1 broker-2 broker-3
+    say "built and healthy after $((SECONDS - from)) s"
+    [ "$(grep -c 'naming to .*ledgermq:seeds.* done' "$work/up.log")" -eq 1 ] || fail "the image was not exported exactly once"
+    program="$work/program"
+    docker cp "$(container namesrv):/usr/local/bin/ledgermq" "$program"
+    docker cp "$(container namesrv):/usr/share/doc/ledgermq/THIRD-PARTY-NOTICES" "$work"
+    sends_by_grpc 127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083 ByGrpc --namesrv 127.0.0.1:9876
+    compose run --rm -T drill --messages 30000 || fail "the drill is red"
+}
+
+if [ "$3" = --build ]; then
+    start_building_engine /proc/self/fd/8
+    trap finish EXIT
+    first_start
+    exit 0
+fi
 
 start_docker --iptables=true
 trap finish EXIT
