@@ -127,7 +127,7 @@ impl Metrics {
         self.add_single("ledgermq_waits_for_birth", help, waits);
     }
 
-    /// Adds the state of a server's certificate files, and the expiry of the certificate for clients.
+    /// Adds the state of a server's certificate files, and the expiry of its certificate.
     pub fn add_certificates(&mut self, tls: &Acceptor) {
         let help = "1 while the files of tls or peer_tls are unusable, so that older ones stay in use, otherwise 0.";
         self.add_single("ledgermq_tls_certificate_reload_failed", help, tls.has_reload_failed());
