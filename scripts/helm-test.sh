@@ -91,7 +91,7 @@ install_without_helm() {
     # Argo CD applies nothing else until the hook has passed, and then deletes the hook.
     render --show-only templates/upgrade-check.yaml | kubectl apply --filename - >/dev/null
     checks_pass || fail "the upgrade's check fails before the first installation"
-    kubectl delete job "${own[@]}" --cascade foreground >/dev/null
+    kubectl delete job "${own[@]}" --cascade=foreground >/dev/null
 
     render | kubectl apply --filename - >/dev/null
     kubectl rollout status statefulset/plain-ledgermq --timeout "${patience}s" >/dev/null
