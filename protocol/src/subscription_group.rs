@@ -162,8 +162,19 @@ pub struct CreateGroupList {
     pub group_config_list: Vec<SubscriptionGroupConfig>,
 }
 
-/// Maximum number of consumer groups in one [`CreateGroupList`]. Each group becomes one entry of
-/// the Raft log.
+/// The body of DELETE_SUBSCRIPTION_GROUP_LIST.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeleteGroupList {
+    /// Whether the groups' committed offsets are deleted too.
+    pub clean_offset: bool,
+    /// The names of the consumer groups to delete.
+    #[serde(deserialize_with = "bounded_vec::<_, _, MAX_CREATED_GROUPS>")]
+    pub group_name_list: Vec<String>,
+}
+
+/// Maximum number of consumer groups in one [`CreateGroupList`] or [`DeleteGroupList`]. Each group
+/// becomes one entry of the Raft log.
 pub const MAX_CREATED_GROUPS: usize = crate::topic::MAX_CREATED_TOPICS;
 
-json::body!(SubscriptionGroupConfig, SubscriptionGroupWrapper, CreateGroupList);
+json::body!(SubscriptionGroupConfig, SubscriptionGroupWrapper, CreateGroupList, DeleteGroupList);

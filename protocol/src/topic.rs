@@ -128,8 +128,17 @@ pub struct CreateTopicList {
     pub topic_config_list: Vec<TopicConfig>,
 }
 
-/// Maximum number of topics in one [`CreateTopicList`]. Each topic becomes one entry of the Raft
-/// log.
+/// The body of DELETE_TOPIC_IN_BROKER_LIST.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeleteTopicList {
+    /// The names of the topics to delete.
+    #[serde(deserialize_with = "bounded_vec::<_, _, MAX_CREATED_TOPICS>")]
+    pub topic_list: Vec<String>,
+}
+
+/// Maximum number of topics in one [`CreateTopicList`] or [`DeleteTopicList`]. Each topic becomes
+/// one entry of the Raft log.
 pub const MAX_CREATED_TOPICS: usize = 10_000;
 
-json::body!(DataVersion, TopicConfig, TopicConfigSerializeWrapper, CreateTopicList);
+json::body!(DataVersion, TopicConfig, TopicConfigSerializeWrapper, CreateTopicList, DeleteTopicList);

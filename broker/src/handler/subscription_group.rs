@@ -1,6 +1,7 @@
 //! Subscription groups: UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
-//! UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, DELETE_SUBSCRIPTIONGROUP, GET_SUBSCRIPTIONGROUP_CONFIG
-//! and GET_ALL_SUBSCRIPTIONGROUP_CONFIG.
+//! UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, DELETE_SUBSCRIPTIONGROUP,
+//! DELETE_SUBSCRIPTION_GROUP_LIST, GET_SUBSCRIPTIONGROUP_CONFIG and
+//! GET_ALL_SUBSCRIPTIONGROUP_CONFIG.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{self as headers, SubscriptionGroup};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::subscription_group::{
-    CreateGroupList, GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupWrapper,
+    CreateGroupList, DeleteGroupList, GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupWrapper,
 };
 use ledgermq_state::command::{
     Command, DeleteSubscriptionGroup, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings,
@@ -100,20 +101,35 @@ fn prepare(config: SubscriptionGroupConfig) -> Result<PutSubscriptionGroup, Refu
 /// on this replica. Deleting a missing group succeeds. A running member recreates the group with
 /// its next heartbeat.
 pub async fn delete(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
-    let delete = prepare_delete(&request)?;
+    let headers::DeleteSubscriptionGroup { group, clean_offset } = header(&request)?;
+    let delete = prepare_delete(group, clean_offset.unwrap_or(false))?;
     replica.clients.consumers.forget_vacant(&delete.group);
     carry_out(&replica, Command::DeleteSubscriptionGroup(delete)).await?;
     Ok(success())
 }
 
-fn prepare_delete(request: &RemotingCommand) -> Result<DeleteSubscriptionGroup, Refusal> {
-    let headers::DeleteSubscriptionGroup { group, clean_offset } = header(request)?;
+/// Deletes many groups. All names are validated before any group is deleted.
+pub async fn delete_all(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let DeleteGroupList { group_name_list, clean_offset } = body(&request)?;
+    if group_name_list.is_empty() {
+        let remark = "groupNameList is empty: name the subscription groups to delete";
+        return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
+    }
+    let deletes = group_name_list.into_iter().map(|group| prepare_delete(group, clean_offset));
+    let deletes: Vec<_> = deletes.collect::<Result<_, _>>()?;
+    for delete in &deletes {
+        replica.clients.consumers.forget_vacant(&delete.group);
+    }
+    carry_out_all(&replica, deletes.into_iter().map(Command::DeleteSubscriptionGroup).collect()).await
+}
+
+fn prepare_delete(group: String, clean_offsets: bool) -> Result<DeleteSubscriptionGroup, Refusal> {
     let illegal = |remark: String| Refusal::new(ResponseCode::INVALID_PARAMETER, remark);
     names::check_group(&group).map_err(|error| illegal(error.to_string()))?;
     if names::is_system_group(&group) {
         return Err(illegal(format!("subscription group {group} belongs to the system")));
     }
-    Ok(DeleteSubscriptionGroup { group, clean_offsets: clean_offset.unwrap_or(false) })
+    Ok(DeleteSubscriptionGroup { group, clean_offsets })
 }
 
 /// Responds with the settings of one group.

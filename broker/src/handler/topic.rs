@@ -1,5 +1,6 @@
 //! Topics: UPDATE_AND_CREATE_TOPIC, UPDATE_AND_CREATE_TOPIC_LIST, DELETE_TOPIC_IN_BROKER,
-//! GET_TOPIC_CONFIG, GET_ALL_TOPIC_CONFIG and GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
+//! DELETE_TOPIC_IN_BROKER_LIST, GET_TOPIC_CONFIG, GET_ALL_TOPIC_CONFIG and
+//! GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{CreateTopic, DeleteTopicInBroker, TopicOnly};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::TopicList;
-use ledgermq_protocol::topic::CreateTopicList;
+use ledgermq_protocol::topic::{CreateTopicList, DeleteTopicList};
 use ledgermq_state::command::{
     Command, DEDUP, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DeleteTopic, MESSAGE_TYPE, PutTopic, TopicSettings,
 };
@@ -116,18 +117,30 @@ fn prepare(replica: &Replica, wanted: CreateTopic) -> Result<PutTopic, Refusal> 
 /// Deletes a topic with its messages and committed offsets. Responds once the deletion is applied
 /// on this replica. Deleting a missing topic succeeds, so the request can be repeated.
 pub async fn delete(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
-    let delete = prepare_delete(&replica, &request)?;
+    let delete = prepare_delete(&replica, &header::<DeleteTopicInBroker>(&request)?.topic)?;
     // Without the lock, a change that has read the topic's settings could create the topic again.
     let _change = replica.topic_locks.lock(&[delete.topic.as_str()]).await;
     carry_out(&replica, Command::DeleteTopic(delete)).await?;
     Ok(success())
 }
 
-fn prepare_delete(replica: &Replica, request: &RemotingCommand) -> Result<DeleteTopic, Refusal> {
-    let DeleteTopicInBroker { topic } = header(request)?;
-    names::check_topic(&topic).map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()))?;
-    check_not_system(replica, &topic)?;
-    Ok(DeleteTopic { topic })
+/// Deletes many topics. All names are validated before any topic is deleted.
+pub async fn delete_all(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let list: DeleteTopicList = body(&request)?;
+    if list.topic_list.is_empty() {
+        return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, "topicList is empty: name the topics to delete"));
+    }
+    let topics: Vec<&str> = list.topic_list.iter().map(String::as_str).collect();
+    let delete = |topic: &&str| prepare_delete(&replica, topic).map(Command::DeleteTopic);
+    let deletes = topics.iter().map(delete).collect::<Result<_, _>>()?;
+    let _changes = replica.topic_locks.lock(&topics).await;
+    carry_out_all(&replica, deletes).await
+}
+
+fn prepare_delete(replica: &Replica, topic: &str) -> Result<DeleteTopic, Refusal> {
+    names::check_topic(topic).map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()))?;
+    check_not_system(replica, topic)?;
+    Ok(DeleteTopic { topic: topic.to_owned() })
 }
 
 fn check_not_system(replica: &Replica, topic: &str) -> Result<(), Refusal> {

@@ -277,6 +277,8 @@ requests! {
         Code::GET_ALL_TOPIC_CONFIG => AnyMember, ClusterGet, Operator, [], at_once!(topic::all_topics);
         Code::DELETE_TOPIC_IN_BROKER => Leader, Named(rights::delete_topic), Operator, [is_audited],
             task!(topic::delete);
+        Code::DELETE_TOPIC_IN_BROKER_LIST => Leader, Named(rights::delete_topics), Operator, [is_audited],
+            task!(topic::delete_all);
         Code::GET_TOPIC_CONFIG => AnyMember, Named(rights::get_topic), Operator, [], task!(topic::config);
         Code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => AnyMember, ClusterGet, Operator, [], at_once!(topic::system_topics);
         Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => Leader, Named(rights::create_group), Operator, [is_audited],
@@ -287,6 +289,8 @@ requests! {
             at_once!(subscription_group::all_groups);
         Code::DELETE_SUBSCRIPTIONGROUP => Leader, Named(rights::delete_group), Operator, [is_audited],
             task!(subscription_group::delete);
+        Code::DELETE_SUBSCRIPTION_GROUP_LIST => Leader, Named(rights::delete_groups), Operator, [is_audited],
+            task!(subscription_group::delete_all);
         Code::GET_SUBSCRIPTIONGROUP_CONFIG => AnyMember, Named(rights::get_group), Operator, [],
             task!(subscription_group::config);
         code::LEDGER_PRUNE_GROUPS => AnyMember, ClusterUpdate, Operator, [is_private, is_audited], task!(prune::prune);
@@ -375,9 +379,13 @@ requests! {
             "use exportMetadata, and `ledgermq inspect` on a stopped node";
         Code::SWITCH_TIMER_ENGINE =>
             "there is only one timer engine, and it has millisecond precision";
+        Code::POP_LITE_MESSAGE | Code::LITE_SUBSCRIPTION_CTL | Code::ACK_LITE_MESSAGE | Code::GET_BROKER_LITE_INFO
+        | Code::GET_PARENT_TOPIC_INFO | Code::GET_LITE_TOPIC_INFO | Code::GET_LITE_CLIENT_INFO
+        | Code::GET_LITE_GROUP_INFO | Code::TRIGGER_LITE_DISPATCH =>
+            "there are no lite topics: use a FIFO topic with message groups";
         // Requests that a broker sends to its clients, and never serves.
         Code::CHECK_TRANSACTION_STATE | Code::NOTIFY_CONSUMER_IDS_CHANGED | Code::RESET_CONSUMER_CLIENT_OFFSET
-        | Code::GET_CONSUMER_STATUS_FROM_CLIENT => "";
+        | Code::GET_CONSUMER_STATUS_FROM_CLIENT | Code::NOTIFY_UNSUBSCRIBE_LITE => "";
         // Requests that only a name server serves.
         Code::PUT_KV_CONFIG | Code::GET_KV_CONFIG | Code::DELETE_KV_CONFIG | Code::REGISTER_BROKER
         | Code::UNREGISTER_BROKER | Code::GET_ROUTEINFO_BY_TOPIC | Code::GET_BROKER_CLUSTER_INFO

@@ -21,8 +21,8 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::{CloneGroupOffset, ConsumeStats, QueryConsumeQueue};
 use ledgermq_protocol::remoting::headers::group::UnregisterClient;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
-use ledgermq_protocol::subscription_group::{CreateGroupList, SubscriptionGroupConfig};
-use ledgermq_protocol::topic::CreateTopicList;
+use ledgermq_protocol::subscription_group::{CreateGroupList, DeleteGroupList, SubscriptionGroupConfig};
+use ledgermq_protocol::topic::{CreateTopicList, DeleteTopicList};
 use ledgermq_security::Action::{self, Create, Delete, Get, List, Pub, Sub, Update};
 use ledgermq_security::Need;
 use ledgermq_state::stamp::Refusal;
@@ -68,13 +68,18 @@ impl Right {
 
     /// Arranges for the audit trail to record the use of this right, with the request's outcome.
     pub(super) fn audit(self, replica: &Replica, request: &RemotingCommand, responder: &mut Responder) {
-        let mut used = Vec::new();
+        let (mut used, mut unlisted) = (Vec::new(), 0);
         let listed = self.each_need(replica, request, &mut |need| {
             if used.len() < AUDITED_NEEDS_MAX {
                 used.push(need.to_string());
+            } else {
+                unlisted += 1;
             }
             Ok(())
         });
+        if unlisted > 0 {
+            used.push(format!("and {unlisted} more"));
+        }
         // Skip the audit record for a request that cannot be parsed, because it changes nothing.
         if listed.is_ok() {
             responder.audit_as(AuditedRequest {
@@ -312,6 +317,10 @@ pub(super) fn delete_topic(request: &RemotingCommand, needs: &mut Needs<'_>) -> 
     needs.topic(field(request, "topic"), &[Delete])
 }
 
+pub(super) fn delete_topics(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
+    body::<DeleteTopicList>(request)?.topic_list.iter().try_for_each(|topic| needs.topic(topic, &[Delete]))
+}
+
 pub(super) fn create_group(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
     needs.group(&body::<SubscriptionGroupConfig>(request)?.group_name, &[Create])
 }
@@ -323,6 +332,10 @@ pub(super) fn create_groups(request: &RemotingCommand, needs: &mut Needs<'_>) ->
 
 pub(super) fn delete_group(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
     needs.group(field(request, "groupName"), &[Delete])
+}
+
+pub(super) fn delete_groups(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
+    body::<DeleteGroupList>(request)?.group_name_list.iter().try_for_each(|group| needs.group(group, &[Delete]))
 }
 
 // The access rights that requests for statistics and message lookups need.

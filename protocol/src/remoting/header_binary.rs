@@ -16,19 +16,6 @@ use super::frame::{EncodeError, HeaderError, Rejected};
 use super::request_code::RequestCode;
 use crate::utf8;
 
-/// Request codes that exceed 16 bits and arrive truncated in a binary header. No truncated value is
-/// a code itself, so the decoder maps them back.
-const TRUNCATED_CODES: [i32; 8] = [
-    RequestCode::POP_MESSAGE,
-    RequestCode::ACK_MESSAGE,
-    RequestCode::PEEK_MESSAGE,
-    RequestCode::CHANGE_MESSAGE_INVISIBLETIME,
-    RequestCode::NOTIFICATION,
-    RequestCode::POLLING_INFO,
-    RequestCode::POP_ROLLBACK,
-    RequestCode::BATCH_ACK_MESSAGE,
-];
-
 /// Size in bytes of the fixed-length fields at the start of a binary header.
 pub(super) const FIXED_LEN: usize = 13;
 
@@ -134,9 +121,15 @@ fn put_i32_sized(text: &str, dst: &mut BytesMut) {
     dst.put_slice(text.as_bytes());
 }
 
+/// Returns the request codes that exceed 16 bits, and so arrive truncated in a binary header. No
+/// truncated value is a code itself.
+fn wide_codes() -> impl Iterator<Item = i32> {
+    RequestCode::ALL.iter().rev().map(|(code, _)| *code).take_while(|code| i16::try_from(*code).is_err())
+}
+
 /// Maps a request code that was truncated to 16 bits back to its full value.
 fn widen(code: i32) -> i32 {
-    TRUNCATED_CODES.into_iter().find(|full| i32::from(*full as i16) == code).unwrap_or(code)
+    wide_codes().find(|full| i32::from(*full as i16) == code).unwrap_or(code)
 }
 
 #[cfg(test)]
@@ -149,8 +142,9 @@ mod tests {
     fn cut_codes_come_back() {
         assert_eq!(widen(3442), 200_050);
         assert_eq!(widen(3543), 200_151);
+        assert_eq!(widen(3466), RequestCode::GET_BROKER_LITE_INFO);
         assert_eq!(widen(310), 310);
-        for full in TRUNCATED_CODES {
+        for full in wide_codes() {
             assert_eq!(
                 RequestCode::name(i32::from(full as i16)),
                 None,

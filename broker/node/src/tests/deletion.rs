@@ -7,6 +7,7 @@ use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, FLAG_SUSPEND
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::ConsumeStats;
+use serde_json::json;
 
 use super::fixture::*;
 
@@ -17,6 +18,16 @@ pub(super) fn delete_topic(topic: &str) -> RemotingCommand {
 pub(super) fn delete_group(group: &str, clean: bool) -> RemotingCommand {
     let request = RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP, 0);
     request.with_ext("groupName", group).with_ext("cleanOffset", if clean { "true" } else { "false" })
+}
+
+pub(super) fn delete_topics(topics: &[&str]) -> RemotingCommand {
+    let body = json!({"topicList": topics}).to_string();
+    RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER_LIST, 0).with_body(body)
+}
+
+fn delete_groups(groups: &[&str], clean: bool) -> RemotingCommand {
+    let body = json!({"groupNameList": groups, "cleanOffset": clean}).to_string();
+    RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTION_GROUP_LIST, 0).with_body(body)
 }
 
 async fn queues_with_stats(client: &mut Client, group: &str) -> usize {
@@ -89,5 +100,51 @@ async fn a_deleted_group_keeps_its_offsets_if_wanted() {
     for group in ["TOOLS_CONSUMER", "", "a/b"] {
         assert_eq!(client.ask(delete_group(group, true)).await.code, ResponseCode::INVALID_PARAMETER, "{group}");
     }
+    cluster.stop().await;
+}
+
+/// A list must delete all its topics and no other. A list with one bad name must delete nothing.
+#[tokio::test]
+async fn a_list_of_topics_is_deleted_whole_or_refused_whole() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    for topic in ["A", "B", "C"] {
+        client.produce(topic, 0, "old", "").await;
+    }
+    let existing = || ["A", "B", "C"].map(|topic| cluster.nodes[0].replicas()[0].tables().topic(topic).is_some());
+    for bad in [&[][..], &["A", ""], &["A", "TBW102"], &["A"; 10_001]] {
+        assert_ne!(client.ask(delete_topics(bad)).await.code, 0, "{} names", bad.len());
+    }
+    assert_eq!(existing(), [true; 3]);
+    // The list is longer than the commands that one request has in flight.
+    let list = [&["A"][..], &["missing"; 300], &["B", "A"]].concat();
+    assert_eq!(client.ask(delete_topics(&list)).await.code, 0);
+    assert_eq!(existing(), [false, false, true]);
+    assert_eq!(client.produce("A", 0, "new", "").await, 0);
+    cluster.stop().await;
+}
+
+/// A list of groups must be checked before its first deletion, and must obey `cleanOffset`.
+#[tokio::test]
+async fn a_list_of_groups_is_deleted_whole_or_refused_whole() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    client.produce("T", 0, "m", "").await;
+    for group in ["a", "b", "c"] {
+        let create = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, 0);
+        assert_eq!(client.ask(create.with_body(json!({"groupName": group}).to_string())).await.code, 0);
+        assert_eq!(client.ask(update_request(group, "T", 0, 1)).await.code, 0);
+    }
+    let existing = || ["a", "b", "c"].map(|group| cluster.nodes[0].replicas()[0].tables().group(group).is_some());
+    for bad in [&[][..], &["a", ""], &["a", "TOOLS_CONSUMER"]] {
+        assert_eq!(client.ask(delete_groups(bad, true)).await.code, ResponseCode::INVALID_PARAMETER, "{bad:?}");
+    }
+    assert_eq!(existing(), [true; 3]);
+    for (clean, queues) in [(false, 4), (true, 0)] {
+        assert_eq!(client.ask(delete_groups(&["a", "missing", "b"], clean)).await.code, 0);
+        assert_eq!(existing(), [false, false, true]);
+        assert_eq!(queues_with_stats(&mut client, "b").await, queues);
+    }
+    assert_eq!(queues_with_stats(&mut client, "c").await, 4);
     cluster.stop().await;
 }

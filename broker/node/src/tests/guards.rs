@@ -485,7 +485,13 @@ async fn changes_are_audited_and_settings_have_no_secret() {
     let trail = cluster.configs[0].data_dir.join("audit/changes.jsonl");
     let invalid = request(RequestCode::UPDATE_AND_CREATE_TOPIC, &[("topic", "Own")]);
     assert_ne!(client_of(&cluster, "other").await.ask(invalid).await.code, ResponseCode::SUCCESS);
-    for (code, outcome) in [("DELETE_TOPIC_IN_BROKER", "\"succeeded\""), ("UPDATE_AND_CREATE_TOPIC", "\"failed\"")] {
+    let list = super::deletion::delete_topics(&["Own"; 6]);
+    assert_eq!(client_of(&cluster, "other").await.ask(list).await.code, ResponseCode::SUCCESS);
+    for (code, outcome) in [
+        ("DELETE_TOPIC_IN_BROKER", "\"succeeded\""),
+        ("UPDATE_AND_CREATE_TOPIC", "\"failed\""),
+        ("DELETE_TOPIC_IN_BROKER_LIST", "and 2 more"),
+    ] {
         let is_it = |line: &str| ["\"other\"", code, "Topic:Own", outcome].iter().all(|word| line.contains(word));
         await_that("the request is recorded", || {
             std::fs::read_to_string(&trail).is_ok_and(|all| all.lines().any(is_it))

@@ -201,6 +201,14 @@ fn topics() -> Vec<Case> {
         case("Group:g=Get|List", fields(Code::GET_SUBSCRIPTIONGROUP_CONFIG, "group=g")),
         case("Group:a=Delete", fields(Code::DELETE_SUBSCRIPTIONGROUP, "groupName=a")),
         case("Group:a=Delete", fields(Code::DELETE_TOPIC_IN_BROKER, "topic=%RETRY%a")),
+        case(
+            "Topic:A=Delete Topic:B=Delete Group:a=Delete",
+            body(Code::DELETE_TOPIC_IN_BROKER_LIST, json!({"topicList": ["A", "B", "%RETRY%a"]})),
+        ),
+        case(
+            "Group:a=Delete Group:b=Delete",
+            body(Code::DELETE_SUBSCRIPTION_GROUP_LIST, json!({"groupNameList": ["a", "b"]})),
+        ),
     ]
 }
 
