@@ -24,11 +24,11 @@ if [ $# -eq 0 ]; then
     setup_compose
     find_program
     # Use the same build as tests/src/java.rs, so that the peers are built only once.
-    peers="$CARGO_TARGET_DIR/debug/java-peers-5.4.0"
+    peers="$CARGO_TARGET_DIR/debug/java-peers-5.5.1"
     # Under nextest the peers are built already, and other tests may be using them.
     if [ ! -d "$peers/classes" ] || { [ -z "${NEXTEST:-}" ] && [ -n "$(find tests/java -newer "$peers/classes" -type f)" ]; }; then
         say "building the Java client's programs"
-        mvn --batch-mode --quiet --file tests/java/pom.xml -Dclient.version=5.4.0 "-Dpeers.build=$peers" process-classes
+        mvn --batch-mode --quiet --file tests/java/pom.xml -Dclient.version=5.5.1 "-Dpeers.build=$peers" process-classes
     fi
     run_inside "$peers"
 elif [ "$*" = --build ]; then

@@ -9,7 +9,7 @@
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- The build sets the client version, and an output folder outside the sources. -->
-    <client.version>5.4.0</client.version>
+    <client.version>5.5.1</client.version>
     <peers.build>target</peers.build>
   </properties>
   <dependencies>

@@ -8,14 +8,15 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <!-- The build sets an output folder outside the sources. -->
+    <!-- The build sets the version of mqadmin, and an output folder outside the sources. -->
+    <client.version>5.5.1</client.version>
     <peers.build>target</peers.build>
   </properties>
   <dependencies>
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-tools</artifactId>
-      <version>5.4.0</version>
+      <version>${client.version}</version>
     </dependency>
   </dependencies>
   <build>

@@ -10,6 +10,12 @@ use anyhow::{Context, Result};
 use crate::built_once::built_once;
 use crate::program;
 
+/// The newest tested release of RocketMQ's Java client and `mqadmin`.
+pub const NEWEST: &str = "5.5.1";
+
+/// The release before [`NEWEST`]. Drills repeat the main paths with its client and its `mqadmin`.
+pub const PREVIOUS: &str = "5.4.0";
+
 /// Heap limit of one Java test client; small because several run next to a cluster.
 const HEAP: &str = "-Xmx160m";
 
@@ -76,7 +82,7 @@ mod tests {
     /// build does not count against their time.
     #[test]
     fn the_peers_on_both_java_clients_can_be_built() {
-        for version in ["5.4.0", "4.9.8"] {
+        for version in [super::NEWEST, "4.9.8"] {
             super::built(version).unwrap();
         }
     }
@@ -84,8 +90,7 @@ mod tests {
     /// Builds `mqadmin` and RocketMQ's SQL92 filter engine ahead of the tests that need them.
     #[test]
     fn the_tools_of_rocketmq_can_be_built() {
-        for name in ["mqadmin", "sql92"] {
-            super::built_by_maven(name, &format!("{}/{name}", env!("CARGO_MANIFEST_DIR")), &[]).unwrap();
-        }
+        crate::mqadmin::built(super::NEWEST).unwrap();
+        super::built_by_maven("sql92", concat!(env!("CARGO_MANIFEST_DIR"), "/sql92"), &[]).unwrap();
     }
 }

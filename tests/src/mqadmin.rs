@@ -1,6 +1,6 @@
-//! Runs commands of RocketMQ's own `mqadmin` 5.4.0 one after another in a single JVM and reads
-//! their output. The exit code is useless: it is 0 even on failure. The first build downloads
-//! `mqadmin` from Maven Central.
+//! Runs commands of RocketMQ's own `mqadmin` one after another in a single JVM and reads their
+//! output. The exit code is useless: it is 0 even on failure. The first build downloads `mqadmin`
+//! from Maven Central.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::cluster::PATIENCE;
-use crate::java::{QUICK_START, built_by_maven};
+use crate::java::{NEWEST, QUICK_START, built_by_maven};
 use crate::user::User;
 
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mqadmin");
@@ -41,7 +41,15 @@ impl Mqadmin {
     /// # Errors
     /// When `mqadmin` cannot be built or started, or never gets a response.
     pub fn start(namesrv: &str, dir: &Path) -> Result<Mqadmin> {
-        let built = built_by_maven("mqadmin", PROJECT, &[])?;
+        Mqadmin::start_of(NEWEST, namesrv, dir)
+    }
+
+    /// Like [`Mqadmin::start`], with the `mqadmin` of this RocketMQ release.
+    ///
+    /// # Errors
+    /// As for [`Mqadmin::start`].
+    pub fn start_of(release: &str, namesrv: &str, dir: &Path) -> Result<Mqadmin> {
+        let built = built(release)?;
         let mut child = Command::new("java")
             .env("LC_ALL", "C.UTF-8")
             .arg(HEAP)
@@ -140,6 +148,11 @@ impl Drop for Mqadmin {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Builds the `mqadmin` of this RocketMQ release, and returns its folder.
+pub(crate) fn built(release: &str) -> Result<PathBuf> {
+    built_by_maven(&format!("mqadmin-{release}"), PROJECT, &[format!("-Dclient.version={release}")])
 }
 
 /// Returns the words of each line whose first word is `first`.

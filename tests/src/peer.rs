@@ -21,8 +21,10 @@ pub const START_PATIENCE: Duration = Duration::from_secs(180);
 /// Which official client library a test program is built on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Library {
-    /// The test program uses RocketMQ's Java client 5.4.0.
+    /// The test program uses RocketMQ's Java client 5.5.1.
     Java5,
+    /// The test program uses RocketMQ's Java client 5.4.0.
+    PreviousJava5,
     /// The test program uses RocketMQ's Java client 4.9.8, which most installations still run.
     Java4,
     /// The test program uses RocketMQ's Go client v2.1.2.
@@ -34,6 +36,7 @@ impl Library {
     pub fn name(self) -> &'static str {
         match self {
             Library::Java5 => "java5",
+            Library::PreviousJava5 => "previous-java5",
             Library::Java4 => "java4",
             Library::Go => "go",
         }
@@ -43,7 +46,8 @@ impl Library {
     /// files.
     fn command(self, program: &str, scratch: &Path) -> Result<Command> {
         match self {
-            Library::Java5 => java::command("5.4.0", program, scratch),
+            Library::Java5 => java::command(java::NEWEST, program, scratch),
+            Library::PreviousJava5 => java::command(java::PREVIOUS, program, scratch),
             Library::Java4 => java::command("4.9.8", program, scratch),
             Library::Go => go::command(program, scratch),
         }

@@ -71,7 +71,7 @@ fn abilities(library: Library) -> (&'static [&'static str], &'static [Special]) 
     ];
     const OF_GO: [Special; 2] = [("new topic", delays::a_message_of_a_new_topic_comes_again_in_a_namespace), COHORTS];
     match library {
-        Library::Java5 => (&["pull", "lite", "assign"], &OF_JAVA_5),
+        Library::Java5 | Library::PreviousJava5 => (&["pull", "lite", "assign"], &OF_JAVA_5),
         Library::Java4 => (&["lite", "assign"], &[]),
         Library::Go => (&["lite"], &OF_GO),
     }
@@ -101,6 +101,13 @@ fn main_paths(mut stage: Stage) {
 #[test]
 fn java_5() {
     main_paths(open_stage(Library::Java5));
+}
+
+/// The main paths must also work with the release before the newest Java client.
+#[test]
+#[ignore = "drill: repeats the main paths"]
+fn previous_release_of_java() {
+    main_paths(open_stage(Library::PreviousJava5));
 }
 
 /// The main paths must work with the 4.x Java client, which most installations still run. Its

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ledgermq_tests::cluster::{Cluster, GROUP, NODES, PATIENCE};
 use ledgermq_tests::history::{Event, History, monotonic_ns};
+use ledgermq_tests::java::{NEWEST, PREVIOUS};
 use ledgermq_tests::mqadmin::{Mqadmin, rows, value};
 use ledgermq_tests::peer::{Library, Peer};
 use ledgermq_tests::program;
@@ -16,10 +17,10 @@ const CLUSTER: &str = "DefaultCluster";
 /// Bodies of the messages that the tests query.
 const BODIES: [&str; 3] = ["first words", "second words", "third words"];
 
-fn start(dir: &Path) -> (Cluster, Mqadmin) {
+fn start(release: &str, dir: &Path) -> (Cluster, Mqadmin) {
     let cluster = Cluster::start_with(&["--groups", "1"]).unwrap();
     cluster.await_leader(None).unwrap();
-    let mqadmin = Mqadmin::start(cluster.namesrv(), dir).unwrap();
+    let mqadmin = Mqadmin::start_of(release, cluster.namesrv(), dir).unwrap();
     (cluster, mqadmin)
 }
 
@@ -64,8 +65,20 @@ fn number(text: &str) -> f64 {
 /// Operators must be able to create, use, inspect and delete a topic with RocketMQ's own `mqadmin`.
 #[test]
 fn a_cluster_its_topics_and_messages_as_mqadmin_prints_them() {
+    check_topics_and_messages(NEWEST);
+}
+
+/// The `mqadmin` of the release before the newest must print the same values.
+#[test]
+#[ignore = "drill: repeats two tests with another release"]
+fn the_previous_mqadmin_prints_the_same() {
+    check_topics_and_messages(PREVIOUS);
+    check_groups_and_clients(PREVIOUS);
+}
+
+fn check_topics_and_messages(release: &str) {
     let dir = tempfile::tempdir().unwrap();
-    let (cluster, mut mqadmin) = start(dir.path());
+    let (cluster, mut mqadmin) = start(release, dir.path());
     let leader = cluster.leader().unwrap().address().to_owned();
     let topic = "mqadmin-topic";
 
@@ -393,9 +406,13 @@ fn replicas(cluster: &Cluster, mqadmin: &mut Mqadmin) {
 /// its topic is unreadable, runs, and stops.
 #[test]
 fn groups_and_clients_as_mqadmin_prints_them() {
+    check_groups_and_clients(NEWEST);
+}
+
+fn check_groups_and_clients(release: &str) {
     const COUNT: &str = "20";
     let dir = tempfile::tempdir().unwrap();
-    let (cluster, mut mqadmin) = start(dir.path());
+    let (cluster, mut mqadmin) = start(release, dir.path());
     let leader = cluster.leader().unwrap().address().to_owned();
     let (topic, group) = ("mqadmin-consumed", "mqadmin-group");
     create(&mut mqadmin, topic);
@@ -568,7 +585,7 @@ fn what_mqadmin_changed_and_sent_outlives_the_leader() {
     /// How long after the leader's death in-flight messages may be redelivered.
     const REDELIVERY: Duration = Duration::from_secs(40);
     let dir = tempfile::tempdir().unwrap();
-    let (cluster, mut mqadmin) = start(dir.path());
+    let (cluster, mut mqadmin) = start(NEWEST, dir.path());
     let mut stage = Stage::over(Library::Java5, cluster).unwrap();
     let (closed, dropped, widened) = ("mqadmin-closed", "mqadmin-dropped", "mqadmin-widened");
     create(&mut mqadmin, closed);
@@ -761,7 +778,7 @@ fn shrink_under_producers(mqadmin: &mut Mqadmin, topic: &str, mut producers: Vec
 #[test]
 fn a_message_trace_is_stored_and_found() {
     let dir = tempfile::tempdir().unwrap();
-    let (_cluster, mut mqadmin) = start(dir.path());
+    let (_cluster, mut mqadmin) = start(NEWEST, dir.path());
     let (topic, group) = ("mqadmin-traced", "mqadmin-tracers");
     create(&mut mqadmin, topic);
     let printed = mqadmin.run(&["topicRoute", "-t", "RMQ_SYS_TRACE_TOPIC"]).unwrap();

@@ -1,4 +1,5 @@
-//! Runs each of `mqadmin`'s commands for users and rights, and checks what it prints.
+//! Runs each of `mqadmin`'s commands for users and rights, and checks what it prints. Also checks
+//! the rights of the requests that RocketMQ 5.5.1 adds.
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::checker::BROKEN_PROMISE;
@@ -14,14 +15,14 @@ const ACL_HEADING: &str = "#Subject #PolicyType #Resource #Actions #SourceIp #De
 struct Operator {
     mqadmin: Mqadmin,
     members: Vec<String>,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Operator {
     fn start(cluster: &Cluster) -> Result<Operator> {
         let dir = tempfile::tempdir()?;
         let members = cluster.nodes()?.into_iter().flat_map(|node| node.groups.into_values()).collect();
-        Ok(Operator { mqadmin: Mqadmin::start(cluster.namesrv(), dir.path())?, members, _dir: dir })
+        Ok(Operator { mqadmin: Mqadmin::start(cluster.namesrv(), dir.path())?, members, dir })
     }
 
     /// Runs a command, and returns its lines with single spaces between the words.
@@ -103,6 +104,46 @@ fn a_normal_user_manages_nothing(cluster: &Cluster, operator: &mut Operator) -> 
     operator.mqadmin.sign_as(&User::new("shop", "first-secret"))?;
     operator.expect_refusal(&format!("listUser -b {leader}"), "check signature failed.")?;
     operator.mqadmin.sign_as(&User::read(&cluster.credentials())?)
+}
+
+/// RocketMQ's own library must delete lists of topics and groups, but only with a right on every
+/// name. A list must reach only the Raft group that it is sent to.
+#[test]
+fn lists_are_deleted_only_with_a_right_on_every_name() {
+    let cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
+    cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
+    let (mut operator, tenant) = (Operator::start(&cluster).unwrap(), User::named("tenant"));
+    let admin = User::read(&cluster.credentials()).unwrap();
+    cluster.create_user(&tenant).unwrap();
+    cluster.allow(&tenant, "Delete", &["Topic:own*", "Group:own*"]).unwrap();
+    let [here, elsewhere] = [GROUP, "broker-b"].map(|broker| cluster.await_leading(broker).unwrap());
+    let names = ["own-1", "own-2", "foreign"];
+    for (create, delete, kind, table) in
+        [("updateTopic -t", "@deleteTopics", "Topic", "-t"), ("updateSubGroup -g", "@deleteGroups", "Group", "-g")]
+    {
+        let existing = |operator: &mut Operator, broker: &str| {
+            operator.mqadmin.sign_as(&admin).unwrap();
+            let folder = operator.dir.path().display().to_string();
+            operator.mqadmin.run(&["exportMetadata", "-b", broker, "-f", &folder, table]).unwrap();
+            let file = if kind == "Topic" { "topic.json" } else { "subscriptionGroup.json" };
+            let exported = std::fs::read_to_string(operator.dir.path().join(file)).unwrap();
+            operator.mqadmin.sign_as(&tenant).unwrap();
+            names.map(|name| exported.contains(&format!("\"{name}\"")))
+        };
+        operator.mqadmin.sign_as(&admin).unwrap();
+        for (name, broker) in names.into_iter().map(|name| (name, &here)).chain([("own-1", &elsewhere)]) {
+            operator.lines(&format!("{create} {name} -b {broker}")).unwrap();
+        }
+        operator.mqadmin.sign_as(&tenant).unwrap();
+        let printed = operator.lines(&format!("{delete} {here} own-1 foreign")).unwrap().join("\n");
+        assert!(printed.contains(&format!("no permission to access {kind}:foreign")), "{printed}");
+        assert_eq!(existing(&mut operator, &here), [true; 3], "{BROKEN_PROMISE}: a refused list has deleted");
+        operator.expect(&format!("{delete} {here} own-1 own-2"), &[""; 0]).unwrap();
+        assert_eq!(existing(&mut operator, &here), [false, false, true]);
+        assert_eq!(existing(&mut operator, &elsewhere), [true, false, false]);
+    }
+    let printed = operator.lines(&format!("getBrokerLiteInfo -b {here}")).unwrap().join("\n");
+    assert!(printed.contains("there are no lite topics"), "{printed}");
 }
 
 /// `mqadmin` sends each change of users or rights to every broker, so the Raft group in charge of

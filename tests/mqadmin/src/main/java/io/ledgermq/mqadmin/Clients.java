@@ -3,9 +3,12 @@ package io.ledgermq.mqadmin;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.TreeMap;
+import org.apache.rocketmq.acl.common.AclUtils;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
+import org.apache.rocketmq.client.impl.MQClientAPIImpl;
+import org.apache.rocketmq.client.impl.MQClientManager;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
@@ -22,8 +25,8 @@ import org.apache.rocketmq.tools.monitor.UndoneMsgs;
 /**
  * Helpers for the mqadmin tests. A producer and a push consumer stay connected while commands run,
  * and print their client ids. A traced producer sends one message and prints its id. One helper
- * runs a single round of mqadmin startMonitoring. Two more cover calls without an mqadmin command:
- * resuming the checks of half messages, and finding the last message up to a time.
+ * runs a single round of mqadmin startMonitoring. Others cover calls without an mqadmin command:
+ * resuming the checks of half messages, finding the last message up to a time, and deleting lists.
  */
 final class Clients {
     private DefaultMQProducer producer;
@@ -39,6 +42,8 @@ final class Clients {
             case "@resume" -> resume(words[1], words[2], List.of(words).subList(3, words.length));
             case "@search" ->
                 search(words[1], new MessageQueue(words[2], words[3], Integer.parseInt(words[4])), Long.parseLong(words[5]));
+            case "@deleteTopics", "@deleteGroups" ->
+                deleteList(words[0].equals("@deleteTopics"), words[1], words[2], List.of(words).subList(3, words.length));
             default -> throw new IllegalArgumentException("no such command: " + words[0]);
         }
     }
@@ -82,6 +87,28 @@ final class Clients {
         long first = admin.searchLowerBoundaryOffset(queue, timestamp);
         System.out.println(first + " " + admin.searchUpperBoundaryOffset(queue, timestamp));
         admin.shutdown();
+    }
+
+    /** Calls the methods by reflection, because this file must also compile with release 5.4.0. */
+    private static void deleteList(boolean areTopics, String namesrv, String broker, List<String> names) throws Exception {
+        String credentials = System.getProperty("rocketmq.home.dir") + "/conf/tools.yml";
+        DefaultMQAdminExt admin = new DefaultMQAdminExt(AclUtils.getAclRPCHook(credentials));
+        admin.setNamesrvAddr(namesrv);
+        admin.setInstanceName("deleting");
+        admin.start();
+        try {
+            MQClientAPIImpl api = MQClientManager.getInstance().getOrCreateMQClientInstance(admin).getMQClientAPIImpl();
+            long timeoutMs = 30_000;
+            if (areTopics) {
+                MQClientAPIImpl.class.getMethod("deleteTopicInBrokerList", String.class, List.class, long.class)
+                    .invoke(api, broker, names, timeoutMs);
+            } else {
+                MQClientAPIImpl.class.getMethod("deleteSubscriptionGroupList", String.class, List.class, boolean.class, long.class)
+                    .invoke(api, broker, names, true, timeoutMs);
+            }
+        } finally {
+            admin.shutdown();
+        }
     }
 
     private static void monitor(String namesrv) throws Exception {
