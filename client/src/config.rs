@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::error::{ConfigError, PORT_MISSING};
 use crate::signature::{AccessKey, RequestSigner};
+#[cfg(feature = "tls")]
 use crate::tls::Tls;
 
 /// Maximum number of name servers.
@@ -46,6 +47,7 @@ pub struct ClientConfig {
     /// Signs every request, for brokers that require authentication. Default none.
     pub signer: Option<RequestSigner>,
     /// TLS settings. Default none: plain TCP.
+    #[cfg(feature = "tls")]
     pub tls: Option<Tls>,
     /// Interval at which a topic's route is polled while its route watch (a long poll for route
     /// changes) is working. Never shorter than [`Self::route_poll_interval`]. Default 30 s; 10 ms
@@ -69,6 +71,7 @@ impl Default for ClientConfig {
             heartbeat_interval: Duration::from_secs(30),
             client_id: None,
             signer: None,
+            #[cfg(feature = "tls")]
             tls: None,
             watched_route_poll_interval: Duration::from_secs(30),
         }
@@ -140,6 +143,7 @@ impl ClientConfig {
     }
 
     /// Sets [`Self::tls`].
+    #[cfg(feature = "tls")]
     pub fn with_tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self

@@ -27,7 +27,6 @@ use crate::error::RequestError;
 use crate::inbound::Inbound;
 use crate::race::first_success;
 use crate::signature::RequestSigner;
-use crate::tls::Tls;
 
 /// Maximum bytes of unanswered requests on one connection. Further requests wait, at most until
 /// their deadline.
@@ -116,7 +115,7 @@ impl Connection {
     ) -> Result<Arc<Self>, RequestError> {
         let failed = |why: String| RequestError::Connect { addr: addr.to_string(), why: why.into() };
         let timeout = config.connect_timeout;
-        let (reader, writer) = match tokio::time::timeout(timeout, connect(addr, timeout, config.tls.as_ref())).await {
+        let (reader, writer) = match tokio::time::timeout(timeout, connect(addr, config)).await {
             Ok(Ok(halves)) => halves,
             // Report a refused connection without the OS error number, which would tell the user
             // nothing more.
@@ -253,16 +252,17 @@ impl Drop for Connection {
 /// The read half and the write half of a socket.
 type Halves = (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>);
 
-async fn connect(addr: &str, timeout: Duration, tls: Option<&Tls>) -> io::Result<Halves> {
+async fn connect(addr: &str, config: &ClientConfig) -> io::Result<Halves> {
     let resolved: Vec<SocketAddr> = tokio::net::lookup_host(addr).await?.collect();
-    let socket = connect_any(resolved, timeout).await?;
+    let socket = connect_any(resolved, config.connect_timeout).await?;
     // Latency matters more than packet count. The socket is still usable if this call fails.
     let _ = socket.set_nodelay(true);
-    let Some(tls) = tls else {
-        let (reader, writer) = socket.into_split();
+    #[cfg(feature = "tls")]
+    if let Some(tls) = &config.tls {
+        let (reader, writer) = tokio::io::split(tls.connect(addr, socket).await?);
         return Ok((Box::new(reader), Box::new(writer)));
-    };
-    let (reader, writer) = tokio::io::split(tls.connect(addr, socket).await?);
+    }
+    let (reader, writer) = socket.into_split();
     Ok((Box::new(reader), Box::new(writer)))
 }
 

@@ -16,6 +16,16 @@
 //! choose this crate: version 5.0.0 of `rocketmq` does not follow a change of leader, and has no
 //! push consumer and no TLS. docs/grpc.md compares the gRPC clients.
 //!
+//! | Cargo feature | Default | Effect |
+//! |---|---|---|
+//! | `tls` | yes | Adds [`Tls`], on rustls. [`Tls::trusting_with`] takes any cryptography provider |
+//! | `ring` | yes | Adds `tls` and [`Tls::trusting`], and turns on rustls's provider `ring` |
+//! | `tokio-extras` | yes | Turns on tokio's `fs`, `process`, `rt-multi-thread` and `signal` for the program |
+//!
+//! **A program that uses rustls with `aws-lc-rs` must set `default-features = false`**, and add
+//! `tls` if needed. With two providers, rustls's `ClientConfig::builder()` panics unless the
+//! program has installed one.
+//!
 //! The `examples` folder has a small program for each feature: `cargo run -p ledgermq-client
 //! --example produce`.
 //!
@@ -232,6 +242,7 @@ mod retry;
 mod route;
 mod route_cache;
 mod signature;
+#[cfg(feature = "tls")]
 mod tls;
 mod transaction;
 pub mod types;
@@ -260,8 +271,10 @@ pub use message::{Message, ReceivedMessage};
 pub use ping::Ping;
 pub use producer::{Producer, ProducerConfig, SendReceipt, SendStatus};
 pub use route::TopicRoute;
+#[cfg(feature = "tls")]
 pub use rustls;
 pub use signature::{AccessKey, RequestSigner, Unsigned};
+#[cfg(feature = "tls")]
 pub use tls::Tls;
 pub use transaction::TransactionProducer;
 pub use unpack::UnpackError;

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -28,11 +29,26 @@ pub struct Tls {
 impl Tls {
     /// Trusts servers whose certificate is signed by one of the PEM-encoded `authorities`, and
     /// names the host or IP address being connected to. For other rules, create the value
-    /// [from](Self::from) a [`rustls`] config instead.
+    /// [from](Self::from) a [`rustls`] config instead. The cryptography is that of `ring`.
     ///
     /// # Errors
     /// [`ConfigError::Tls`] when `authorities` contains no certificate, or an invalid one.
+    #[cfg(feature = "ring")]
     pub fn trusting(authorities: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
+        Self::trusting_with(rustls::crypto::ring::default_provider(), authorities)
+    }
+
+    /// Like `trusting`, with the cryptography of `provider`, such as
+    /// `rustls::crypto::aws_lc_rs::default_provider()`. The default provider of the process is
+    /// neither read nor changed.
+    ///
+    /// # Errors
+    /// [`ConfigError::Tls`] when `authorities` contains no certificate or an invalid one, or when
+    /// `provider` supports neither TLS 1.2 nor 1.3.
+    pub fn trusting_with(
+        provider: impl Into<Arc<CryptoProvider>>,
+        authorities: impl AsRef<[u8]>,
+    ) -> Result<Self, ConfigError> {
         let bad = |error: &dyn fmt::Display| ConfigError::Tls(error.to_string());
         let mut roots = RootCertStore::empty();
         for authority in CertificateDer::pem_slice_iter(authorities.as_ref()) {
@@ -42,8 +58,7 @@ impl Tls {
         if roots.is_empty() {
             return Err(bad(&"the PEM text of the authorities contains no certificate"));
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let builder = ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
         let config = builder.map_err(|error| bad(&error))?.with_root_certificates(roots).with_no_client_auth();
         Ok(Arc::new(config).into())
     }

@@ -10,6 +10,7 @@ mod admin_answers;
 mod bad_input;
 mod bench;
 mod birth;
+mod client_builds;
 mod client_library;
 mod clocks;
 mod configuration;

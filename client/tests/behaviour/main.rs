@@ -23,5 +23,6 @@ mod routes;
 mod send;
 mod stand_by;
 mod streams;
+#[cfg(feature = "ring")]
 mod tls;
 mod transactions;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ledgermq_client::{Client, ConfigError, Message, ProducerConfig, Tls};
 use rcgen::{CertifiedKey, KeyPair, generate_simple_self_signed};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -70,6 +71,8 @@ async fn everything_goes_through_tls_to_whom_is_trusted() {
         assert!(error.to_string().contains("certificate") && !error.outcome_unknown(), "{error}");
     }
     assert!(matches!(Tls::trusting("no certificate"), Err(ConfigError::Tls(_))));
+    let useless = CryptoProvider { cipher_suites: Vec::new(), ..rustls::crypto::ring::default_provider() };
+    assert!(Tls::trusting_with(useless, identity.cert.pem()).is_err(), "the given provider is not the one in use");
 }
 
 /// A server that requires a client certificate accepts a client that is configured with one, and

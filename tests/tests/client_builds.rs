@@ -1,0 +1,142 @@
+//! Builds the Rust client as other people's programs do: packed, with their features, for their
+//! systems, and with an older compiler.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use ledgermq_tests::cluster::Cluster;
+use ledgermq_tests::user::User;
+use ledgermq_tests::{alone, program};
+
+use crate::repository::in_repository;
+
+const WITHOUT_DEFAULTS: &str = "default-features = false";
+const WITH_TLS_ALONE: &str = r#"default-features = false, features = ["tls"]"#;
+
+/// Runs a command that must succeed, and returns its standard output.
+fn run(command: &mut Command) -> String {
+    String::from_utf8(program::run(command).unwrap().stdout).unwrap()
+}
+
+/// A package outside the workspace, beside the unpacked crates of the client and the protocol.
+struct Package {
+    dir: PathBuf,
+}
+
+impl Package {
+    /// Packs and unpacks both crates as docs/getting-started.md says. The folder `name` keeps the
+    /// built dependencies for the next run.
+    fn beside_the_packed_client(name: &str) -> Package {
+        let dir = alone::build_dir().unwrap().join(name);
+        let mut pack = Command::new("cargo");
+        pack.args(["package", "--no-verify", "--exclude-lockfile", "--allow-dirty", "--target-dir"]).arg(&dir);
+        run(pack.args(["-p", "ledgermq-protocol", "-p", "ledgermq-client"]).current_dir(in_repository("")));
+        for name in ["protocol", "client"] {
+            let _ = std::fs::remove_dir_all(dir.join(name));
+            std::fs::create_dir(dir.join(name)).unwrap();
+            let packed = format!("package/ledgermq-{name}-{}.crate", env!("CARGO_PKG_VERSION"));
+            // Packed files have a fixed time. Without `--touch`, cargo would miss their changes.
+            run(Command::new("tar")
+                .args(["-xf", &packed, "--touch", "--strip-components=1", "-C", name])
+                .current_dir(&dir));
+        }
+        Package { dir }
+    }
+
+    /// Writes the package, with these options for the client and these further dependencies.
+    fn write(&self, options: &str, dependencies: &str, source: &str) {
+        let manifest = format!(
+            r#"package = {{ name = "program", edition = "2024" }}
+            bin = [{{ name = "program", path = "main.rs" }}]
+            workspace = {{ exclude = ["client", "protocol"] }}
+            profile.dev.debug = false
+            patch.crates-io.ledgermq-protocol.path = "protocol"
+            [dependencies]
+            ledgermq-client = {{ path = "client", {options} }}
+            tokio = "1"
+            {dependencies}"#
+        );
+        std::fs::write(self.dir.join("Cargo.toml"), manifest).unwrap();
+        std::fs::write(self.dir.join("main.rs"), source).unwrap();
+        std::fs::copy(in_repository("Cargo.lock"), self.dir.join("Cargo.lock")).unwrap();
+    }
+
+    /// Prepares a command in the package's folder, with a target folder of its own.
+    fn command(&self, name: &str) -> Command {
+        let mut command = Command::new(name);
+        command.current_dir(&self.dir).env("CARGO_TARGET_DIR", self.dir.join("target"));
+        command
+    }
+
+    /// Returns a line for each linked crate, with its name, its version and its features.
+    fn crates(&self) -> String {
+        run(self.command("cargo").args(["tree", "--edges", "normal", "--prefix", "none", "--format", "{p} ,{f},"]))
+    }
+}
+
+/// The defaults must keep what the released client turned on in a program. Without the defaults,
+/// the client must turn on no provider of rustls, and only the parts of tokio that it needs.
+#[test]
+fn the_packed_client_forces_nothing_but_its_defaults() {
+    let package = Package::beside_the_packed_client("client-features");
+    for file in ["client/README.md", "client/LICENSE", "protocol/LICENSE"] {
+        assert!(std::fs::read_to_string(package.dir.join(file)).unwrap().contains("Apache License"), "{file}");
+    }
+    let features = [
+        ("rustls", "tls12"),
+        ("rustls", "ring"),
+        ("tokio", "fs"),
+        ("tokio", "process"),
+        ("tokio", "rt-multi-thread"),
+        ("tokio", "signal"),
+    ];
+    for (options, expected) in
+        [("version = '*'", &features[..]), (WITH_TLS_ALONE, &features[..1]), (WITHOUT_DEFAULTS, &[])]
+    {
+        package.write(options, "", "fn main() {}");
+        let crates = package.crates();
+        let is_on = |(name, feature): &(&str, &str)| {
+            crates.lines().any(|line| line.starts_with(&format!("{name} v")) && line.contains(&format!(",{feature},")))
+        };
+        assert_eq!(Vec::from_iter(features.into_iter().filter(is_on)), expected, "{options}");
+    }
+}
+
+/// A program with either provider must reach a cluster over TLS, and its own use of rustls must not
+/// panic.
+#[test]
+#[ignore = "drill: compiles aws-lc"]
+fn programs_with_either_provider_work() {
+    let package = Package::beside_the_packed_client("client-programs");
+    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--secure"]).unwrap();
+    let user = User::read(&cluster.credentials()).unwrap();
+    for (options, dependencies, source) in [
+        ("version = '*'", "", include_str!("../client-programs/released.rs")),
+        (WITH_TLS_ALONE, "rustls = '0.23'", include_str!("../client-programs/aws_lc.rs")),
+    ] {
+        package.write(options, dependencies, source);
+        let arguments = [cluster.namesrv(), &cluster.authority(), &user.name, &user.password];
+        run(package.command("cargo").args(["run", "--quiet", "--"]).args(arguments));
+    }
+}
+
+/// The client must compile with the oldest Rust that it names, without TLS, and for macOS and
+/// Windows. `ring` stays off, because its C code needs each system's own compiler.
+#[test]
+#[ignore = "drill: downloads a compiler, and the libraries of other systems"]
+fn the_client_compiles_for_other_systems_and_its_oldest_rust() {
+    let manifest: toml::Table = std::fs::read_to_string(in_repository("client/Cargo.toml")).unwrap().parse().unwrap();
+    let oldest = format!("{}.0", manifest["package"]["rust-version"].as_str().unwrap());
+    let package = Package::beside_the_packed_client("client-systems");
+    for target in ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"] {
+        let install = ["toolchain", "install", &oldest, "--profile", "minimal", "--no-self-update", "--target", target];
+        run(Command::new("rustup").args(install));
+        for options in [WITH_TLS_ALONE, WITHOUT_DEFAULTS] {
+            package.write(options, "", "fn main() {}");
+            let checked =
+                program::run(package.command("rustup").args(["run", &oldest, "cargo", "check", "--target", target]));
+            let words = program::words(&checked.unwrap());
+            assert!(!words.contains("warning"), "{words}");
+        }
+    }
+}
