@@ -1,13 +1,15 @@
 //! What a process tells about itself: its log and, for servers, the export of metrics and traces to
 //! an OpenTelemetry collector.
 //!
-//! The export is off unless `OTEL_EXPORTER_OTLP_ENDPOINT` is set. It then has two threads: one for
-//! the connection, and one that collects finished spans. The SDK queues 2,048 spans and drops
-//! further ones, so a collector that is down costs neither memory nor time.
+//! The export is off unless a variable names a collector. It then has two threads: one for the
+//! connections, and one that collects finished spans. The SDK queues 2,048 spans and drops further
+//! ones, so a collector that is down costs neither memory nor time.
 
+mod collector;
 mod metrics;
 mod namesrv;
 mod settings;
+mod spans;
 
 use std::sync::{OnceLock, Weak};
 use std::time::{Duration, SystemTime};
@@ -17,7 +19,6 @@ use ledgermq_net::http::Readiness;
 use ledgermq_net::traces;
 use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider;
-use opentelemetry_otlp::{SpanExporter, WithTonicConfig};
 use opentelemetry_proto::transform::common::tonic::Attributes;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::resource::EnvResourceDetector;
@@ -29,6 +30,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
+use self::collector::Collector;
 pub(crate) use self::namesrv::watch_namesrv;
 use self::settings::Settings;
 
@@ -44,7 +46,7 @@ static METRICS: OnceLock<metrics::Exporter> = OnceLock::new();
 /// The running export. Dropping it sends the last spans.
 pub(crate) struct Export {
     spans: Option<SdkTracerProvider>,
-    /// Drives the connection to the collector. It is taken only by `drop`.
+    /// Drives the connections to the collectors. It is taken only by `drop`.
     runtime: Option<Runtime>,
 }
 
@@ -63,7 +65,8 @@ impl Drop for Export {
 /// Sets up the log. For a server, which has a `service` name, it also starts the export if the
 /// environment asks for it.
 pub(crate) fn start(service: Option<&'static str>) -> Option<Export> {
-    let export = service.map_or(Ok(None), Export::start);
+    let (settings, warnings) = service.map(|_| Settings::read(&|name| std::env::var(name).ok())).unwrap_or_default();
+    let export = service.map_or(Ok(None), |service| Export::start(service, settings));
     // Servers log their lifecycle events; tools log only warnings and errors.
     let level = if service.is_some() { "info" } else { "warn" };
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level));
@@ -83,36 +86,36 @@ pub(crate) fn start(service: Option<&'static str>) -> Option<Export> {
         }
         _ => tracing_subscriber::registry().with(log).with(filter).init(),
     }
-    // A platform may set these variables for all programs, so a bad value must not stop a server.
+    for warning in warnings {
+        tracing::warn!("OpenTelemetry: {warning}");
+    }
     let export = export.inspect_err(|error| tracing::warn!("OpenTelemetry export is off: {error:#}")).ok()??;
     tracing::info!(metrics = METRICS.get().is_some(), traces = export.spans.is_some(), "exports to OpenTelemetry");
     Some(export)
 }
 
 impl Export {
-    fn start(service: &'static str) -> Result<Option<Export>> {
-        let Some(settings) = Settings::read(|name| std::env::var(name).ok())? else { return Ok(None) };
+    fn start(service: &'static str, settings: Settings) -> Result<Option<Export>> {
+        if settings.metrics.is_none() && settings.traces.is_none() {
+            return Ok(None);
+        }
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name("otlp").enable_all().build();
         let runtime = runtime.context("cannot start a thread")?;
-        let channel = {
-            let _entered = runtime.enter();
-            settings.endpoint.connect_lazy()
-        };
         let (resource, mut spans) = (resource(service), None);
-        if let Some(share) = settings.request_share {
-            let exporter = SpanExporter::builder().with_tonic().with_channel(channel.clone()).build()?;
+        if let Some((to, share)) = settings.traces {
+            let exporter =
+                spans::Exporter { collector: Collector::new(to, runtime.handle()), resource: (&resource).into() };
             // Requests are sampled before their spans exist, and every other span is wanted.
             let provider = SdkTracerProvider::builder().with_sampler(Sampler::AlwaysOn).with_resource(resource.clone());
             spans = Some(provider.with_batch_exporter(exporter).build());
             traces::sample_requests(share);
         }
-        if let Some(interval) = settings.metrics_interval {
+        if let Some((to, interval)) = settings.metrics {
             let attributes = resource.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone()));
             let (resource, started) = (Attributes::from(attributes).0, SystemTime::now());
             METRICS.get_or_init(|| metrics::Exporter {
-                channel,
-                headers: settings.headers,
+                collector: Collector::new(to, runtime.handle()),
                 interval,
                 resource,
                 started,

@@ -1,6 +1,7 @@
 //! The files of deploy/monitoring agree with the program, and pass Prometheus' own checks.
 //! `scripts/alerts-test.sh` shows that the alerts fire for real faults.
 
+mod collector;
 mod export;
 mod queries;
 

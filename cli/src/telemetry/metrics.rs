@@ -1,21 +1,20 @@
 //! Sends the metrics of `/metrics` to a collector, under the same names.
 //!
 //! The requests are built from OTLP's own types, because the SDK cannot export a histogram that was
-//! counted elsewhere. All values are cumulative, so a failed export needs no queue and no retry.
+//! counted elsewhere. All values are cumulative, so a failed export needs no queue.
 
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ledgermq_net::http::Readiness;
 use ledgermq_net::metrics::{Family, Kind, Metrics, Series, Value};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_client::MetricsServiceClient;
 use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::metrics::v1::{self as otlp, AggregationTemporality, metric, number_data_point};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::transform::common::tonic::Attributes;
-use tonic::metadata::MetadataMap;
-use tonic::transport::Channel;
+
+use super::collector::{Batch, Collector};
 
 /// Maximum number of series in one request. With the longest names they take under 3 MiB, and a
 /// collector accepts 4 MiB by default.
@@ -23,8 +22,7 @@ const REQUEST_SERIES_MAX: usize = 4_000;
 
 /// The exporter of one process's metrics.
 pub(super) struct Exporter {
-    pub(super) channel: Channel,
-    pub(super) headers: MetadataMap,
+    pub(super) collector: Arc<Collector>,
     pub(super) interval: Duration,
     /// The attributes that describe the process.
     pub(super) resource: Vec<KeyValue>,
@@ -37,7 +35,6 @@ impl Exporter {
     pub(super) async fn run(&self, source: Weak<OnceLock<impl Readiness>>) {
         let mut exports = tokio::time::interval(self.interval);
         exports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut was_failing = false;
         loop {
             exports.tick().await;
             // Hold the source only while reading it: a slow collector must not keep a node alive.
@@ -45,22 +42,14 @@ impl Exporter {
                 Some(source) => source.metrics().await,
                 None => return,
             };
-            let Some(metrics) = metrics else { continue };
-            let sent = self.send(&metrics).await;
-            match &sent {
-                Err(status) if !was_failing => tracing::warn!(
-                    code = ?status.code(),
-                    reason = status.message(),
-                    "cannot export metrics: check the collector at OTEL_EXPORTER_OTLP_ENDPOINT"
-                ),
-                Ok(()) if was_failing => tracing::info!("the export of metrics works again"),
-                _ => {}
+            if let Some(metrics) = metrics {
+                self.send(&metrics).await;
             }
-            was_failing = sent.is_err();
         }
     }
 
-    async fn send(&self, metrics: &Metrics) -> Result<(), tonic::Status> {
+    /// Sends the metrics in batches, up to the first one that fails.
+    async fn send(&self, metrics: &Metrics) {
         let times = Times { start_ns: unix_ns(self.started), now_ns: unix_ns(SystemTime::now()) };
         for batch in batches(metrics, REQUEST_SERIES_MAX) {
             let scope = InstrumentationScope { name: super::SCOPE.to_owned(), ..Default::default() };
@@ -70,11 +59,10 @@ impl Exporter {
                 scope_metrics: vec![otlp::ScopeMetrics { scope: Some(scope), metrics, ..Default::default() }],
                 ..Default::default()
             }];
-            let mut request = tonic::Request::new(ExportMetricsServiceRequest { resource_metrics });
-            *request.metadata_mut() = self.headers.clone();
-            MetricsServiceClient::new(self.channel.clone()).export(request).await?;
+            if !self.collector.export(Batch::Metrics(ExportMetricsServiceRequest { resource_metrics })).await {
+                return;
+            }
         }
-        Ok(())
     }
 }
 

@@ -1,103 +1,20 @@
 //! The export to OpenTelemetry, against a small collector.
 
-use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use bytes::Bytes;
+use ledgermq_security::tls::Authority;
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that};
 use ledgermq_tests::program;
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
-use opentelemetry_proto::tonic::metrics::v1::{metric, number_data_point};
-use prost::Message;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use tokio_rustls::TlsAcceptor;
 
+use super::collector::Collector;
 use super::produce;
 
-/// Everything that the collector has received, as one line for each series or span.
-type Received = Arc<Mutex<BTreeSet<String>>>;
-
-fn words(attributes: &[KeyValue]) -> String {
-    let word = |pair: &KeyValue| match pair.value.as_ref().and_then(|it| it.value.as_ref()) {
-        Some(any_value::Value::StringValue(text)) => format!(" {}={text}", pair.key),
-        Some(any_value::Value::IntValue(number)) => format!(" {}={number}", pair.key),
-        other => format!(" {}={other:?}", pair.key),
-    };
-    attributes.iter().map(word).collect()
-}
-
-fn metric_lines(request: ExportMetricsServiceRequest) -> Vec<String> {
-    let mut lines = Vec::new();
-    for of_process in request.resource_metrics {
-        let process = words(&of_process.resource.unwrap().attributes);
-        for metric in of_process.scope_metrics.into_iter().flat_map(|scope| scope.metrics) {
-            let (kind, points) = match metric.data.unwrap() {
-                metric::Data::Gauge(gauge) => ("gauge", gauge.data_points),
-                metric::Data::Sum(sum) => ("sum", sum.data_points),
-                metric::Data::Histogram(histogram) => {
-                    let filled = histogram.data_points.iter().filter(|point| point.count > 0);
-                    let whole = filled.filter(|point| point.bucket_counts.iter().sum::<u64>() == point.count);
-                    lines.extend(whole.map(|_| format!("histogram {} {}{process} ", metric.name, metric.unit)));
-                    continue;
-                }
-                other => panic!("{other:?}"),
-            };
-            for point in points {
-                let Some(number_data_point::Value::AsDouble(value)) = point.value else { panic!("{point:?}") };
-                lines.push(format!("{kind} {} {value}{}{process} ", metric.name, words(&point.attributes)));
-            }
-        }
-    }
-    lines
-}
-
-fn span_lines(request: ExportTraceServiceRequest) -> Vec<String> {
-    let spans = request.resource_spans.into_iter().flat_map(|it| it.scope_spans).flat_map(|it| it.spans);
-    spans.map(|span| format!("span {}{} ", span.name, words(&span.attributes))).collect()
-}
-
-/// Answers the exports on one connection. An export without the configured header is ignored.
-async fn serve(socket: tokio::net::TcpStream, received: Received) -> Result<(), h2::Error> {
-    let mut connection = h2::server::handshake(socket).await?;
-    while let Some((mut request, mut respond)) = connection.accept().await.transpose()? {
-        let received = Arc::clone(&received);
-        tokio::spawn(async move {
-            let mut body = Vec::new();
-            while let Some(chunk) = request.body_mut().data().await.transpose()? {
-                request.body_mut().flow_control().release_capacity(chunk.len())?;
-                body.extend(chunk);
-            }
-            // A gRPC message follows a flag and four bytes of length.
-            let lines = if request.uri().path().contains("MetricsService") {
-                metric_lines(Message::decode(&body[5..]).unwrap())
-            } else {
-                span_lines(Message::decode(&body[5..]).unwrap())
-            };
-            if request.headers().get("tenant").is_some_and(|tenant| tenant == "a b") {
-                received.lock().unwrap().extend(lines);
-            }
-            let head = http::Response::builder().header("content-type", "application/grpc").body(()).unwrap();
-            let mut answer = respond.send_response(head, false)?;
-            answer.send_data(Bytes::from_static(&[0; 5]), false)?;
-            answer.send_trailers([("grpc-status".parse().unwrap(), 0.into())].into_iter().collect())
-        });
-    }
-    Ok(())
-}
-
-/// Starts to answer on `listener`, until the returned runtime is dropped.
-fn collect(listener: TcpListener, received: &Received) -> tokio::runtime::Runtime {
-    let (runtime, received) = (tokio::runtime::Runtime::new().unwrap(), Arc::clone(received));
-    listener.set_nonblocking(true).unwrap();
-    runtime.spawn(async move {
-        let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-        while let Ok((socket, _)) = listener.accept().await {
-            tokio::spawn(serve(socket, Arc::clone(&received)));
-        }
-    });
-    runtime
-}
+const METRICS_BY_GRPC: &str = "path=/opentelemetry.proto.collector.metrics.v1.MetricsService/Export ";
 
 fn exporting_to(collector: SocketAddr) -> Cluster {
     let endpoint = format!("http://{collector}");
@@ -129,10 +46,9 @@ fn a_collector_gets_metrics_and_spans_and_may_hang() {
     produce(&cluster, "Orders");
     assert_eq!(cluster.log(1).unwrap().matches("cannot export metrics").count(), 1, "one warning for one outage");
 
-    let received = Received::default();
-    let collector = collect(listener, &received);
-    let has = |parts: &[&str]| received.lock().unwrap().iter().any(|line| parts.iter().all(|it| line.contains(it)));
-    let gets = |parts: &[&str]| await_that(&parts.join(" and "), PATIENCE, || Ok(has(parts))).unwrap();
+    let collector = Collector::start(listener, None);
+    let has = |parts: &[&str]| collector.has(&[parts, &[" tenant=a b "]].concat());
+    let gets = |parts: &[&str]| collector.gets(&[parts, &[" tenant=a b "]].concat());
     let (node, namesrv) = (" service.name=ledgermq ", " service.name=ledgermq-namesrv ");
     gets(&["sum ledgermq_topic_stored_messages_total 1 broker_name=broker-a topic=Orders", node, " cluster=test "]);
     gets(&["histogram ledgermq_fdatasync_seconds s", node]);
@@ -157,4 +73,131 @@ fn a_collector_gets_metrics_and_spans_and_may_hang() {
 
     drop(collector);
     cluster.stop().unwrap();
+}
+
+/// Starts a collector, and returns it with its URL.
+fn collector(tls: Option<TlsAcceptor>) -> (Collector, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("{}://{}", if tls.is_some() { "https" } else { "http" }, listener.local_addr().unwrap());
+    (Collector::start(listener, tls), url)
+}
+
+/// Starts one node with these variables. Each start has an election, and therefore a span.
+fn node_with(variables: &[(&'static str, &str)]) -> Cluster {
+    let quick = [("OTEL_METRIC_EXPORT_INTERVAL", "500"), ("OTEL_BSP_SCHEDULE_DELAY", "200")];
+    let all = |_| quick.iter().chain(variables).map(|(name, value)| (*name, (*value).to_owned())).collect();
+    Cluster::start_with_variables(&["--nodes", "1", "--groups", "1"], all).unwrap()
+}
+
+fn await_log(cluster: &Cluster, words: &str) {
+    await_that(words, PATIENCE, || Ok(cluster.log(1)?.contains(words))).unwrap();
+}
+
+/// An address for one signal must turn on only that signal. The signal's own headers must win.
+#[test]
+fn one_signal_can_be_exported_alone() {
+    let (collector, url) = collector(None);
+    let mut cluster = node_with(&[
+        ("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", &url),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "tenant=general"),
+        ("OTEL_EXPORTER_OTLP_METRICS_HEADERS", "tenant=own"),
+    ]);
+    collector.gets(&[METRICS_BY_GRPC, " tenant=own "]);
+    // A node that stops sends its last spans.
+    cluster.stop().unwrap();
+    assert!(!collector.has(&["span "]) && !collector.has(&["tenant=general"]));
+}
+
+/// `always_off` must stop all spans, also those of elections, and must keep the metrics.
+#[test]
+fn the_sampler_can_turn_spans_off() {
+    let (collector, url) = collector(None);
+    let mut cluster = node_with(&[
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &url),
+        ("OTEL_TRACES_SAMPLER", "always_off"),
+        ("OTEL_TRACES_SAMPLER_ARG", "1"),
+    ]);
+    produce(&cluster, "Orders");
+    collector.gets(&[METRICS_BY_GRPC]);
+    cluster.stop().unwrap();
+    assert!(!collector.has(&["span "]));
+}
+
+/// The settings of another program's sampler must cause a warning, and cost neither signal.
+#[test]
+fn a_bad_value_is_logged_and_ignored() {
+    let (collector, url) = collector(None);
+    let cluster = node_with(&[
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &url),
+        ("OTEL_TRACES_SAMPLER", "jaeger_remote"),
+        ("OTEL_TRACES_SAMPLER_ARG", "pollingIntervalMs=5000,initialSamplingRate=0.25"),
+    ]);
+    await_log(&cluster, "OTEL_TRACES_SAMPLER_ARG is ignored");
+    collector.gets(&[METRICS_BY_GRPC]);
+    collector.gets(&["span election"]);
+}
+
+/// Both signals must arrive over HTTP, below the path of the address. A short outage must not cost
+/// a span.
+#[test]
+fn both_signals_travel_over_http() {
+    let ((metrics, general), (spans, own)) = (collector(None), collector(None));
+    spans.fail_next(2);
+    let _cluster = node_with(&[
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("{general}/otlp")),
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &format!("{own}/spans")),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "tenant=a"),
+    ]);
+    metrics.gets(&["gauge ledgermq_commit_index", " path=/otlp/v1/metrics tenant=a "]);
+    spans.gets(&["span election", " path=/spans tenant=a "]);
+}
+
+/// Returns the TLS of a collector that demands a client certificate of this CA.
+fn mutual_tls(ca: &Authority) -> TlsAcceptor {
+    let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+    let (own, mut roots) = (ca.issue("collector", &["127.0.0.1"]).unwrap(), rustls::RootCertStore::empty());
+    roots.add(certificate(&ca.cert_pem())).unwrap();
+    let clients = WebPkiClientVerifier::builder(roots.into()).build().unwrap();
+    let key = PrivateKeyDer::from_pem_slice(own.key_pem.as_bytes()).unwrap();
+    let builder = rustls::ServerConfig::builder().with_client_cert_verifier(clients);
+    let mut config = builder.with_single_cert(vec![certificate(&own.cert_pem)], key).unwrap();
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Arc::new(config).into()
+}
+
+/// Both protocols must work over TLS, with a named CA and with the system's CAs. A collector of
+/// another CA must get nothing.
+#[test]
+fn only_a_trusted_collector_gets_exports_over_tls() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str, pem: &str| {
+        std::fs::write(dir.path().join(name), pem).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    let [ca, stranger] = ["ca", "stranger"].map(|name| Authority::generate(name).unwrap());
+    let node = ca.issue("node", &["127.0.0.1"]).unwrap();
+    let (certificate, key) = (file("node.pem", &node.cert_pem), file("node.key", &node.key_pem));
+    for (trusted, is_right) in
+        [(file("ca.pem", &ca.cert_pem()), true), (file("other.pem", &stranger.cert_pem()), false)]
+    {
+        let (collector, url) = collector(Some(mutual_tls(&ca)));
+        let cluster = node_with(&[
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", &url),
+            ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "http/protobuf"),
+            ("OTEL_EXPORTER_OTLP_METRICS_CERTIFICATE", &trusted),
+            ("SSL_CERT_FILE", &trusted),
+            ("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", &certificate),
+            ("OTEL_EXPORTER_OTLP_CLIENT_KEY", &key),
+        ]);
+        if is_right {
+            collector.gets(&[METRICS_BY_GRPC]);
+            collector.gets(&["span election", " path=/v1/traces "]);
+        } else {
+            await_log(&cluster, "cannot export metrics");
+            await_log(&cluster, "cannot export traces");
+            assert_eq!(cluster.log(1).unwrap().matches("invalid peer certificate").count(), 2);
+            assert!(!collector.has(&[]));
+        }
+    }
 }
