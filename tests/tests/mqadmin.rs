@@ -411,6 +411,7 @@ fn groups_and_clients_as_mqadmin_prints_them() {
 
 fn check_groups_and_clients(release: &str) {
     const COUNT: &str = "20";
+    let version = format!("V{}", release.replace('.', "_"));
     let dir = tempfile::tempdir().unwrap();
     let (cluster, mut mqadmin) = start(release, dir.path());
     let leader = cluster.leader().unwrap().address().to_owned();
@@ -432,11 +433,11 @@ fn check_groups_and_clients(release: &str) {
     let words = ["producerConnection", "-g", "mqadmin-producers", "-t", topic];
     let printed = mqadmin.run_until(&words, "connected", |printed| printed.contains("0001")).unwrap();
     let [row] = &rows(&printed, "0001")[..] else { panic!("{printed}") };
-    assert_eq!((row[1], row[3], row[4]), (producer.trim(), "JAVA", "V5_4_0"), "{printed}");
+    assert_eq!((row[1], row[3], row[4]), (producer.trim(), "JAVA", version.as_str()), "{printed}");
     assert!(row[2].starts_with("127.0.0.1:"), "{printed}");
     let printed = mqadmin.run(&["consumerConnection", "-g", group]).unwrap();
     let [row] = &rows(&printed, consumer.trim())[..] else { panic!("{printed}") };
-    assert_eq!((row[2], row[3]), ("JAVA", "V5_4_0"), "{printed}");
+    assert_eq!((row[2], row[3]), ("JAVA", version.as_str()), "{printed}");
     assert_eq!(rows(&printed, topic), [[topic, "*"]], "{printed}");
     assert_eq!(rows(&printed, &format!("%RETRY%{group}")).len(), 1, "{printed}");
     assert_eq!(value(&printed, "ConsumeType"), Some("CONSUME_PASSIVELY"), "{printed}");
@@ -465,7 +466,7 @@ fn check_groups_and_clients(release: &str) {
     assert!(printed.contains(&undone) && printed.contains(&format!("running [{}]", consumer.trim())), "{printed}");
     let printed = mqadmin.run(&["consumerProgress"]).unwrap();
     let [row] = &rows(&printed, group)[..] else { panic!("{printed}") };
-    assert_eq!(row[1..5], ["1", "V5_4_0", "PUSH", "CLUSTERING"], "{printed}");
+    assert_eq!(row[1..5], ["1", version.as_str(), "PUSH", "CLUSTERING"], "{printed}");
     assert_eq!(row[6], "0", "{printed}");
     let printed = mqadmin.run(&["statsAll", "-t", topic]).unwrap();
     let [row] = &rows(&printed, topic)[..] else { panic!("{printed}") };
