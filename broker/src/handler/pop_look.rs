@@ -197,7 +197,6 @@ impl PopQuery {
 
     fn held(&self, replica: &Replica, queue: u32, now_ms: u64) -> HandOuts {
         let key = self.key(queue);
-        let retries = self.retried_topic.as_ref().map(|topic| (topic, replica.clients.retries.get(&key)));
         let stuck = replica.clients.stuck.of(&key, now_ms);
         let can_leave = |(offset, _): &(u64, &HandedOutMessage)| !stuck.contains(offset);
         replica.tables().with_pops(|pops| {
@@ -206,13 +205,13 @@ impl PopQuery {
                 return HandOuts { left, ..HandOuts::default() };
             };
             let mine = |held: &HandedOutMessage| self.attempt != 0 && held.attempt == self.attempt;
-            let (held, is_all) = match &retries {
-                Some((topic, index)) => {
-                    let offsets = index.iter().flat_map(|index| index.offsets(topic));
-                    let of_topic = offsets.filter_map(|offset| Some((offset, all.get(offset)?)));
+            let (held, is_all) = match &self.retried_topic {
+                // The search would otherwise step over every invisible message of the topic.
+                Some(_) if !self.ordered && all.visible(now_ms).next().is_none() => (HandOuts::default(), true),
+                Some(topic) => replica.clients.retries.search((&key, topic), all, |of_topic| {
                     let due = of_topic.filter(|(_, held)| self.ordered || held.visible_ms <= now_ms);
                     self.sorted(due.filter(can_leave), now_ms)
-                }
+                }),
                 None if self.ordered => self.sorted(all.iter().filter(can_leave), now_ms),
                 None => self.sorted(all.visible(now_ms).filter(can_leave), now_ms),
             };

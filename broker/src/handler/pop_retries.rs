@@ -9,7 +9,6 @@
 //! offset past every message, so a topic that nobody receives does not hold up the other topics.
 //! The messages then wait as unacknowledged pops, which survive a change of leader.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use ledgermq_dledger::Outcome;
@@ -19,13 +18,13 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::pop::{ANY_QUEUE, MESSAGES_MAX};
 use ledgermq_state::command::{Command, PopMessages, PoppedQueue};
 use ledgermq_state::stamp::{Answer, Refusal};
-use ledgermq_state::tables::{GroupQueue, QueuePops, Topic};
+use ledgermq_state::tables::{GroupQueue, Topic};
 
 use super::pop_look::PopQuery;
 use crate::consumer::group::Lookup;
 use crate::consumer::long_poll::QueueKey;
 use crate::consumer::parked::ParkedPop;
-use crate::consumer::retry_index::RetryIndex;
+use crate::consumer::retry_index::Covered;
 use crate::reading::lane::Lane;
 use crate::reading::queue::record_at_offset;
 use crate::replica::Replica;
@@ -63,17 +62,11 @@ pub(super) async fn prepare(replica: &Arc<Replica>, query: &PopQuery) -> Result<
     for queue in query.queues(0).filter(|queue| is_unprepared(replica, query, *queue)) {
         let key = query.key(queue);
         let Some(_turn) = replica.clients.turns.try_take(&key) else { continue };
-        let (term, former) = (replica.role().term, replica.clients.retries.get(&key));
-        let updating = async {
-            if let Some(unread) = unread(replica, query, queue) {
-                take_in(replica, query, unread).await?;
-            }
-            let indexed = index(replica, &query.topic, &key, former.as_deref()).await;
-            indexed.map_err(|refusal| Outcome::Answered(Answer::Refused(refusal)))
-        };
-        // The former index must not outlive a failure: it could pass for a complete one.
-        let by_topic = updating.await.inspect_err(|_| replica.clients.retries.remove(&key))?;
-        replica.clients.retries.put(&key, RetryIndex { term, by_topic });
+        if let Some(unread) = unread(replica, query, queue) {
+            take_in(replica, query, unread).await?;
+        }
+        let indexed = index(replica, &query.topic, &key).await;
+        indexed.map_err(|refusal| Outcome::Answered(Answer::Refused(refusal)))?;
     }
     Ok(())
 }
@@ -88,12 +81,14 @@ pub fn wake(replica: &Replica, key: &GroupQueue) {
     if !is_indexed(replica, key) {
         pops.wake_retry_reader(&key.group);
     }
-    let Some(index) = replica.clients.retries.get(key) else { return };
-    for (name, offsets) in &index.by_topic {
-        let Some(topic) = replica.tables().topic(name) else { continue };
+    for name in replica.clients.retries.topics(key) {
+        let Some(topic) = replica.tables().topic(&name) else { continue };
         let count = replica.tables().with_pops(|all| {
-            let is_visible = |offset: &&u64| all.get(key, **offset).is_some_and(|held| held.visible_ms <= now_ms);
-            offsets.iter().filter(is_visible).take(MESSAGES_MAX as usize).count()
+            all.queue(key).map_or(0, |held| {
+                replica.clients.retries.search((key, &name), held, |of_topic| {
+                    of_topic.filter(|(_, held)| held.visible_ms <= now_ms).take(MESSAGES_MAX as usize).count()
+                })
+            })
         });
         let queue = QueueKey { incarnation: topic.incarnation(), queue_id: ANY_QUEUE };
         pops.wake_rivals(queue, &key.group, count, |parked: &ParkedPop| parked.options.reads_retries, |_| {});
@@ -103,10 +98,9 @@ pub fn wake(replica: &Replica, key: &GroupQueue) {
 /// Drops the indexes of the retry queues that have no popped messages any more. Called
 /// periodically.
 pub fn drop_unused_indexes(replica: &Replica) {
-    for key in replica.clients.retries.queues() {
-        if !replica.serves() || held_count(replica, &key) == 0 {
-            replica.clients.retries.remove(&key);
-        }
+    match replica.serves() {
+        true => replica.tables().with_pops(|pops| replica.clients.retries.retain(|key| pops.queue(key).is_some())),
+        false => replica.clients.retries.clear(),
     }
 }
 
@@ -114,15 +108,17 @@ fn is_unprepared(replica: &Replica, query: &PopQuery, queue: u32) -> bool {
     unread(replica, query, queue).is_some() || !is_indexed(replica, &query.key(queue))
 }
 
-/// Whether the index of a retry queue lists exactly the queue's popped messages. Within a term,
-/// only [`prepare`] adds such messages, so comparing the numbers is enough.
+/// Whether the index of a retry queue lists all popped messages of the queue.
 fn is_indexed(replica: &Replica, key: &GroupQueue) -> bool {
-    let index = replica.clients.retries.get(key).filter(|index| index.term == replica.role().term);
-    index.map_or(0, |index| index.len()) == held_count(replica, key)
+    unindexed(replica, key, 1).is_none()
 }
 
-fn held_count(replica: &Replica, key: &GroupQueue) -> usize {
-    replica.tables().with_pops(|pops| pops.queue(key).map_or(0, QueuePops::len))
+/// Returns the indexed part of a retry queue, and the first `max` offsets that the index lacks.
+/// Returns `None` if the index lacks nothing.
+fn unindexed(replica: &Replica, key: &GroupQueue, max: usize) -> Option<(Covered, Vec<u64>)> {
+    let (indexes, term) = (&replica.clients.retries, replica.role().term);
+    let missing = replica.tables().with_pops(|pops| Some(indexes.missing(key, pops.queue(key)?, term, max)));
+    missing.filter(|(_, offsets)| !offsets.is_empty())
 }
 
 /// Returns the next messages to take in. While a Remoting member pulls the retry topic, they are
@@ -149,37 +145,22 @@ async fn take_in(replica: &Replica, query: &PopQuery, unread: PoppedQueue) -> Re
     Ok(())
 }
 
-/// Sorts the popped messages of a retry queue by their first topic. Only the messages that `former`
-/// lacks are read, and at most [`READS_MAX`] of them.
-async fn index(
-    replica: &Arc<Replica>,
-    topic: &Arc<Topic>,
-    key: &GroupQueue,
-    former: Option<&RetryIndex>,
-) -> Result<HashMap<Arc<str>, Vec<u64>>, Refusal> {
-    let mut known: HashMap<u64, Arc<str>> = HashMap::new();
-    for (name, offsets) in former.iter().flat_map(|former| &former.by_topic) {
-        known.extend(offsets.iter().map(|offset| (*offset, Arc::clone(name))));
-    }
-    let held: Vec<u64> = replica
-        .tables()
-        .with_pops(|pops| pops.queue(key).into_iter().flat_map(QueuePops::iter).map(|(offset, _)| offset).collect());
-    let unknown: Vec<u64> = held.iter().copied().filter(|offset| !known.contains_key(offset)).take(READS_MAX).collect();
-    if !unknown.is_empty() {
-        let (replica, topic, queue) = (Arc::clone(replica), Arc::clone(topic), key.queue);
-        let reading = move || {
-            let named = |offset| first_topic(&replica, &topic, queue, offset).map(|name| (offset, name));
-            unknown.into_iter().map(named).collect::<Result<Vec<_>, Refusal>>()
-        };
-        known.extend(Lane::LookUp.read("a read of retry messages", reading).await??);
-    }
-    let mut by_topic: HashMap<Arc<str>, Vec<u64>> = HashMap::new();
-    for offset in held {
-        if let Some(name) = known.remove(&offset) {
-            by_topic.entry(name).or_default().push(offset);
+/// Reads the first topics of at most [`READS_MAX`] popped messages that the index of a retry queue
+/// lacks, and adds these messages to the index.
+async fn index(replica: &Arc<Replica>, topic: &Arc<Topic>, key: &GroupQueue) -> Result<(), Refusal> {
+    let Some((covered, missing)) = unindexed(replica, key, READS_MAX) else { return Ok(()) };
+    let (reader, topic, queue) = (Arc::clone(replica), Arc::clone(topic), key.queue);
+    let reading = move || {
+        let named = |offset| first_topic(&reader, &topic, queue, offset).map(|name| (offset, name));
+        missing.into_iter().map(named).collect::<Result<Vec<_>, Refusal>>()
+    };
+    let added = Lane::LookUp.read("a read of retry messages", reading).await??;
+    replica.tables().with_pops(|pops| {
+        if let Some(held) = pops.queue(key) {
+            replica.clients.retries.extend(key, held, covered, added);
         }
-    }
-    Ok(by_topic)
+    });
+    Ok(())
 }
 
 /// Returns the topic to which a retry message was first sent. A message that names no valid topic

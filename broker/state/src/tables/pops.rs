@@ -44,6 +44,10 @@ pub struct QueuePops {
     /// Index of the queue's popped messages, by the time at which they become visible again and
     /// then by offset.
     by_time: BTreeSet<(u64, u64)>,
+    /// See [`Self::ascending_since`].
+    ascending_since: u64,
+    /// Lowest offset at which a new message continues the ascending order; `None` in a new queue.
+    ascends_from: Option<u64>,
 }
 
 impl Pops {
@@ -57,7 +61,8 @@ impl Pops {
         self.queues.get(key)?.by_offset.get(&offset)
     }
 
-    pub(crate) fn change(&mut self, key: &GroupQueue, changes: &[PopChange]) {
+    /// Adds, replaces or removes popped messages of one queue.
+    pub fn change(&mut self, key: &GroupQueue, changes: &[PopChange]) {
         if !self.queues.contains_key(key) {
             self.queues.insert(key.clone(), QueuePops::default());
         }
@@ -73,6 +78,9 @@ impl Pops {
             }
             if let Some(now) = now {
                 queue.by_time.insert((now.visible_ms, *offset));
+                if before.is_none() {
+                    queue.note_added(*offset, now.by);
+                }
             }
         }
         self.len += queue.by_offset.len();
@@ -121,6 +129,25 @@ impl QueuePops {
         self.by_offset.iter().map(|(offset, handed)| (*offset, handed))
     }
 
+    /// Returns the offsets of the unacknowledged messages from `first` on, in ascending order.
+    pub fn offsets_from(&self, first: u64) -> impl Iterator<Item = u64> {
+        self.by_offset.range(first..).map(|(offset, _)| *offset)
+    }
+
+    /// Returns the Raft index since which each added message has had a higher offset than all
+    /// earlier ones. An index of the messages need only be extended while this value stays the
+    /// same. The value is not replicated.
+    pub fn ascending_since(&self) -> u64 {
+        self.ascending_since
+    }
+
+    fn note_added(&mut self, offset: u64, index: u64) {
+        if self.ascends_from.is_none_or(|lowest| offset < lowest) {
+            self.ascending_since = index;
+        }
+        self.ascends_from = self.by_offset.last_key_value().map(|(last, _)| last + 1);
+    }
+
     /// Returns the messages whose invisible time has ended at `at_ms`, earliest first.
     pub fn visible(&self, at_ms: u64) -> impl Iterator<Item = (u64, &HandedOutMessage)> {
         self.by_time.range(..=(at_ms, u64::MAX)).map(|(_, offset)| (*offset, &self.by_offset[offset]))
@@ -152,6 +179,19 @@ mod tests {
 
     fn until(visible_ms: u64) -> Option<HandedOutMessage> {
         Some(HandedOutMessage { by: 1, popped_ms: 1, visible_ms, times: 1, attempt: 0 })
+    }
+
+    /// A message that is popped again after a reset must not pass for one that an index has seen.
+    #[test]
+    fn a_message_out_of_order_begins_a_new_ascent() {
+        let (mut pops, key) = (Pops::default(), key("g", "T", 0));
+        let mut since = |offset, by: Option<u64>| {
+            pops.change(&key, &[(offset, by.map(|by| HandedOutMessage { by, ..until(9).unwrap() }))]);
+            pops.queue(&key).map(QueuePops::ascending_since)
+        };
+        assert_eq!([since(5, Some(1)), since(6, Some(2)), since(5, Some(3)), since(6, None)], [Some(1); 4]);
+        assert_eq!([since(6, Some(4)), since(7, Some(5)), since(7, None), since(6, None)], [Some(4); 4]);
+        assert_eq!([since(5, None), since(8, Some(6))], [None, Some(6)]);
     }
 
     /// The indexes of popped messages by offset and by time must agree, and a queue without such
