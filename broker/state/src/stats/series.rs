@@ -70,7 +70,10 @@ impl Series {
 impl Ring {
     fn sample(&mut self, sample: Sample) {
         if self.samples.iter().all(|old| old.count == sample.count) {
-            self.samples = vec![sample];
+            // Idle counters are the most common ones, so their sample must not allocate.
+            self.samples.clear();
+            self.samples.shrink_to(1);
+            self.samples.push(sample);
             return;
         }
         let last = self.samples.last().map_or(0, |last| last.at_ms);
