@@ -8,6 +8,7 @@ pub mod grpc_report;
 mod joined_groups;
 pub mod long_poll;
 pub mod parked;
+pub mod pop_alarms;
 mod pop_wake;
 pub mod producers;
 pub mod requesters;

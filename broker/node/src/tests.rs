@@ -46,6 +46,7 @@ mod namespaces;
 mod offsets;
 mod old_passwords;
 pub(super) mod patience;
+mod pop_reviews;
 mod pop_starts;
 mod pops;
 mod proxy_protocol;

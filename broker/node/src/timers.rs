@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ledgermq_broker::consumer::parked::ParkedPull;
-use ledgermq_broker::handler::{pop_moves, pop_retries};
+use ledgermq_broker::handler::{pop_moves, pop_review};
 use ledgermq_broker::replica::Replica;
-use ledgermq_protocol::remoting::headers::pop::MESSAGES_MAX;
 use ledgermq_state::stamp::StampedTime;
 use ledgermq_state::stats::SAMPLE_INTERVAL_MS;
-use ledgermq_state::tables::GroupQueue;
 
 /// Interval at which buffered offsets and parked requests are checked: a quarter of the time that
 /// an offset may stay buffered.
@@ -66,14 +64,11 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
         replica.clients.consumers.notify_due(now);
         replica.clients.pulls.expire(now);
         replica.clients.pops.expire(now);
-        if serves {
-            wake_for_visible(&replica);
-        }
+        pop_review::review_due(&replica);
         if now.duration_since(expiry) >= EXPIRY_INTERVAL {
             expiry = now;
             replica.clients.consumers.expire(now);
             replica.clients.producers.expire(now);
-            pop_retries::drop_unused_indexes(&replica);
         }
         if serves && now.duration_since(left) >= ABANDONED_POPS_INTERVAL {
             left = now;
@@ -84,25 +79,5 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
             sampled = now;
             replica.sample_stats();
         }
-    }
-}
-
-/// Wakes pops for messages whose invisible time has expired. Called periodically.
-fn wake_for_visible(replica: &Replica) {
-    if replica.clients.pops.is_empty() || replica.tables().handed_out_count() == 0 {
-        return;
-    }
-    let now_ms = replica.log.clock_ms();
-    let visible: Vec<(GroupQueue, usize)> = replica.tables().with_pops(|pops| {
-        let counted = pops.iter().map(|(key, held)| {
-            let stuck = replica.clients.stuck.of(key, now_ms);
-            let visible = held.visible(now_ms).filter(|(offset, _)| !stuck.contains(offset));
-            (key, visible.take(MESSAGES_MAX as usize).count())
-        });
-        counted.filter(|(_, count)| *count > 0).map(|(key, count)| (key.clone(), count)).collect()
-    });
-    for (key, count) in visible {
-        replica.clients.pops.wake_group(&key, count);
-        pop_retries::wake(replica, &key);
     }
 }

@@ -39,9 +39,26 @@ pub struct QueueKey {
     pub queue_id: i32,
 }
 
-/// The consumer group within which waiting long-poll requests compete, because only one of them can
-/// get each message. `None` for requests that do not compete: a message wakes all of them.
-type Rivals = Option<Arc<str>>;
+/// Waiting pops that compete for each message, because any one of them can get it. Requests
+/// without rivals do not compete: a message wakes all of them.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rivals {
+    pub(crate) group: Arc<str>,
+    pub(crate) kind: PopKind,
+}
+
+/// The properties of a pop that decide which messages it can get.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PopKind {
+    /// Whether the pop gets nothing from a queue that has an invisible message.
+    pub(crate) is_ordered: bool,
+    /// Whether the pop stops at a message that only another member's filter matches.
+    pub(crate) stops_for_others: bool,
+    /// Whether the pop also takes its topic's messages from the consumer group's retry topic.
+    pub(crate) reads_retries: bool,
+    /// Hash of the pop's filter expression.
+    pub(crate) filter_hash: u64,
+}
 
 /// Table of parked long-poll requests. `P` holds the data needed to run a request again.
 #[derive(Debug)]
@@ -63,7 +80,7 @@ pub struct ParkedRequests<P> {
 struct Inner<P> {
     next_ticket: u64,
     entries: HashMap<u64, Entry<P>>,
-    by_queue: BTreeSet<(QueueKey, Rivals, u64)>,
+    by_queue: BTreeSet<(QueueKey, Option<Rivals>, u64)>,
     by_connection: BTreeSet<(u64, u64)>,
     by_deadline: BTreeSet<(Instant, u64)>,
     /// Long-poll requests that were woken and wait to run again. They still count against the
@@ -74,7 +91,7 @@ struct Inner<P> {
 #[derive(Debug)]
 struct Entry<P> {
     queue: QueueKey,
-    rivals: Rivals,
+    rivals: Option<Rivals>,
     deadline: Instant,
     connection: u64,
     pull: P,
@@ -117,16 +134,15 @@ impl<P> ParkedRequests<P> {
         &self.budget
     }
 
-    /// Parks a long-poll request until `deadline`. If `rivals` names a consumer group, the request
-    /// competes for each message with that group's other requests, and only [`Self::wake_rivals`]
-    /// wakes it for a message.
+    /// Parks a long-poll request until `deadline`. If the request has `rivals`, only
+    /// [`Self::wake_rivals`] wakes it for a message.
     ///
     /// A message that arrives after the caller checked the queue, but before the request is parked,
     /// would not wake it. So `has_missed` is called to check the queue again once the request is
     /// parked.
     pub fn park(
         &self,
-        rivals: Rivals,
+        rivals: Option<Rivals>,
         queue: QueueKey,
         deadline: Instant,
         connection: &Connection,
@@ -150,7 +166,14 @@ impl<P> ParkedRequests<P> {
         }
     }
 
-    fn insert(&self, rivals: Rivals, queue: QueueKey, deadline: Instant, connection: u64, pull: P) -> Result<u64, P> {
+    fn insert(
+        &self,
+        rivals: Option<Rivals>,
+        queue: QueueKey,
+        deadline: Instant,
+        connection: u64,
+        pull: P,
+    ) -> Result<u64, P> {
         let mut inner = self.inner.lock();
         if inner.entries.len() >= self.parked_max {
             return Err(pull);
@@ -188,42 +211,41 @@ impl<P> ParkedRequests<P> {
         self.wake_tickets(|inner| inner.waiting(queue, None, wanted).collect(), |_| {});
     }
 
-    /// Among the requests of one consumer group that compete for a queue's messages, wakes the
-    /// oldest `max` for which `wanted` holds. Calls `mark` on each woken request, and returns their
-    /// number.
+    /// Among `rivals` that wait for a queue, wakes the oldest `max` for which `wanted` holds. Calls
+    /// `mark` on each woken request, and returns their number.
     pub fn wake_rivals(
         &self,
         queue: QueueKey,
-        group: &Arc<str>,
+        rivals: &Rivals,
         max: usize,
         wanted: impl FnMut(&P) -> bool,
         mark: impl FnMut(&mut P),
     ) -> usize {
-        self.wake_tickets(|inner| inner.waiting(queue, Some(Arc::clone(group)), wanted).take(max).collect(), mark)
+        self.wake_tickets(|inner| inner.waiting(queue, Some(rivals.clone()), wanted).take(max).collect(), mark)
     }
 
-    /// Wakes one request of a consumer group for which `wanted` holds, whatever queue the request
-    /// waits for. The search takes a step for each queue with waiting requests.
-    pub(crate) fn wake_one_rival(&self, group: &Arc<str>, wanted: impl Fn(&P) -> bool) {
+    /// Wakes one request of a consumer group whose kind is `wanted`, whatever queue the request
+    /// waits for. Returns whether there was one. The search takes a step for each queue with
+    /// waiting requests.
+    pub(crate) fn wake_one_rival(&self, group: &Arc<str>, wanted: impl Fn(PopKind) -> bool) -> bool {
         let find = |inner: &Inner<P>| {
             let next = |queue: &QueueKey| {
                 let after = QueueKey { queue_id: queue.queue_id.checked_add(1)?, ..*queue };
                 inner.by_queue.range((after, None, 0)..).next().map(|(queue, ..)| *queue)
             };
-            let queues = std::iter::successors(inner.by_queue.first().map(|(queue, ..)| *queue), next);
-            queues.flat_map(|queue| inner.waiting(queue, Some(Arc::clone(group)), &wanted)).take(1).collect()
+            let oldest = |queue| {
+                let rivals = inner.rivals(queue, Some(group)).find(|rivals| wanted(rivals.kind))?;
+                inner.waiting(queue, Some(rivals), |_| true).next()
+            };
+            let mut queues = std::iter::successors(inner.by_queue.first().map(|(queue, ..)| *queue), next);
+            queues.find_map(oldest).into_iter().collect()
         };
-        self.wake_tickets(find, |_| {});
+        self.wake_tickets(find, |_| {}) > 0
     }
 
-    /// Returns the consumer groups whose parked requests compete for the messages of a queue.
-    pub fn rival_groups(&self, queue: QueueKey) -> Vec<Arc<str>> {
-        let inner = self.inner.lock();
-        let after = |rivals: Rivals| {
-            let next = inner.by_queue.range((queue, rivals, u64::MAX)..).next();
-            next.filter(|(of, ..)| *of == queue).and_then(|(_, group, _)| group.clone())
-        };
-        std::iter::successors(after(None), |group| after(Some(Arc::clone(group)))).collect()
+    /// Returns the sets of rivals that wait for a queue: those of one consumer group, or else all.
+    pub fn rivals(&self, queue: QueueKey, group: Option<&Arc<str>>) -> Vec<Rivals> {
+        self.inner.lock().rivals(queue, group).collect()
     }
 
     /// Wakes all requests of a deleted topic.
@@ -282,6 +304,11 @@ impl<P> ParkedRequests<P> {
         self.inner.lock().entries.len()
     }
 
+    /// Returns how often a request has been parked since the table was created.
+    pub fn park_count(&self) -> u64 {
+        self.inner.lock().next_ticket
+    }
+
     /// Whether no pull is parked.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -324,11 +351,24 @@ impl<P> Inner<P> {
     fn waiting(
         &self,
         queue: QueueKey,
-        rivals: Rivals,
+        rivals: Option<Rivals>,
         mut wanted: impl FnMut(&P) -> bool,
     ) -> impl Iterator<Item = u64> {
         let all = self.by_queue.range((queue, rivals.clone(), 0)..=(queue, rivals, u64::MAX));
         all.map(|(.., ticket)| *ticket).filter(move |ticket| wanted(&self.entries[ticket].pull))
+    }
+
+    /// Takes one step for each set of rivals, however many requests the set has.
+    fn rivals(&self, queue: QueueKey, group: Option<&Arc<str>>) -> impl Iterator<Item = Rivals> {
+        let first_from = move |rivals: Option<Rivals>, ticket: u64| {
+            let (of, rivals, _) = self.by_queue.range((queue, rivals, ticket)..).next()?;
+            rivals.clone().filter(|rivals| *of == queue && group.is_none_or(|group| rivals.group == *group))
+        };
+        let first = match group {
+            Some(group) => first_from(Some(Rivals { group: Arc::clone(group), kind: PopKind::default() }), 0),
+            None => first_from(None, u64::MAX),
+        };
+        std::iter::successors(first, move |rivals| first_from(Some(rivals.clone()), u64::MAX))
     }
 
     fn of_queues(&self, first: QueueKey, last: QueueKey) -> impl Iterator<Item = u64> {
@@ -445,18 +485,20 @@ mod tests {
     fn a_message_looks_at_one_pop_of_each_group() {
         let pops = ParkedRequests::new(10_000);
         for n in 0..10_000 {
-            pops.insert(Some(format!("g{:02}", n % 20).into()), QUEUE, Instant::now(), n, n).unwrap();
+            let rivals = Rivals { group: format!("g{:02}", n % 20).into(), kind: PopKind::default() };
+            pops.insert(Some(rivals), QUEUE, Instant::now(), n, n).unwrap();
         }
         let other_queue = QueueKey { queue_id: 0, ..QUEUE };
-        assert!(pops.may_wait(QUEUE) && !pops.may_wait(other_queue) && pops.rival_groups(other_queue).is_empty());
+        assert!(pops.may_wait(QUEUE) && !pops.may_wait(other_queue) && pops.rivals(other_queue, None).is_empty());
         let mut looks = 0;
         let mut wanted = |_: &u64| {
             looks += 1;
             true
         };
         pops.wake(QUEUE, &mut wanted);
-        for group in pops.rival_groups(QUEUE) {
-            pops.wake_rivals(QUEUE, &group, 1, &mut wanted, |_| {});
+        assert_eq!(["g", "g07"].map(|group| pops.rivals(QUEUE, Some(&group.into())).len()), [0, 1]);
+        for rivals in pops.rivals(QUEUE, None) {
+            pops.wake_rivals(QUEUE, &rivals, 1, &mut wanted, |_| {});
         }
         assert_eq!((looks, pops.take_woken()), (20, (0..20).collect()));
         for (incarnation, count) in [(6, 0), (7, 9_980)] {

@@ -12,6 +12,7 @@ use ledgermq_state::apply::Unit;
 use ledgermq_state::filter::Filter;
 use ledgermq_state::tables::GroupQueue;
 
+use super::long_poll::PopKind;
 use crate::connection::responder::Responder;
 
 /// A pull that is waiting for new messages.
@@ -110,11 +111,12 @@ pub struct ParkedPop {
     /// subscription.
     pub(crate) is_watch: bool,
     pub(crate) options: PopOptions,
+    /// Set when the pop is parked, like `filter`.
+    pub(crate) kind: PopKind,
     pub(crate) filter: Arc<Filter>,
     pub(crate) responder: Responder,
     pub(crate) until: Instant,
-    /// The queue whose new message woke this pop. No other pop of its group was woken for that
-    /// message.
+    /// The queue whose new message woke this pop. None of its rivals was woken for that message.
     pub(crate) woken_for: Option<GroupQueue>,
 }
 
@@ -130,7 +132,8 @@ impl ParkedPop {
         let until = Instant::now() + if responder.is_oneway() { Duration::ZERO } else { hold };
         let filter = Arc::new(Filter::Tags(TagFilter::All));
         let is_watch = tells && request.ext.get(field::WATCH).is_some();
-        Self { pop, tells, is_watch, options: PopOptions::of(request), filter, responder, until, woken_for: None }
+        let (options, kind) = (PopOptions::of(request), PopKind::default());
+        Self { pop, tells, is_watch, options, kind, filter, responder, until, woken_for: None }
     }
 
     /// Whether any of the new messages may match this pop's filter.

@@ -93,9 +93,9 @@ impl RetryIndexes {
         self.0.lock().get(key).map_or_else(Vec::new, |index| index.by_topic.keys().cloned().collect())
     }
 
-    /// Drops the indexes of all queues except those that `keeps` selects.
-    pub(crate) fn retain(&self, keeps: impl Fn(&GroupQueue) -> bool) {
-        self.0.lock().retain(|key, _| keeps(key));
+    /// Drops the index of a retry queue.
+    pub(crate) fn remove(&self, key: &GroupQueue) {
+        self.0.lock().remove(key);
     }
 
     /// Drops all indexes.

@@ -34,6 +34,11 @@ impl StuckMessages {
         queues.entry(key.clone()).or_default().extend(offsets.into_iter().map(|offset| (offset, until_ms)));
     }
 
+    /// Returns the first time after `now_ms` at which pops stop skipping a message of a queue.
+    pub(crate) fn next_end_ms(&self, key: &GroupQueue, now_ms: u64) -> Option<u64> {
+        self.queues.lock().get(key)?.values().copied().filter(|until_ms| *until_ms > now_ms).min()
+    }
+
     /// Returns the offsets of the messages in a queue that pops currently skip.
     pub fn of(&self, key: &GroupQueue, now_ms: u64) -> HashSet<u64> {
         let queues = self.queues.lock();
@@ -58,6 +63,8 @@ mod tests {
         stuck.put(&key(0), vec![5], 2_000);
         let of = |queue, now_ms| stuck.of(&key(queue), now_ms);
         assert_eq!((of(0, 2_000), of(1, 2_000)), (HashSet::from([3, 5]), HashSet::new()));
+        let ends = [0, 1_000, 2_000].map(|ms| stuck.next_end_ms(&key(0), ms + PAUSE_MS));
+        assert_eq!(ends, [Some(1_000 + PAUSE_MS), Some(2_000 + PAUSE_MS), None]);
         assert_eq!(of(0, 1_000 + PAUSE_MS), HashSet::from([5]));
         assert_eq!(of(0, 2_000 + PAUSE_MS), HashSet::new());
         stuck.put(&key(1), vec![1], 2_000 + PAUSE_MS);

@@ -66,6 +66,10 @@ pub(crate) struct News {
     pub(crate) dropped: Vec<u64>,
     /// Queues in which a group's offset was reset.
     pub(crate) resets: Vec<GroupQueue>,
+    /// Queues in which a group's popped, unacknowledged messages have changed.
+    pub(crate) pops: Vec<GroupQueue>,
+    /// Consumer groups that were created, changed or deleted.
+    pub(crate) groups: Vec<Arc<str>>,
     /// Memory in bytes that the lists of applied changes use.
     bytes: usize,
     /// Whether all parked requests must run again, because any queue may have changed.
@@ -86,12 +90,15 @@ impl Mailbox {
         let bytes = |advance: &QueueAdvance| size_of::<QueueAdvance>() + advance.messages() * UNIT_LEN;
         let mut news = self.news.lock();
         news.bytes += round.queues.iter().map(bytes).sum::<usize>() + round.dropped.len() * size_of::<u64>();
-        news.bytes += round.resets.len() * size_of::<GroupQueue>();
+        news.bytes += (round.resets.len() + round.pops.len()) * size_of::<GroupQueue>();
+        news.bytes += round.groups.len() * size_of::<Arc<str>>();
         news.wakes_all |= round.is_snapshot || news.bytes > NEWS_BYTES_MAX;
         if !news.wakes_all {
             news.queues.extend(round.queues);
             news.dropped.extend(round.dropped.iter().map(|topic| topic.incarnation));
             news.resets.extend(round.resets);
+            news.pops.extend(round.pops);
+            news.groups.extend(round.groups);
         }
         drop(news);
         self.filled.notify_one();
@@ -130,7 +137,9 @@ impl ApplyObserver for Waker {
                 || pops_may_wait(&self.pops, advance)
                 || names::is_retry_topic(advance.topic.name())
         });
-        if !round.queues.is_empty() || !round.dropped.is_empty() || !round.resets.is_empty() || round.is_snapshot {
+        let counts =
+            [round.queues.len(), round.dropped.len(), round.resets.len(), round.pops.len(), round.groups.len()];
+        if counts != [0; 5] || round.is_snapshot {
             self.mailbox.post(round);
         }
     }

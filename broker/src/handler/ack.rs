@@ -77,9 +77,8 @@ async fn end(replica: &Arc<Replica>, hand_outs: Vec<HandOut>, is_ordered: bool) 
     for some in hand_outs.chunks(ACKS_PER_COMMAND_MAX) {
         let index = committed(replica, replica.acknowledge(some.to_vec()).await)?;
         if is_ordered {
+            // The consumer's next pop must not find the queue still blocked.
             replica.applied.reach(index).await;
-            // The acknowledgement may have unblocked an ordered queue.
-            some.iter().for_each(|hand_out| replica.clients.pops.wake_group(&key_of(hand_out), 1));
         }
     }
     Ok(success())

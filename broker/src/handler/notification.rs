@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::{Notification, PollingInfo, PollingInfoResponse, PopMessage};
+use ledgermq_state::stamp::Refusal;
 
 use super::answer::{Handled, success};
 use super::parse::header;
@@ -18,14 +19,19 @@ use crate::replica::Replica;
 /// Waits for messages as a pop does, but only reports whether there are any.
 pub async fn notification(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) {
     let is_watch = request.ext.get(field::WATCH).is_some();
-    match if is_watch { header(&request) } else { header(&request).map(planned_pop) } {
+    match if is_watch { header(&request) } else { planned_pop(&request) } {
         Ok(pop) => serve(replica, ParkedPop::new(pop, true, &request, responder)).await,
         Err(refusal) => responder.refuse(refusal),
     }
 }
 
-fn planned_pop(asked: Notification) -> PopMessage {
-    PopMessage {
+/// Returns the pop for which a NOTIFICATION waits. A follower's NOTIFICATION is a copy of its
+/// client's pop, and so also has the filter.
+fn planned_pop(request: &RemotingCommand) -> Result<PopMessage, Refusal> {
+    let asked: Notification = header(request)?;
+    let (expression_type, expression) =
+        request.header::<PopMessage>().map_or((None, None), |pop| (pop.expression_type, pop.expression));
+    Ok(PopMessage {
         consumer_group: asked.consumer_group,
         topic: asked.topic,
         queue_id: asked.queue_id,
@@ -34,11 +40,11 @@ fn planned_pop(asked: Notification) -> PopMessage {
         poll_ms: asked.poll_ms,
         born_ms: asked.born_ms,
         init_mode: None,
-        expression_type: None,
-        expression: None,
+        expression_type,
+        expression,
         order: asked.order,
         attempt_id: asked.attempt_id,
-    }
+    })
 }
 
 /// Responds with the number of a group's pops that are waiting for a queue.

@@ -36,12 +36,13 @@ use ledgermq_state::tables::{GroupQueue, HandedOutMessage};
 use super::parse::header;
 use super::permission::require_still_sub;
 use super::pop_look::{BYTES_MAX, Glance, PopQuery, QueueFindings, look};
+use super::pop_review::HELD_UP_MS;
 use super::pop_start::{self, settle};
 use super::{pop_moves, pop_retries};
 use crate::connection::answer_budget::AnswerAccount;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
-use crate::consumer::long_poll::{Parking, QueueKey};
+use crate::consumer::long_poll::{Parking, PopKind, QueueKey, Rivals};
 use crate::consumer::parked::{ParkedPop, Urgent};
 use crate::consumer::turns::QueueTurn;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
@@ -118,7 +119,7 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
             // Messages exist but cannot be taken right now, so pause instead of spinning.
             tokio::time::sleep(PAUSE).await;
         }
-        let woken_for = parked.woken_for.take();
+        let (woken_for, looked_at) = (parked.woken_for.take(), replica.tables().applied_index());
         let asked = match checked(&replica, &parked).await {
             Ok(asked) => Arc::new(asked),
             Err(refusal) => {
@@ -166,8 +167,7 @@ pub(crate) async fn serve(replica: Arc<Replica>, mut parked: ParkedPop) {
             Err(Outcome::NotLeader { .. }) => return nothing(parked, ResponseCode::POLLING_TIMEOUT),
             Err(outcome) => return parked.responder.refuse(failed(outcome, replica.identity())),
         }
-        parked.filter = asked.filter.for_units();
-        match park(&replica, &asked, parked) {
+        match park(&replica, &asked, parked, looked_at) {
             Some(again) => parked = again,
             None => return,
         }
@@ -195,11 +195,25 @@ async fn attempt(
         }
     }
     let outcome = match parked.tells {
-        true if has_something(replica, asked, true) => PopOutcome::Something,
-        true => PopOutcome::Nothing,
+        true => foresee(replica, asked).await?,
         false => take(replica, asked, parked).await?,
     };
     failure.filter(|_| matches!(outcome, PopOutcome::Nothing)).map_or(Ok(outcome), Err)
+}
+
+/// Finds out for a NOTIFICATION whether a pop would get anywhere. The messages are read only if
+/// they may be meant for another member.
+async fn foresee(replica: &Arc<Replica>, asked: &Arc<PopQuery>) -> Result<PopOutcome, Outcome<Answer>> {
+    for queue in asked.unblocked_queues(replica, 0).filter(|queue| asked.has_message(replica, *queue)) {
+        if asked.member_filters.is_empty() {
+            return Ok(PopOutcome::Something);
+        }
+        let found = Box::pin(look(replica, asked, queue, 1)).await.map_err(refused)?;
+        if found.len() > 0 || !found.dead.is_empty() || found.moves || found.lacks_room {
+            return Ok(PopOutcome::Something);
+        }
+    }
+    Ok(PopOutcome::Nothing)
 }
 
 fn pending_retries(replica: &Replica, asked: &PopQuery, reads_retries: bool) -> Option<Arc<PopQuery>> {
@@ -214,7 +228,7 @@ async fn take_retries(
     settle(replica, &retries.group).await;
     pop_retries::prepare(replica, &retries).await?;
     match has_something(replica, &retries, true) {
-        true if parked.tells => Ok(PopOutcome::Something),
+        true if parked.tells => foresee(replica, &retries).await,
         true => take(replica, &retries, parked).await,
         false => Ok(PopOutcome::Nothing),
     }
@@ -281,7 +295,7 @@ fn check(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<PopQuery, Refusal
         member_filters,
         messages_max,
         ordered: pop.order == Some(true) || options.follows_group_order && is_fifo_group,
-        attempt: pop.attempt_id.as_deref().map_or(0, hash_attempt_id),
+        attempt: pop.attempt_id.as_deref().map_or(0, hash_text),
         tries_max: tries_max(group.map_or(JAVA_TRIES as i32, |group| group.retry_max_times), options.uses_all_retries),
         only_again: false,
         retried_topic: None,
@@ -289,9 +303,9 @@ fn check(replica: &Arc<Replica>, parked: &ParkedPop) -> Result<PopQuery, Refusal
     })
 }
 
-/// Hashes the attempt id of an ordered pop to a non-zero number; 0 means "no attempt id".
-fn hash_attempt_id(id: &str) -> u64 {
-    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, id.as_bytes()).max(1)
+/// Hashes an attempt id or a filter expression to a non-zero number; 0 means "no attempt id".
+fn hash_text(text: &str) -> u64 {
+    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, text.as_bytes()).max(1)
 }
 
 /// Returns the maximum number of deliveries: one plus the group's retries. With 16 or more retries,
@@ -361,7 +375,7 @@ async fn search_queues(
     let (first, by_priority) = (first.unwrap_or_else(rand::random), asked.topic.settings().has_priorities());
     let mut around = TopicFindings::default();
     let (mut left, mut bytes) = (asked.messages_max, 0);
-    for queue in asked.queues(first) {
+    for queue in asked.unblocked_queues(replica, first) {
         // The popped messages must fit into one response frame, or the client would get none of
         // them.
         if left == 0 || bytes >= BYTES_MAX || around.found.len() == POPPED_QUEUES_MAX {
@@ -411,9 +425,13 @@ async fn search_queues(
 /// Whether a pop has work to do now. For a NOTIFICATION request (`tells`), only deliverable
 /// messages count.
 fn has_something(replica: &Replica, asked: &PopQuery, tells: bool) -> bool {
-    asked.queues(0).any(|queue| match tells {
-        true => asked.has_message(replica, queue),
-        false => asked.glance(replica, queue) == Glance::Something,
+    queues_with_something(replica, asked, tells).next().is_some()
+}
+
+fn queues_with_something(replica: &Replica, asked: &PopQuery, tells: bool) -> impl Iterator<Item = u32> {
+    asked.unblocked_queues(replica, 0).filter(move |queue| match tells {
+        true => asked.has_message(replica, *queue),
+        false => asked.glance(replica, *queue) == Glance::Something,
     })
 }
 
@@ -598,8 +616,8 @@ fn nothing(parked: ParkedPop, code: i32) {
 }
 
 /// Parks a pop that found nothing, or responds at once if it may not wait. Returns the pop if it
-/// should be tried again immediately.
-fn park(replica: &Arc<Replica>, asked: &PopQuery, mut parked: ParkedPop) -> Option<ParkedPop> {
+/// should be tried again immediately. `looked_at` is the applied index before the pop's search.
+fn park(replica: &Arc<Replica>, asked: &PopQuery, mut parked: ParkedPop, looked_at: u64) -> Option<ParkedPop> {
     if parked.until <= Instant::now() || !replica.serves() {
         nothing(parked, ResponseCode::POLLING_TIMEOUT);
         return None;
@@ -611,18 +629,26 @@ fn park(replica: &Arc<Replica>, asked: &PopQuery, mut parked: ParkedPop) -> Opti
     let key = QueueKey { incarnation: asked.topic.incarnation(), queue_id: parked.pop.queue_id };
     let connection = Arc::clone(parked.responder.connection());
     let (tells, reads_retries) = (parked.tells, parked.options.reads_retries);
-    let rivals = (!tells || parked.options.notifies_one).then(|| Arc::clone(&asked.group));
+    let kind = PopKind {
+        is_ordered: asked.ordered,
+        stops_for_others: !asked.member_filters.is_empty(),
+        reads_retries,
+        filter_hash: hash_text(parked.pop.expression.as_deref().unwrap_or_default()),
+    };
+    (parked.kind, parked.filter) = (kind, asked.filter.for_units());
+    let rivals = (!tells || parked.options.notifies_one).then(|| Rivals { group: Arc::clone(&asked.group), kind });
     // After parking the pop, check again for messages: a message that arrived between the search
     // and the parking has not woken the pop.
-    //
-    // If the group's members have different filters, always retry instead of parking. A message
-    // wakes only one pop per group, and that pop's filter may not match.
     let has_missed = || {
-        !asked.member_filters.is_empty()
-            || has_something(replica, asked, tells)
-            || pending_retries(replica, asked, reads_retries).is_some()
-            || is_gone(replica, &asked.topic)
-            || !replica.serves()
+        let retries = pending_retries(replica, asked, reads_retries);
+        let mut waiting: Vec<_> = queues_with_something(replica, asked, tells).map(|queue| asked.key(queue)).collect();
+        waiting.extend(retries.iter().flat_map(|retries| retries.queues(0).map(|queue| retries.key(queue))));
+        // If the state is unchanged, the search has seen these messages and left them to others.
+        let is_held_up = kind.stops_for_others && replica.tables().applied_index() == looked_at;
+        if is_held_up {
+            waiting.iter().for_each(|key| replica.clients.alarms.ring_by(key, replica.log.clock_ms() + HELD_UP_MS));
+        }
+        !is_held_up && !waiting.is_empty() || is_gone(replica, &asked.topic) || !replica.serves()
     };
     match replica.clients.pops.park(rivals, key, parked.until, &connection, parked, has_missed) {
         Parking::Done(_) => None,

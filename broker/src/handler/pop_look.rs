@@ -105,6 +105,29 @@ impl PopQuery {
         (0..left).map(move |n| if by_priority && left > 1 { count - 1 - n } else { (from + n) % count.max(from + 1) })
     }
 
+    /// Returns [`Self::queues`] without those in which another attempt blocks an ordered pop. One
+    /// pass finds these queues, which costs far less than a [`Self::glance`] at each.
+    pub(super) fn unblocked_queues(&self, replica: &Replica, first: u32) -> impl Iterator<Item = u32> + use<> {
+        let blocked = match self.ordered && self.queue.is_none() {
+            true => self.holders(replica, |attempt| attempt == 0 || attempt != self.attempt),
+            false => Vec::new(),
+        };
+        self.queues(first).filter(move |queue| blocked.get(*queue as usize) != Some(&true))
+    }
+
+    /// Returns for each queue whether its next invisible message has a `wanted` attempt id.
+    fn holders(&self, replica: &Replica, wanted: impl Fn(u64) -> bool) -> Vec<bool> {
+        let (mut is_held, now_ms) = (vec![false; self.topic.queue_count() as usize], replica.log.clock_ms());
+        replica.tables().with_pops(|pops| {
+            for (key, held) in pops.in_topic(&self.group, self.topic.key()) {
+                if let Some(is_held) = is_held.get_mut(key.queue as usize) {
+                    *is_held = held.next_attempt(now_ms).is_some_and(&wanted);
+                }
+            }
+        });
+        is_held
+    }
+
     /// Whether a message must be left for another member of the consumer group, because only that
     /// member's filter matches it. The requesting client would acknowledge it without consuming it.
     fn is_for_others(&self, record: &[u8]) -> bool {
@@ -122,11 +145,8 @@ impl PopQuery {
         if !self.ordered || self.attempt == 0 {
             return None;
         }
-        let now_ms = replica.log.clock_ms();
-        let is_mine = |all: &QueuePops| all.in_hand(now_ms).next().is_some_and(|held| held.attempt == self.attempt);
-        replica
-            .tables()
-            .with_pops(|pops| self.queues(0).find(|queue| pops.queue(&self.key(*queue)).is_some_and(is_mine)))
+        let is_mine = self.holders(replica, |attempt| attempt == self.attempt);
+        self.queues(0).find(|queue| is_mine.get(*queue as usize) == Some(&true))
     }
 
     /// Returns the messages that a pop of a priority topic would get first.

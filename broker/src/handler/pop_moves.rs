@@ -14,10 +14,11 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::HandOut;
 use ledgermq_state::filter::Filter;
 use ledgermq_state::stamp::{Answer, Item, Refusal, unreadable};
-use ledgermq_state::tables::{GroupQueue, GroupTopic, HandedOutMessage};
+use ledgermq_state::tables::{GroupQueue, GroupTopic, HandedOutMessage, Topic};
 
 use super::pop_look::{PopQuery, look};
 use super::pop_retries::is_own_retry_queue;
+use super::pop_review::review;
 use super::send_back::{copy_to, retry_target};
 use super::send_target::Target;
 use crate::consumer::long_poll::QueueKey;
@@ -81,6 +82,8 @@ async fn move_all(
     if let Some(outcome) = &failure {
         tracing::warn!(group = %key.group, topic = %key.topic.name, queue = key.queue, offsets = ?stuck, ?to, ?outcome, "could not move popped messages out of their queue; will retry later");
         replica.clients.stuck.put(key, stuck, replica.log.clock_ms());
+        // The review sets the alarm for the end of the pause.
+        review(replica, key);
     }
     if !moved.is_empty() {
         match replica.acknowledge(moved).await {
@@ -140,19 +143,36 @@ fn is_pulled(replica: &Replica, key: &GroupQueue) -> bool {
             || replica.clients.pulls.count(queue, |pull| *pull.group() == *key.group) > 0)
 }
 
+/// Notes that a consumer group has a pull waiting in a queue, in case it has popped messages there.
+pub(super) fn note_pull(replica: &Replica, group: &str, topic: &Topic, queue: u32) {
+    if replica.tables().handed_out_count() > 0 && replica.serves() {
+        let key = GroupQueue { group: group.into(), topic: topic.key().clone(), queue };
+        if replica.tables().with_pops(|pops| pops.queue(&key).is_some()) {
+            replica.clients.alarms.note_maybe_pulled(&key);
+        }
+    }
+}
+
+/// Returns the queues with expired pops whose consumer group pulls. The search covers the queues
+/// with an expiry or a pull since the last search, and the subscriptions in the mode PULL.
+fn pulled_with_expired_pops(replica: &Replica) -> Vec<GroupQueue> {
+    let (tables, now_ms) = (replica.tables(), replica.log.clock_ms());
+    let mut keys = replica.clients.alarms.take_maybe_pulled();
+    for of in tables.set_to_pull().iter().filter(|of| replica.clients.consumers.has_remoting_member(&of.group)) {
+        tables.with_pops(|pops| keys.extend(pops.in_topic(&of.group, &of.topic).map(|(key, _)| key.clone())));
+    }
+    let has_expired = |key: &GroupQueue| {
+        tables.with_pops(|pops| pops.queue(key).is_some_and(|held| held.visible(now_ms).next().is_some()))
+    };
+    keys.into_iter().filter(|key| has_expired(key) && is_pulled(replica, key)).collect()
+}
+
 /// Moves expired, unacknowledged pops to the retry topic for groups that have switched back to
 /// pulling. Otherwise these messages would never be redelivered. Called periodically.
 pub async fn move_expired_to_retry_topic(replica: &Arc<Replica>) {
-    if replica.tables().handed_out_count() == 0 {
-        return;
-    }
-    let now_ms = replica.log.clock_ms();
-    let mut left: Vec<GroupQueue> = replica.tables().with_pops(|pops| {
-        let visible = pops.iter().filter(|(_, held)| held.visible(now_ms).next().is_some());
-        visible.map(|(key, _)| key.clone()).collect()
-    });
-    left.retain(|key| is_pulled(replica, key));
-    for key in left {
+    for key in pulled_with_expired_pops(replica) {
+        // This move may fail, or leave messages behind.
+        replica.clients.alarms.note_maybe_pulled(&key);
         let Some(topic) = replica.tables().topic(&key.topic.name).filter(|topic| *topic.key() == key.topic) else {
             continue;
         };

@@ -15,15 +15,12 @@ use ledgermq_dledger::Outcome;
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
-use ledgermq_protocol::remoting::headers::pop::{ANY_QUEUE, MESSAGES_MAX};
 use ledgermq_state::command::{Command, PopMessages, PoppedQueue};
 use ledgermq_state::stamp::{Answer, Refusal};
 use ledgermq_state::tables::{GroupQueue, Topic};
 
 use super::pop_look::PopQuery;
 use crate::consumer::group::Lookup;
-use crate::consumer::long_poll::QueueKey;
-use crate::consumer::parked::ParkedPop;
 use crate::consumer::retry_index::Covered;
 use crate::reading::lane::Lane;
 use crate::reading::queue::record_at_offset;
@@ -66,42 +63,11 @@ pub(super) async fn prepare(replica: &Arc<Replica>, query: &PopQuery) -> Result<
             take_in(replica, query, unread).await?;
         }
         let indexed = index(replica, &query.topic, &key).await;
+        // The index may now list messages for the waiting pops of other topics.
+        replica.clients.alarms.ring_by(&key, replica.log.clock_ms());
         indexed.map_err(|refusal| Outcome::Answered(Answer::Refused(refusal)))?;
     }
     Ok(())
-}
-
-/// Wakes the gRPC consumers that can get a message from a retry queue. Does nothing for any other
-/// queue.
-pub fn wake(replica: &Replica, key: &GroupQueue) {
-    if !is_own_retry_queue(key) {
-        return;
-    }
-    let (pops, now_ms) = (&replica.clients.pops, replica.log.clock_ms());
-    if !is_indexed(replica, key) {
-        pops.wake_retry_reader(&key.group);
-    }
-    for name in replica.clients.retries.topics(key) {
-        let Some(topic) = replica.tables().topic(&name) else { continue };
-        let count = replica.tables().with_pops(|all| {
-            all.queue(key).map_or(0, |held| {
-                replica.clients.retries.search((key, &name), held, |of_topic| {
-                    of_topic.filter(|(_, held)| held.visible_ms <= now_ms).take(MESSAGES_MAX as usize).count()
-                })
-            })
-        });
-        let queue = QueueKey { incarnation: topic.incarnation(), queue_id: ANY_QUEUE };
-        pops.wake_rivals(queue, &key.group, count, |parked: &ParkedPop| parked.options.reads_retries, |_| {});
-    }
-}
-
-/// Drops the indexes of the retry queues that have no popped messages any more. Called
-/// periodically.
-pub fn drop_unused_indexes(replica: &Replica) {
-    match replica.serves() {
-        true => replica.tables().with_pops(|pops| replica.clients.retries.retain(|key| pops.queue(key).is_some())),
-        false => replica.clients.retries.clear(),
-    }
 }
 
 fn is_unprepared(replica: &Replica, query: &PopQuery, queue: u32) -> bool {
@@ -109,7 +75,7 @@ fn is_unprepared(replica: &Replica, query: &PopQuery, queue: u32) -> bool {
 }
 
 /// Whether the index of a retry queue lists all popped messages of the queue.
-fn is_indexed(replica: &Replica, key: &GroupQueue) -> bool {
+pub(super) fn is_indexed(replica: &Replica, key: &GroupQueue) -> bool {
     unindexed(replica, key, 1).is_none()
 }
 

@@ -26,6 +26,7 @@ use ledgermq_state::tables::Topic;
 
 use super::parse::header;
 use super::permission::require_still_sub;
+use super::pop_moves::note_pull;
 use super::reset_offset::check_reset;
 use super::{empty_body, offset};
 use crate::connection::answer_budget::{BacklogRoom, copied_bytes};
@@ -316,6 +317,7 @@ fn park(replica: &Replica, Pull { header: pull, mut responder, pass }: Pull, che
     let key = QueueKey { incarnation: checked.topic.incarnation(), queue_id: pull.queue_id };
     let connection = Arc::clone(responder.connection());
     let wanted = pull.queue_offset;
+    note_pull(replica, &pull.consumer_group, &checked.topic, checked.queue);
     let parked = ParkedPull { pull, filter: checked.filter.for_units(), responder, until };
     // Check again after parking: a message that arrived since the search, or the topic's deletion,
     // has not woken this pull.

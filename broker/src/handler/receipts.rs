@@ -18,7 +18,6 @@ use prost::Message;
 use super::answer::{Handled, committed, confirm_leader, success};
 use super::parse::check_group;
 use super::pop_moves::move_to_dead_letters;
-use super::pop_retries;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::reading::checks::topic_named;
@@ -148,16 +147,6 @@ impl Claims {
         }
         (validities, hand_outs)
     }
-
-    /// Wakes the pops that wait for the queues of the receipts. An ordered queue is blocked until
-    /// its popped messages are gone.
-    fn wake_pops(&self, replica: &Replica) {
-        for receipts in self.body.receipts.chunk_by(|one, next| one.queue == next.queue) {
-            let key = self.key(&receipts[0]);
-            replica.clients.pops.wake_group(&key, 1);
-            pop_retries::wake(replica, &key);
-        }
-    }
 }
 
 /// Acknowledges the messages whose receipts have not expired.
@@ -171,14 +160,9 @@ pub async fn ack(replica: Arc<Replica>, request: RemotingCommand, responder: Res
     if hand_outs.is_empty() {
         return responder.send(answer);
     }
-    let index = match committed(&replica, replica.acknowledge(hand_outs).await) {
-        Ok(index) => index,
-        Err(refusal) => return responder.refuse(refusal),
-    };
-    responder.send(answer);
-    if replica.tables().group(&claims.group).is_some_and(|group| group.consume_message_orderly) {
-        replica.applied.reach(index).await;
-        claims.wake_pops(&replica);
+    match committed(&replica, replica.acknowledge(hand_outs).await) {
+        Ok(_) => responder.send(answer),
+        Err(refusal) => responder.refuse(refusal),
     }
 }
 
@@ -201,7 +185,6 @@ pub async fn dead_letter(replica: Arc<Replica>, request: RemotingCommand, _: &Re
     for receipt in &claims.body.receipts {
         move_message(&replica, &claims, receipt).await?;
     }
-    claims.wake_pops(&replica);
     Ok(success())
 }
 

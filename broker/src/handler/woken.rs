@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! apply --> mailbox --> this task ----+
-//! timers, acknowledgements, resets ---+--> table: parked -> woken --> this task --> pull, pop
+//! timers, alarms, resets -------------+--> table: parked -> woken --> this task --> pull, pop
 //! ```
 //! A handler that wakes a parked request only notifies the table of parked requests, so it never
 //! calls another handler.
@@ -13,7 +13,7 @@ use ledgermq_protocol::names;
 use ledgermq_state::tables::GroupQueue;
 use tokio::task::coop::consume_budget;
 
-use super::{pop, pull};
+use super::{pop, pop_review, pull};
 use crate::consumer::long_poll::QueueKey;
 use crate::consumer::parked::{ParkedPop, ParkedPull};
 use crate::consumer::wake::{Mailbox, News, key_of, pops_may_wait};
@@ -53,7 +53,16 @@ pub async fn run_woken(replica: Arc<Replica>, mailbox: Arc<Mailbox>) {
             }
             consume_budget().await;
         }
+        for key in news.pops.drain(..) {
+            pop_review::review(&replica, &key);
+            consume_budget().await;
+        }
+        for group in news.groups.drain(..) {
+            pop_review::review_group(&replica, &group);
+            consume_budget().await;
+        }
         if std::mem::take(&mut news.wakes_all) {
+            replica.clients.alarms.clear();
             pulls.wake_all(|_| {});
             pops.wake_all(|_| {});
         }

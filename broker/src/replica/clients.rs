@@ -16,6 +16,7 @@ use crate::consumer::group::ConsumerGroups;
 use crate::consumer::grpc_clients::GrpcClients;
 use crate::consumer::long_poll::ParkedRequests;
 use crate::consumer::parked::{ParkedPop, ParkedPull};
+use crate::consumer::pop_alarms::PopAlarms;
 use crate::consumer::producers::ProducerGroups;
 use crate::consumer::requesters::Requesters;
 use crate::consumer::reset_notices::ResetNotices;
@@ -48,6 +49,8 @@ pub struct Clients {
     pub pulls: Arc<ParkedRequests<ParkedPull>>,
     /// Long-polling pops that are waiting for messages.
     pub pops: Arc<ParkedRequests<ParkedPop>>,
+    /// When the leader must next review each queue with popped messages.
+    pub alarms: PopAlarms,
     /// Locks that let one pop at a time select messages, per consumer group and queue.
     pub turns: QueueTurns,
     /// Popped messages that could not be moved to the dead-letter or retry topic.
@@ -78,6 +81,7 @@ impl Clients {
             reset_notices: ResetNotices::default(),
             pulls,
             pops,
+            alarms: PopAlarms::default(),
             turns: QueueTurns::default(),
             stuck: StuckMessages::default(),
             retries: RetryIndexes::default(),

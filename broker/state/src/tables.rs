@@ -332,6 +332,11 @@ impl Tables {
         self.modes.read().iter().map(|(key, mode)| (key.clone(), *mode)).collect()
     }
 
+    /// Returns the consumer groups and topics whose request mode was set to PULL.
+    pub fn set_to_pull(&self) -> Vec<GroupTopic> {
+        self.modes.read().iter().filter(|(_, mode)| !mode.pops).map(|(key, _)| key.clone()).collect()
+    }
+
     /// Returns the number of entries in [`Self::modes`], without copying them.
     pub fn mode_count(&self) -> usize {
         self.modes.read().len()

@@ -14,7 +14,7 @@ use super::system_topics::create_topic;
 const RETRIES: &str = "%RETRY%g";
 
 /// Stores a message of `topic` in the retry topic of g, after `tries` failed deliveries.
-async fn put_back(client: &mut Client, topic: &str, body: &str, tries: i32) {
+pub(super) async fn put_back(client: &mut Client, topic: &str, body: &str, tries: i32) {
     let properties = format!("RETRY_TOPIC\u{1}{topic}\u{2}");
     let header = SendMessage { reconsume_times: Some(tries), ..send_header(RETRIES, 0, &properties) };
     assert_eq!(client.ask(request_with(RequestCode::SEND_MESSAGE_V2, &header, body.as_bytes())).await.code, 0);

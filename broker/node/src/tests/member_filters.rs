@@ -14,7 +14,7 @@ use super::grpc_producer::{Telemetry, add_topic};
 use super::grpc_receipts::stop_leader;
 
 /// Connects a simple consumer of g that announces its subscription to T.
-async fn member(cluster: &Cluster, node: usize, tag: &str) -> Telemetry {
+pub(super) async fn member(cluster: &Cluster, node: usize, tag: &str) -> Telemetry {
     let client = cluster.grpc_with(node, Headers::of(&format!("wants-{}", tag.len()))).await;
     let subscriptions = vec![pb::SubscriptionEntry { topic: named("T"), expression: filter(FilterType::Tag, tag) }];
     let pub_sub =
@@ -23,22 +23,22 @@ async fn member(cluster: &Cluster, node: usize, tag: &str) -> Telemetry {
     Telemetry::start(&client, settings).await.0
 }
 
-async fn leading(cluster: &Cluster) -> &Replica {
+pub(super) async fn leading(cluster: &Cluster) -> &Replica {
     &cluster.nodes[cluster.leader().await].replicas[0]
 }
 
-async fn await_members(cluster: &Cluster, count: usize) {
+pub(super) async fn await_members(cluster: &Cluster, count: usize) {
     let consumers = &leading(cluster).await.clients.consumers;
     await_that("the leader knows the members", || consumers.client_ids("g").len() == count).await;
 }
 
-async fn await_stored(cluster: &Cluster) {
+pub(super) async fn await_stored(cluster: &Cluster) {
     let is_stored = || cluster.nodes.iter().all(|node| !node.replicas[0].tables().all_member_filters().is_empty());
     await_that("the filters are stored", is_stored).await;
 }
 
 /// Stores one message for each tag in queue 0 of T. The body is the tag.
-async fn produce(cluster: &Cluster, tags: &[&str]) {
+pub(super) async fn produce(cluster: &Cluster, tags: &[&str]) {
     let mut producer = cluster.leader_client().await;
     for tag in tags {
         producer.produce("T", 0, tag, tag).await;

@@ -329,6 +329,7 @@ impl BrokerMachine {
                     round.resets.push(GroupQueue { group, topic, queue });
                 }
                 Effect::GroupPut { group, .. } | Effect::GroupDropped { group, .. } => round.groups.push(group),
+                Effect::PopsChanged { key, .. } if round.pops.last() != Some(&key) => round.pops.push(key),
                 Effect::Genesis(_)
                 | Effect::LevelRaised(_)
                 | Effect::AccessSet(_)

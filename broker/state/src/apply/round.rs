@@ -29,6 +29,9 @@ pub struct Round {
     pub groups: Vec<Arc<str>>,
     /// Queues in which a group's offset was reset.
     pub resets: Vec<GroupQueue>,
+    /// Queues in which a group's popped, unacknowledged messages have changed. A queue may be
+    /// listed more than once.
+    pub pops: Vec<GroupQueue>,
     /// Earliest due time of the delayed messages stored by this batch of applied entries, ms since
     /// 1970; `None` if there were none.
     pub timer_due_ms: Option<u64>,

@@ -96,10 +96,16 @@ impl Pops {
     }
 
     /// Returns the queues in which a consumer group has popped, unacknowledged messages.
-    pub(crate) fn of_group(&self, group: &Arc<str>) -> Vec<GroupQueue> {
+    pub fn of_group(&self, group: &Arc<str>) -> Vec<GroupQueue> {
         let topic = TopicKey { name: "".into(), incarnation: 0 };
         let first = GroupQueue { group: group.clone(), topic, queue: 0 };
         self.queues.range(first..).map(|(key, _)| key).take_while(|key| key.group == *group).cloned().collect()
+    }
+
+    /// Iterates over the queues of one topic in which a consumer group has unacknowledged messages.
+    pub fn in_topic(&self, group: &Arc<str>, topic: &TopicKey) -> impl Iterator<Item = (&GroupQueue, &QueuePops)> {
+        let key = |queue| GroupQueue { group: group.clone(), topic: topic.clone(), queue };
+        self.queues.range(key(0)..=key(u32::MAX))
     }
 
     /// Iterates over the queues that have unacknowledged messages.
@@ -156,6 +162,16 @@ impl QueuePops {
     /// Returns the messages that are still invisible at `at_ms`.
     pub fn in_hand(&self, at_ms: u64) -> impl Iterator<Item = &HandedOutMessage> {
         self.by_time.range((at_ms.saturating_add(1), 0)..).map(|(_, offset)| &self.by_offset[offset])
+    }
+
+    /// Returns the attempt id of the message that becomes visible first after `at_ms`.
+    pub fn next_attempt(&self, at_ms: u64) -> Option<u64> {
+        self.in_hand(at_ms).next().map(|held| held.attempt)
+    }
+
+    /// Returns the first time after `at_ms` at which a message becomes visible, in ms since 1970.
+    pub fn next_visible_ms(&self, at_ms: u64) -> Option<u64> {
+        self.by_time.range((at_ms.saturating_add(1), 0)..).next().map(|(visible_ms, _)| *visible_ms)
     }
 
     /// Returns the number of unacknowledged messages.
