@@ -40,6 +40,7 @@ mod grpc_upgrade;
 mod h2spec;
 mod host_names;
 mod house;
+mod idle_state;
 mod interfaces;
 mod java;
 mod layers;
