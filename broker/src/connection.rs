@@ -13,6 +13,7 @@ pub mod budget;
 pub mod call;
 pub mod in_process;
 pub mod io;
+pub(crate) mod metered;
 pub mod metrics;
 pub mod multiplexed;
 pub mod places;
@@ -66,6 +67,14 @@ pub enum Outgoing {
 }
 
 impl Outgoing {
+    fn body(&self) -> &[Bytes] {
+        match self {
+            Outgoing::Command(command) => std::slice::from_ref(&command.body),
+            Outgoing::Slices(_, slices) => slices,
+            Outgoing::Completed(_) => &[],
+        }
+    }
+
     /// Returns the memory that the item's body uses.
     fn body_memory_bytes(&self) -> usize {
         match self {
@@ -91,12 +100,7 @@ impl Outgoing {
 
     /// Returns roughly the number of bytes that this queued item takes on the wire.
     fn bytes(&self) -> usize {
-        ANSWER_BYTES
-            + match self {
-                Outgoing::Command(command) => command.body.len(),
-                Outgoing::Slices(_, slices) => slices.iter().map(Bytes::len).sum(),
-                Outgoing::Completed(_) => 0,
-            }
+        ANSWER_BYTES + self.body().iter().map(Bytes::len).sum::<usize>()
     }
 }
 
@@ -164,6 +168,8 @@ pub struct Connection {
     pub has_parked: AtomicBool,
     /// Time of the last write to the connection's socket, in ms since the server started.
     pub(crate) written_at_ms: AtomicU64,
+    /// Time in ms for which the reader pauses after the present request, because of a quota.
+    pub(crate) pause_ms: AtomicU64,
 }
 
 #[derive(Default)]
@@ -229,6 +235,7 @@ impl Connection {
             running: AtomicUsize::new(0),
             has_parked: AtomicBool::new(false),
             written_at_ms: AtomicU64::new(0),
+            pause_ms: AtomicU64::new(0),
         })
     }
 

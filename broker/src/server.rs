@@ -1,5 +1,5 @@
-//! The Remoting server of one group. It checks the caller's rights. Then it gives the request to
-//! its handler, or forwards the request to the leader.
+//! The Remoting server of one group. It checks the caller's rights and quotas. Then it gives the
+//! request to its handler, or forwards the request to the leader.
 
 mod addressee;
 mod caller;
@@ -8,3 +8,4 @@ pub mod forward;
 mod local;
 mod requests;
 mod rights;
+pub mod throttle;

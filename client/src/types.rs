@@ -2,8 +2,8 @@
 //! take and return.
 
 pub use ledgermq_protocol::acl::{
-    AclInfo, AclStatus, EntryInfo, Import, Mode, Observed, ObservedRefusal, Password, PolicyInfo, TableVersion,
-    TestAnswer, TestRequest, UserInfo,
+    AclInfo, AclStatus, EntryInfo, Import, Mode, NotQuotaSubject, Observed, ObservedRefusal, Password, PolicyInfo,
+    Quota, QuotaSubject, Rates, TableVersion, TestAnswer, TestRequest, UserInfo,
 };
 pub use ledgermq_protocol::consumer_list::{Connection, ConsumerConnection, ProducerInfo, ProducerTable};
 pub use ledgermq_protocol::fault::FaultRequest;

@@ -13,11 +13,13 @@ use subtle::ConstantTimeEq;
 use crate::json::{self, bounded_vec};
 
 mod extension;
+mod quota;
 
 pub use extension::{
     AclStatus, Import, Mode, MoveOrdering, NotMode, NotTableVersion, Observed, ObservedRefusal, SetMode, TableVersion,
     TestAnswer, TestRequest,
 };
+pub use quota::{MAX_QUOTAS, NotQuotaSubject, Quota, QuotaList, QuotaSubject, Rates};
 
 /// Maximum number of users in a cluster.
 pub const MAX_USERS: usize = 10_000;

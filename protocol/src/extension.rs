@@ -91,6 +91,11 @@ pub mod code {
     pub const LEDGER_ACL_RESEAL: i32 = 91046;
     /// Adds users and policies in one change. The body is [`crate::acl::Import`].
     pub const LEDGER_ACL_IMPORT: i32 = 91047;
+    /// Changes the limits of a user or a topic. The body is [`crate::acl::Quota`]. The cluster
+    /// needs data format level 3.
+    pub const LEDGER_QUOTA_SET: i32 = 91048;
+    /// Asks a node for all quotas. No fields; the response body is [`crate::acl::QuotaList`].
+    pub const LEDGER_QUOTA_LIST: i32 = 91049;
     /// Sent by a node to a group's leader: the changes among the gRPC clients that are connected to
     /// the node. The response has the transaction checks for those clients.
     pub const LEDGER_GRPC_REPORT: i32 = 91070;
@@ -143,6 +148,8 @@ pub mod code {
             LEDGER_ACL_OBSERVED => Some("LEDGER_ACL_OBSERVED"),
             LEDGER_ACL_RESEAL => Some("LEDGER_ACL_RESEAL"),
             LEDGER_ACL_IMPORT => Some("LEDGER_ACL_IMPORT"),
+            LEDGER_QUOTA_SET => Some("LEDGER_QUOTA_SET"),
+            LEDGER_QUOTA_LIST => Some("LEDGER_QUOTA_LIST"),
             LEDGER_ACK_POPS => Some("LEDGER_ACK_POPS"),
             LEDGER_RENEW_POPS => Some("LEDGER_RENEW_POPS"),
             LEDGER_DEAD_LETTER => Some("LEDGER_DEAD_LETTER"),

@@ -209,6 +209,7 @@ fn describe(change: &Change) -> (&'static str, Vec<Value>) {
         Change::Move(group) => ("move", vec![json!({ "group": group })]),
         Change::Reseal => ("reseal", vec![json!({})]),
         Change::Import(import) => ("import", describe_all(&import.users, &import.acls)),
+        Change::SetQuota(quota) => ("set-quota", vec![json!(quota)]),
     }
 }
 

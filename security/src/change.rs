@@ -6,7 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ledgermq_protocol::acl::{AclInfo, Import, MAX_ENTRIES, MAX_USERS, Mode, SUBJECT_PREFIX, TableVersion, UserInfo};
+use ledgermq_protocol::acl::{
+    AclInfo, Import, MAX_ENTRIES, MAX_QUOTAS, MAX_USERS, Mode, Quota, QuotaSubject, Rates, SUBJECT_PREFIX,
+    TableVersion, UserInfo,
+};
+use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::acl::DeleteAcl;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use thiserror::Error;
@@ -29,14 +33,16 @@ const TEXT_LEN_MAX: usize = 1_024;
 const SUPER_CREATES_SUPER: &str = "The super user can only be create by super user";
 const SUPER_UPDATES_SUPER: &str = "The super user can only be update by super user";
 
-/// A requested change of users, rights or the access control mode. `Debug` shows no password.
+/// A requested change of users, rights, quotas or the access control mode. `Debug` shows no
+/// password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// Creates a user (AUTH_CREATE_USER).
     CreateUser(UserInfo),
     /// Changes the given fields of a user (AUTH_UPDATE_USER).
     UpdateUser(UserInfo),
-    /// Deletes the user with this name, and its policies (AUTH_DELETE_USER and DELETE_ACL_CONFIG).
+    /// Deletes the user with this name, its policies and its quota (AUTH_DELETE_USER and
+    /// DELETE_ACL_CONFIG).
     DeleteUser(String),
     /// Adds ACL entries to a user (AUTH_CREATE_ACL and AUTH_UPDATE_ACL). Each replaces the user's
     /// entry for the same resource.
@@ -55,6 +61,8 @@ pub enum Change {
     Reseal,
     /// Adds several users and their policies at once (LEDGER_ACL_IMPORT).
     Import(Import),
+    /// Changes the given limits of a user or a topic (LEDGER_QUOTA_SET).
+    SetQuota(Quota),
 }
 
 /// The refusal of a change or query about users and rights: a response code and a remark. `Display`
@@ -112,7 +120,7 @@ impl AccessTable {
         keys: &PasswordKeys,
     ) -> Result<Self, ChangeError> {
         let version = TableVersion { epoch: 1, number: 1, ordering_group: ordering_group.to_owned() };
-        let table = Self { version, mode: Mode::Off, users: BTreeMap::new() };
+        let table = Self { version, mode: Mode::Off, users: BTreeMap::new(), quotas: BTreeMap::new() };
         let mut draft = Draft { table, keys, is_by_super: true };
         user.map_or(Ok(()), |user| draft.create_user(user))?;
         draft.set_mode(mode)?;
@@ -187,6 +195,7 @@ impl Draft<'_> {
             Change::PutAcl(acl) => self.put_acl(acl),
             Change::DeleteAcl(header) => self.delete_acl(header),
             Change::PutAccount(account) => self.put_account(account),
+            Change::SetQuota(quota) => self.set_quota(quota),
             _ if !self.is_by_super => Err(ChangeError::refused("Only a super user can make this change.")),
             Change::SetMode(mode) => self.set_mode(*mode),
             Change::Move(group) => self.move_ordering(group),
@@ -245,6 +254,7 @@ impl Draft<'_> {
     fn delete_user(&mut self, name: &str) -> Result<(), ChangeError> {
         self.check_may_change(checked_user_name(name)?)?;
         self.table.users.remove(name);
+        self.table.quotas.remove(&QuotaSubject::User(name.to_owned()));
         Ok(())
     }
 
@@ -310,6 +320,26 @@ impl Draft<'_> {
         let old = self.table.acl(name);
         self.table.users.entry(name.clone()).and_modify(|user| user.policies.clear());
         account.acl_over(old.as_ref()).map_or(Ok(()), |acl| self.put_acl(&acl))
+    }
+
+    fn set_quota(&mut self, change: &Quota) -> Result<(), ChangeError> {
+        match &change.subject {
+            QuotaSubject::User(name) if self.table.has_user(name) => self.check_may_change(name)?,
+            QuotaSubject::Topic(name) => names::check_topic(name).map_err(ChangeError::invalid)?,
+            unknown => {
+                return Err(ChangeError::invalid(format!("{} does not exist.", Untrusted(&unknown.to_string()))));
+            }
+        }
+        let quotas = &mut self.table.quotas;
+        let (send, read) = quotas.remove(&change.subject).map(|old| (old.send, old.read)).unwrap_or_default();
+        let (send, read) = (send.changed_by(change.send), read.changed_by(change.read));
+        if [send, read] != [Rates::default(); 2] {
+            quotas.insert(change.subject.clone(), Quota { subject: change.subject.clone(), send, read });
+        }
+        if quotas.len() > MAX_QUOTAS {
+            return Err(ChangeError::failed(format!("A cluster has at most {MAX_QUOTAS} quotas: remove some.")));
+        }
+        Ok(())
     }
 
     fn set_mode(&mut self, mode: Mode) -> Result<(), ChangeError> {

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::audit::Audit;
 use crate::caller::{Account, Caller, NODE_CREDENTIAL, user_of};
+use crate::meter::{Direction, Meter, MeterIndex, Meters};
 use crate::need::Need;
 use crate::refusal::{Reason, Refusal, Violation};
 use crate::sealing::PasswordKeys;
@@ -39,17 +40,19 @@ struct InForce {
     table: Option<Arc<AccessTable>>,
     by_name: HashMap<String, Arc<Account>>,
     by_certificate: HashMap<String, Arc<Account>>,
+    meters: MeterIndex,
 }
 
 impl InForce {
-    fn new(table: Arc<AccessTable>, keys: &PasswordKeys) -> Self {
+    fn new(table: Arc<AccessTable>, keys: &PasswordKeys, previous: &Self) -> Self {
         let (mut by_name, mut by_certificate) = (HashMap::new(), HashMap::new());
         for (name, user) in &table.users {
             let account = Arc::new(Account::new(name, user, keys));
             by_certificate.extend(user.certificate_names.iter().cloned().zip(account.certified.iter().cloned()));
             by_name.insert(name.clone(), account);
         }
-        Self { mode: table.mode(), table: Some(table), by_name, by_certificate }
+        let meters = previous.meters.successor(table.quotas());
+        Self { mode: table.mode(), table: Some(table), by_name, by_certificate, meters }
     }
 
     fn enabled_account(&self, name: &str) -> Result<&Arc<Account>, Reason> {
@@ -75,6 +78,8 @@ fn enabled(account: &Arc<Account>) -> Result<&Arc<Account>, Reason> {
 pub struct Guard {
     in_force: ArcSwap<InForce>,
     is_enforcing: Arc<AtomicBool>,
+    /// Spares the requests of a cluster without quotas the search for their meters.
+    has_quotas: AtomicBool,
     /// Whether clients get "not ready" until a table of users arrives, even if the initial access
     /// control mode would admit them.
     is_held: AtomicBool,
@@ -97,6 +102,7 @@ impl Guard {
         Self {
             in_force: ArcSwap::from_pointee(InForce { mode: initial_mode, ..InForce::default() }),
             is_enforcing: Arc::new(AtomicBool::new(initial_mode == Mode::Enforce)),
+            has_quotas: AtomicBool::new(false),
             is_held: AtomicBool::new(false),
             tables: Mutex::new(watch::Sender::new(None)),
             keys,
@@ -115,9 +121,10 @@ impl Guard {
         if self.table().is_some_and(|present| present.version() >= table.version()) {
             return false;
         }
-        let next = Arc::new(InForce::new(table.clone(), &self.keys));
+        let next = Arc::new(InForce::new(table.clone(), &self.keys, &self.in_force.load()));
         let previous = self.in_force.swap(next.clone());
         self.is_enforcing.store(next.mode == Mode::Enforce, Ordering::SeqCst);
+        self.has_quotas.store(!table.quotas.is_empty(), Ordering::Relaxed);
         if next.mode == previous.mode {
             self.observed.forget_solved(&next);
         } else {
@@ -193,6 +200,21 @@ impl Guard {
     /// has no access to this `Guard`.
     pub fn enforce_flag(&self) -> Arc<AtomicBool> {
         self.is_enforcing.clone()
+    }
+
+    /// Whether any user or topic has a quota.
+    pub fn has_quotas(&self) -> bool {
+        self.has_quotas.load(Ordering::Relaxed)
+    }
+
+    /// Returns the meters of a caller's request for `topic`, or `None` if neither has a quota.
+    pub fn meters(&self, caller: &Caller, topic: &str, direction: Direction) -> Option<Meters> {
+        self.in_force.load().meters.of(caller.name(), topic, direction)
+    }
+
+    /// Returns the meters of all quotas, in no order.
+    pub fn all_meters(&self) -> Vec<Arc<Meter>> {
+        self.in_force.load().meters.all().cloned().collect()
     }
 
     /// Returns the keys that encrypt and decrypt the users' stored passwords.

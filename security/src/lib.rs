@@ -29,7 +29,7 @@
 //! caller                        the identified sender of a request
 //! user, policy, refusal         one stored user; ACL entries; the reasons to refuse
 //! tls, sealing, config          encrypted connections; encrypted passwords; the config tables
-//! proxy_protocol                the address of a client behind a load balancer
+//! proxy_protocol, meter         a client's address behind a load balancer; the use of quotas
 //! need, words                   what a request requires; RocketMQ's words for users and rights
 //! whole_file, secret, encoding  files that appear whole; secrets in configs; the reader of text files
 //! ```
@@ -42,6 +42,7 @@ mod change;
 mod config;
 pub mod encoding;
 mod guard;
+mod meter;
 mod need;
 pub mod plain_acl;
 mod policy;
@@ -63,6 +64,7 @@ pub use change::{Change, ChangeError};
 pub use config::{AclConfig, AuditConfig};
 pub use guard::{Guard, SyncError};
 pub use ledgermq_protocol::acl::{Mode, TableVersion};
+pub use meter::{Amount, Direction, Meter, Meters, Usage};
 pub use need::Need;
 pub use proxy_protocol::TrustedProxies;
 pub use refusal::Refusal;

@@ -1,11 +1,11 @@
-//! The access table: all users with their policies, and the cluster's access control mode.
+//! The access table: all users with their policies, the quotas, and the access control mode.
 //!
 //! A table is never changed in place. [`AccessTable::apply`] returns its successor, and the whole
 //! table is replicated. A node that has missed any number of changes thus needs only one copy.
 
 use std::collections::BTreeMap;
 
-use ledgermq_protocol::acl::{AclInfo, Mode, PolicyInfo, SUBJECT_PREFIX, TableVersion, UserInfo};
+use ledgermq_protocol::acl::{AclInfo, Mode, PolicyInfo, Quota, QuotaSubject, SUBJECT_PREFIX, TableVersion, UserInfo};
 
 use crate::caller::Caller;
 use crate::policy::Entry;
@@ -16,12 +16,14 @@ mod format;
 
 pub use format::{TABLE_BYTES_MAX, TableError};
 
-/// One immutable version of a cluster's users, their ACL policies and the access control mode.
+/// One immutable version of a cluster's users, ACL policies, quotas and access control mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessTable {
     pub(crate) version: TableVersion,
     pub(crate) mode: Mode,
     pub(crate) users: BTreeMap<String, User>,
+    /// Each quota has at least one limit, and no limit is 0.
+    pub(crate) quotas: BTreeMap<QuotaSubject, Quota>,
 }
 
 impl AccessTable {
@@ -48,6 +50,11 @@ impl AccessTable {
     /// Returns the number of ACL entries in the policies of all users.
     pub fn entry_count(&self) -> usize {
         self.users.values().flat_map(|user| user.policies.values()).map(Vec::len).sum()
+    }
+
+    /// Returns the quotas of users and then of topics, by name.
+    pub fn quotas(&self) -> impl Iterator<Item = &Quota> {
+        self.quotas.values()
     }
 
     /// Whether the user exists.

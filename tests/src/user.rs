@@ -64,7 +64,7 @@ impl User {
     }
 
     /// Returns a request's fields with this user's name and signature added.
-    pub(crate) fn sign<'a>(&self, fields: &[(&'a str, String)], body: &[u8]) -> Vec<(&'a str, String)> {
+    pub fn sign<'a>(&self, fields: &[(&'a str, String)], body: &[u8]) -> Vec<(&'a str, String)> {
         let mut sorted: BTreeMap<&str, String> = fields.iter().cloned().collect();
         sorted.insert("AccessKey", self.name.clone());
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.password.as_bytes());

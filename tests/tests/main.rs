@@ -59,6 +59,7 @@ mod peer_tls;
 mod pop;
 mod produce;
 mod queries;
+mod quotas;
 mod reference;
 mod replacing;
 mod replies;

@@ -52,7 +52,11 @@ pub(crate) fn pages() -> Vec<String> {
     await_that("the leader shows the consumer", PATIENCE, is_whole).unwrap();
     let namesrv = body(&http_get(&cluster.namesrv_http(), "/metrics").unwrap());
     let secured = ["--tls", "--secure"].map(|option| {
-        body(&Cluster::start_with(&["--nodes", "1", "--groups", "1", option]).unwrap().metrics_page(1).unwrap())
+        let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", option]).unwrap();
+        if option == "--secure" {
+            program::run(&mut cluster.admin(&["quota", "set", "Topic:Orders", "--send-bytes", "1"]).unwrap()).unwrap();
+        }
+        body(&cluster.metrics_page(1).unwrap())
     });
     [page, namesrv].into_iter().chain(secured).collect()
 }

@@ -1,5 +1,7 @@
 //! Tests the commands of `ledgermq` on a cluster that requires users and TLS on every port.
 
+mod tenants;
+
 use std::process::Command;
 
 use ledgermq_tests::cluster::Cluster;

@@ -68,6 +68,7 @@ use ledgermq_broker::replica::topic_locks::TopicLocks;
 use ledgermq_broker::replica::{Replica, wall_clock_ms};
 use ledgermq_broker::server::dispatch::Dispatch;
 use ledgermq_broker::server::forward::Forwarder;
+use ledgermq_broker::server::throttle::Throttle;
 use ledgermq_dledger::fs::OsFs;
 use ledgermq_dledger::{Faults, GroupHandle, Node, NodeConfig, NodeError, RaftId, Scrub};
 use ledgermq_net::http;
@@ -332,6 +333,8 @@ impl BrokerNode {
             replicas.iter().map(|replica| Forwarder::new(MemberLinks::new(Arc::clone(replica)))).collect();
         let mut dispatches = Vec::new();
         let mut vip_ports = VipPorts::new(&config, clients_stop.clone());
+        let throttle = Throttle::new(config.limits.inflight_bytes_max);
+        timers.spawn(Arc::clone(&throttle).run());
         for (n, ((replica, listeners), woken)) in replicas.iter().zip(listeners).zip(woken).enumerate() {
             let (group, forwarder) = (&config.groups[n], &forwarders[n]);
             if let Some(preferred) = group.preferred_leader.filter(|preferred| *preferred != group.raft_id) {
@@ -346,7 +349,12 @@ impl BrokerNode {
             timers.spawn(retention::retain(Arc::clone(replica), config.data_dir.join(&group.name)));
             replica.identity().members.follow(&replica.log.handle.membership());
             timers.spawn(follow_members(Arc::clone(replica)));
-            let dispatch = Arc::new(Dispatch::new(Arc::clone(forwarder), forwarders.clone(), Arc::clone(&keeper)));
+            let dispatch = Arc::new(Dispatch::new(
+                Arc::clone(forwarder),
+                forwarders.clone(),
+                Arc::clone(&keeper),
+                Arc::clone(&throttle),
+            ));
             for (at, (listener, (_, address))) in listeners.into_iter().zip(group.binds()).enumerate() {
                 let mut settings = settings.clone();
                 // Only the main listener (index 0) redirects clients to the leader, because the log

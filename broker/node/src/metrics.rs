@@ -2,6 +2,7 @@
 
 mod measures;
 mod members;
+mod quotas;
 mod replicas;
 mod traffic;
 
@@ -86,6 +87,7 @@ impl Sources {
             let help = "Number of the table of users that this node has in force; 0 if there is none. A node with a \
                 lower number than the others has missed a change.";
             metrics.add_single("ledgermq_acl_table_number", help, guard.version().number);
+            quotas::add(guard, self.series_max, metrics);
         }
         if let Some(expiry) = &self.expiry {
             let help = "Expiry time of this node's TLS certificate for Raft traffic, in seconds since 1970. Present \

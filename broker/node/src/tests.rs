@@ -53,6 +53,7 @@ mod proxy_protocol;
 mod prunes;
 mod pulls;
 mod queries;
+mod quotas;
 mod recalls;
 mod registering;
 mod resets;

@@ -268,9 +268,8 @@ fn encrypts_passwords(change: &Change) -> bool {
     match change {
         Change::CreateUser(user) | Change::UpdateUser(user) => user.password.is_some(),
         Change::PutAccount(_) | Change::Import(_) | Change::Reseal => true,
-        Change::DeleteUser(_) | Change::PutAcl(_) | Change::DeleteAcl(_) | Change::SetMode(_) | Change::Move(_) => {
-            false
-        }
+        Change::DeleteUser(_) | Change::PutAcl(_) | Change::DeleteAcl(_) => false,
+        Change::SetMode(_) | Change::Move(_) | Change::SetQuota(_) => false,
     }
 }
 

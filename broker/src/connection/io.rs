@@ -341,6 +341,11 @@ impl Reader<'_> {
                     Ok(()) => service.handle(command, responder),
                     Err(remark) => refuse_guest(responder, remark)?,
                 }
+                if let pause_ms @ 1.. = self.connection.pause_ms.load(Ordering::Relaxed) {
+                    self.connection.pause_ms.store(0, Ordering::Relaxed);
+                    service.taken_in();
+                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                }
             }
             Ok(None) => unreachable!("the whole frame is in the buffer"),
             Err(FrameError::BadHeader { error, stub }) => self.bad_header(&error, stub, claim)?,

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bytes::Bytes;
 use ledgermq_net::traces::RequestSpan;
@@ -11,11 +12,12 @@ use ledgermq_protocol::extension::{Forwarded, field};
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand, SerializeType};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_security::Caller;
+use ledgermq_security::{Caller, Meters};
 use ledgermq_state::stamp::Refusal;
 
 use super::audited::AuditedRequest;
 use super::budget::{Budget, Claim};
+use super::metered::amount_of;
 use super::request_budget::Pool;
 use super::{Connection, Outgoing};
 
@@ -48,6 +50,8 @@ pub struct Responder {
     pub(super) span: RequestSpan,
     /// The request's line in the audit trail, if it gets one.
     audited: Option<Box<AuditedRequest>>,
+    /// The quotas that the messages in the response are charged to.
+    meters: Option<Meters>,
 }
 
 impl Responder {
@@ -74,6 +78,7 @@ impl Responder {
             claim,
             pool,
             audited: None,
+            meters: None,
         }
     }
 
@@ -96,6 +101,11 @@ impl Responder {
     /// Has the request written to the audit trail, with the code of its response.
     pub(crate) fn audit_as(&mut self, request: AuditedRequest) {
         self.audited = Some(Box::new(request));
+    }
+
+    /// Has the messages in the response charged to these quotas.
+    pub(crate) fn charge_to(&mut self, meters: Meters) {
+        self.meters = Some(meters);
     }
 
     fn note_answer(&mut self, code: i32) {
@@ -193,6 +203,9 @@ impl Responder {
     /// responses. The error is harmless, because requests with large responses are safe to repeat.
     fn queue(self, answer: Outgoing) {
         if self.connection.answers.admits(answer.body_memory_bytes()) {
+            if let Some(meters) = &self.meters {
+                meters.charge(amount_of(answer.body()), Instant::now());
+            }
             return self.connection.send(answer);
         }
         self.refuse_for_lack_of_room();
@@ -241,7 +254,7 @@ impl Responder {
     }
 
     /// Releases the memory reserved for the request.
-    pub(super) fn release_claim(&mut self) {
+    pub(crate) fn release_claim(&mut self) {
         // Release the request's memory before waking the connection's reader, so that the reader
         // finds the space free.
         let bytes = std::mem::take(&mut self.claim).bytes();

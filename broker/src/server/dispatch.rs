@@ -1,6 +1,6 @@
-//! Checks the caller's access rights for each request, and passes the request to its handler or
-//! forwards it to the leader. The table in `server/requests` says which right and which handler
-//! apply.
+//! Checks the caller's access rights and quotas for each request, and passes the request to its
+//! handler or forwards it to the leader. The table in `server/requests` says which right and which
+//! handler apply.
 
 use std::sync::Arc;
 
@@ -16,12 +16,14 @@ use super::caller;
 use super::forward::Forwarder;
 use super::local::LocalHandlers;
 use super::requests::{self, Handler, Row, ServedBy};
+use super::throttle::{Demand, Throttle};
 use crate::access::Keeper;
 use crate::connection::Connection;
 use crate::connection::io::Service;
 use crate::connection::places::Rank;
 use crate::connection::responder::Responder;
 use crate::handler::unsupported;
+use crate::replica::Replica;
 use crate::replica::namespaces::NAMESPACE_FIELD;
 
 /// The field with the topic in the short header of sends.
@@ -30,15 +32,19 @@ const SHORT_TOPIC: &str = "b";
 /// The request dispatcher of one broker group.
 pub struct Dispatch {
     local: Arc<LocalHandlers>,
+    throttle: Arc<Throttle>,
 }
 
 impl Dispatch {
     /// Creates the dispatcher for the replica of `forwarder`. `groups` has the forwarders of all
     /// replicas on the node.
-    pub fn new(forwarder: Arc<Forwarder>, groups: Vec<Arc<Forwarder>>, keeper: Arc<Keeper>) -> Self {
-        let replica = Arc::clone(forwarder.links().replica());
-        let node = groups.iter().map(|group| Arc::clone(group.links().replica())).collect();
-        Self { local: Arc::new(LocalHandlers { replica, node, groups, forwarder, keeper }) }
+    pub fn new(
+        forwarder: Arc<Forwarder>,
+        groups: Vec<Arc<Forwarder>>,
+        keeper: Arc<Keeper>,
+        throttle: Arc<Throttle>,
+    ) -> Self {
+        Self { local: LocalHandlers::new(forwarder, groups, keeper), throttle }
     }
 
     /// Returns the forwarder of this dispatcher's replica.
@@ -48,94 +54,120 @@ impl Dispatch {
 
     /// Handles a request whose responder already knows the caller.
     pub fn handle_identified(&self, request: RemotingCommand, responder: Responder) {
-        let row = requests::row(request.code);
-        match self.admit(row, &request, &responder) {
-            Ok(()) => self.route(row, request, responder),
-            Err(refusal) => responder.refuse(refusal),
+        let (local, row) = (&self.local, requests::row(request.code));
+        if let Err(refusal) = admit(&local.replica, row, &request, &responder) {
+            return responder.refuse(refusal);
+        }
+        let Some(demand) = Demand::of(&local.replica.guard, row, &request, &responder) else {
+            return route(local, row, request, responder);
+        };
+        let admitted = self.throttle.admit(demand, request, responder, |request| {
+            detach_body(request);
+            let local = Arc::clone(local);
+            Box::new(move |request, responder| resume(&local, row, request, responder))
+        });
+        if let Some((request, responder)) = admitted {
+            route(local, row, request, responder);
         }
     }
+}
 
-    /// Checks that the caller has the right that `row`, the request's entry in the table of request
-    /// codes, requires.
-    fn admit(&self, row: &Row, request: &RemotingCommand, responder: &Responder) -> Result<(), Refusal> {
-        let replica = &self.local.replica;
-        // Super users and nodes may send operator-only requests in every mode, so that admin tools
-        // keep working after access control is switched back from `enforce`.
-        let is_privileged = || responder.caller().is_super() || responder.caller().is_node();
-        match replica.guard.mode() {
-            // A forwarded request is checked twice: by the forwarding member, which spares the
-            // leader refused requests, and by the leader, which may have a newer access table.
-            Mode::Enforce => row.right.check(replica, request, responder),
-            _ if row.is_private && !replica.private_requests && !is_privileged() => {
-                let remark = "this request is answered only on a loopback address, with insecure = true in broker.toml, \
+/// Continues a request that has waited because of a quota.
+fn resume(local: &Arc<LocalHandlers>, row: &'static Row, request: RemotingCommand, mut responder: Responder) {
+    let replica = &local.replica;
+    // A pop would take messages for a client that has left. A one-way sender may well have left.
+    if !row.is_send && responder.connection().has_ended() {
+        return;
+    }
+    // The caller may have lost its right meanwhile.
+    if replica.guard.mode() == Mode::Enforce {
+        responder.set_caller(replica.guard.refreshed(responder.caller()));
+        if let Err(refusal) = row.right.check(replica, &request, &responder) {
+            return responder.refuse(refusal);
+        }
+    }
+    route(local, row, request, responder);
+    replica.log.ring();
+}
+
+/// Checks that the caller has the right that `row`, the request's entry in the table of request
+/// codes, requires.
+fn admit(replica: &Replica, row: &Row, request: &RemotingCommand, responder: &Responder) -> Result<(), Refusal> {
+    // Super users and nodes may send operator-only requests in every mode, so that admin tools
+    // keep working after access control is switched back from `enforce`.
+    let is_privileged = || responder.caller().is_super() || responder.caller().is_node();
+    match replica.guard.mode() {
+        // A forwarded request is checked twice: by the forwarding member, which spares the
+        // leader refused requests, and by the leader, which may have a newer access table.
+        Mode::Enforce => row.right.check(replica, request, responder),
+        _ if row.is_private && !replica.private_requests && !is_privileged() => {
+            let remark = "this request is answered only on a loopback address, with insecure = true in broker.toml, \
                     or to a Super user";
-                Err(Refusal::new(ResponseCode::NO_PERMISSION, remark))
-            }
-            // In the mode `observe`, the check only records violations. Skip forwarded requests,
-            // because the forwarding member has already recorded them.
-            Mode::Observe if responder.forwarded().is_none() => row.right.check(replica, request, responder),
-            Mode::Observe | Mode::Off => Ok(()),
+            Err(Refusal::new(ResponseCode::NO_PERMISSION, remark))
         }
+        // In the mode `observe`, the check only records violations. Skip forwarded requests,
+        // because the forwarding member has already recorded them.
+        Mode::Observe if responder.forwarded().is_none() => row.right.check(replica, request, responder),
+        Mode::Observe | Mode::Off => Ok(()),
     }
+}
 
-    /// Passes a request that access control has allowed to the replica that serves it.
-    fn route(&self, row: &'static Row, mut request: RemotingCommand, responder: Responder) {
-        let replica = &self.local.replica;
-        match addressee::check(&request, row, replica.identity(), &self.local.node) {
-            Ok(Addressee::Own) => {}
-            Ok(Addressee::Neighbour(slot)) => {
-                let groups = self.local.groups.clone();
-                let neighbour = Dispatch::new(Arc::clone(&groups[slot]), groups, self.local.keeper());
-                neighbour.route(row, request, responder);
-                return neighbour.taken_in();
-            }
-            Err(refusal) => return responder.refuse(refusal),
+/// Passes a request that access control has allowed to the replica that serves it.
+fn route(local: &Arc<LocalHandlers>, row: &'static Row, mut request: RemotingCommand, responder: Responder) {
+    let replica = &local.replica;
+    match addressee::check(&request, row, replica.identity(), &local.node) {
+        Ok(Addressee::Own) => {}
+        Ok(Addressee::Neighbour(slot)) => {
+            let neighbour = LocalHandlers::new(Arc::clone(&local.groups[slot]), local.groups.clone(), local.keeper());
+            route(&neighbour, row, request, responder);
+            return neighbour.replica.log.ring();
         }
-        // A replaced replica has another history than its broker name, so it serves no reads.
-        if replica.log.handle.lineage().replaced_by().is_some()
-            && (row.rank == Rank::Client || row.served_by != ServedBy::AnyMember)
-        {
-            let remark = "`unsafe-recover` has replaced this node's Raft group: ask a name server for the new one";
-            return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
-        }
-        // Copy the body out of the connection's read buffer, so that a waiting request does not
-        // keep the whole buffer alive. Sends need no copy, because the leader encodes them at once.
-        if !row.stores_messages {
-            detach_body(&mut request);
-        }
-        if responder.forwarded().is_some() && replica.is_cut_off() {
-            let remark = "a drill has cut this node off from the others to simulate a network partition";
-            return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
-        }
-        let is_served_by_all = match row.served_by {
-            ServedBy::Leader => false,
-            ServedBy::AnyMember => true,
-            ServedBy::AnyHealthyMember => !replica.is_blocked_follower(),
-        };
-        if is_served_by_all {
-            return serve(&self.local, row, request, responder);
-        }
-        let elsewhere = match responder.forwarded() {
-            // Do not serve a request that was forwarded for another term: the forwarding member
-            // must find the leader again.
-            Some(mark) => !replica.takes_requests() || mark.term != replica.role().term,
-            None => {
-                self.local.forwarder.note_leader_request();
-                !replica.takes_requests()
-            }
-        };
-        if elsewhere {
-            detach_body(&mut request);
-            let local = Arc::clone(&self.local);
-            return self.local.forwarder.hold(request, responder, move |request, responder| {
-                serve(&local, row, request, responder);
-                // Wake the Raft loop here. The connection's reader normally does so after reading a
-                // batch of requests, but this request was held and is served later.
-                local.replica.log.ring();
-            });
-        }
-        serve(&self.local, row, request, responder);
+        Err(refusal) => return responder.refuse(refusal),
     }
+    // A replaced replica has another history than its broker name, so it serves no reads.
+    if replica.log.handle.lineage().replaced_by().is_some()
+        && (row.rank == Rank::Client || row.served_by != ServedBy::AnyMember)
+    {
+        let remark = "`unsafe-recover` has replaced this node's Raft group: ask a name server for the new one";
+        return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
+    }
+    // Copy the body out of the connection's read buffer, so that a waiting request does not
+    // keep the whole buffer alive. Sends need no copy, because the leader encodes them at once.
+    if !row.stores_messages {
+        detach_body(&mut request);
+    }
+    if responder.forwarded().is_some() && replica.is_cut_off() {
+        let remark = "a drill has cut this node off from the others to simulate a network partition";
+        return responder.refuse(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
+    }
+    let is_served_by_all = match row.served_by {
+        ServedBy::Leader => false,
+        ServedBy::AnyMember => true,
+        ServedBy::AnyHealthyMember => !replica.is_blocked_follower(),
+    };
+    if is_served_by_all {
+        return serve(local, row, request, responder);
+    }
+    let elsewhere = match responder.forwarded() {
+        // Do not serve a request that was forwarded for another term: the forwarding member
+        // must find the leader again.
+        Some(mark) => !replica.takes_requests() || mark.term != replica.role().term,
+        None => {
+            local.forwarder.note_leader_request();
+            !replica.takes_requests()
+        }
+    };
+    if elsewhere {
+        detach_body(&mut request);
+        let (forwarder, local) = (&local.forwarder, Arc::clone(local));
+        return forwarder.hold(request, responder, move |request, responder| {
+            serve(&local, row, request, responder);
+            // Wake the Raft loop here. The connection's reader normally does so after reading a
+            // batch of requests, but this request was held and is served later.
+            local.replica.log.ring();
+        });
+    }
+    serve(local, row, request, responder);
 }
 
 impl Service for Dispatch {

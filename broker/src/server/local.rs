@@ -32,6 +32,12 @@ pub(super) struct LocalHandlers {
 }
 
 impl LocalHandlers {
+    pub(super) fn new(forwarder: Arc<Forwarder>, groups: Vec<Arc<Forwarder>>, keeper: Arc<Keeper>) -> Arc<Self> {
+        let replica = Arc::clone(forwarder.links().replica());
+        let node = groups.iter().map(|group| Arc::clone(group.links().replica())).collect();
+        Arc::new(Self { replica, node, groups, forwarder, keeper })
+    }
+
     pub(super) fn replica(&self) -> Arc<Replica> {
         Arc::clone(&self.replica)
     }

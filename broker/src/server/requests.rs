@@ -345,17 +345,18 @@ requests! {
             LocalHandlers::to_gateway;
         code::LEDGER_PLAY_FAULT => AnyMember, ClusterUpdate, Operator, [is_private, is_audited], at_once!(faults::play);
 
-        // Requests about users and access rights. Their handlers record changes in the audit trail
-        // themselves.
+        // Requests about users, access rights and quotas. Their handlers record changes in the
+        // audit trail themselves.
         Code::AUTH_CREATE_USER | Code::AUTH_UPDATE_USER | Code::AUTH_DELETE_USER
         | Code::AUTH_CREATE_ACL | Code::AUTH_UPDATE_ACL | Code::AUTH_DELETE_ACL
-        | Code::UPDATE_AND_CREATE_ACL_CONFIG | Code::DELETE_ACL_CONFIG | Code::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG =>
-            AnyMember, ClusterUpdate, Operator, [], task!(acl::change, keeper);
+        | Code::UPDATE_AND_CREATE_ACL_CONFIG | Code::DELETE_ACL_CONFIG | Code::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG
+        | code::LEDGER_QUOTA_SET => AnyMember, ClusterUpdate, Operator, [], task!(acl::change, keeper);
         code::LEDGER_ACL_SET_MODE | code::LEDGER_ACL_MOVE | code::LEDGER_ACL_RESEAL | code::LEDGER_ACL_IMPORT =>
             AnyMember, Super, Operator, [], task!(acl::change, keeper);
         Code::AUTH_GET_USER | Code::AUTH_LIST_USER | Code::AUTH_GET_ACL | Code::AUTH_LIST_ACL
         | Code::GET_BROKER_CLUSTER_ACL_INFO | code::LEDGER_ACL_STATUS | code::LEDGER_ACL_TEST
-        | code::LEDGER_ACL_OBSERVED => AnyMember, ClusterGet, Operator, [], task!(acl::read, keeper, replica);
+        | code::LEDGER_ACL_OBSERVED | code::LEDGER_QUOTA_LIST =>
+            AnyMember, ClusterGet, Operator, [], task!(acl::read, keeper, replica);
         code::LEDGER_ACL_SYNC => AnyMember, Node, Peer, [], task!(acl::sync, keeper);
     }
 

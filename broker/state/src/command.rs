@@ -36,7 +36,7 @@ use ledgermq_protocol::names::{self, NameError};
 use prost::Message;
 use thiserror::Error;
 
-pub use access::{ACCESS_LEVEL, SetAccess};
+pub use access::{ACCESS_LEVEL, QUOTA_LEVEL, SetAccess};
 pub use dedup::{DEDUP, DEDUP_ID_BYTES, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DedupLimits};
 pub use group_use::{GROUP_USE_LEVEL, GROUPS_PER_COMMAND_MAX, MarkGroups, PruneGroups};
 pub use grpc::{GRPC_KEY_BYTES, GRPC_LEVEL, GrpcMember, SetGrpc};

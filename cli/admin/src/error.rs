@@ -132,6 +132,8 @@ pub enum Error {
     NoUser(String),
     #[error("user {user} has no entry for {resource}: `ledgermq admin acl list {user}` shows its entries")]
     NoEntry { user: String, resource: String },
+    #[error("{0} has no quota: `ledgermq admin quota list` shows all quotas")]
+    NoQuota(String),
     #[error("{0:?} is not Pub, Sub, Create, Update, Delete, Get, List or All")]
     NotAction(String),
     #[error("write Topic:NAME, Group:NAME, Cluster:NAME or '*'")]

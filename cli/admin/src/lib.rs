@@ -14,6 +14,7 @@
 //!
 //! ```text
 //! rights, dead_letters, reset     ACL entries; messages that were given up; moves a group's offsets
+//! quotas                          the rate limits of users and topics
 //! topics, consumer_groups, prune  lists, changes and deletes them
 //! resend, trace, lag, clients     sends a message again; its way; what is not consumed; who is connected
 //! users, messages, existence      finds users and messages; tells names that exist from typos
@@ -49,6 +50,7 @@ pub mod namesrvs;
 pub mod nodes;
 pub mod problem;
 pub mod prune;
+pub mod quotas;
 pub mod replicas;
 pub mod resend;
 pub mod reset;

@@ -27,6 +27,7 @@ pub mod order;
 mod own_member;
 mod progress;
 mod prune;
+mod quota;
 mod raft;
 mod recover;
 mod resend;
@@ -172,6 +173,11 @@ enum AdminCommand {
         #[command(subcommand)]
         command: acl::AclCommand,
     },
+    /// Limit how fast a user or a topic may send and read
+    Quota {
+        #[command(subcommand)]
+        command: quota::QuotaCommand,
+    },
     /// Let the empty node that waits on this machine join its running cluster, as a further member
     /// or in the place of a lost one. For nodes whose config has `seeds`
     Join(order::OrderArgs),
@@ -210,6 +216,7 @@ impl AdminCommand {
             Self::Transaction { command } => command.is_read_only(),
             Self::User { command } => command.is_read_only(),
             Self::Acl { command } => command.is_read_only(),
+            Self::Quota { command } => matches!(command, quota::QuotaCommand::List),
             Self::Upgrade { command } => command.is_none(),
             Self::Raft { command } => matches!(command, RaftCommand::Status | RaftCommand::History(_)),
         }
@@ -347,6 +354,7 @@ async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
         AdminCommand::Transaction { command } => transaction::run(session, command).await,
         AdminCommand::User { command } => user::run(session, command).await,
         AdminCommand::Acl { command } => acl::run(session, command).await,
+        AdminCommand::Quota { command } => quota::run(session, command).await,
         AdminCommand::Upgrade { command } => upgrade::run(session, command).await,
         AdminCommand::Group { command } => match command {
             GroupCommand::Draw(of) => create::draw(admin, namesrv, &of, *json).await,

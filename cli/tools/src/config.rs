@@ -16,7 +16,7 @@ mod show;
 mod sources;
 #[cfg(test)]
 mod tests;
-mod units;
+pub(crate) mod units;
 mod unknown;
 mod variables;
 

@@ -1,4 +1,4 @@
-//! Admin calls for users, their rights, and the access control mode (off, observe or enforce).
+//! Admin calls for users, their rights, quotas, and the access control mode.
 //!
 //! A LedgerMQ cluster has one table of users, so any broker can answer. A call tries the broker
 //! names in turn, and therefore works while some of them are down. Apache RocketMQ keeps a separate
@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use ledgermq_protocol::acl::{
-    AclInfo, AclList, AclStatus, EntryInfo, Import, Mode, MoveOrdering, Observed, PolicyInfo, SUBJECT_PREFIX, SetMode,
-    TestAnswer, TestRequest, UserInfo, UserList,
+    AclInfo, AclList, AclStatus, EntryInfo, Import, Mode, MoveOrdering, Observed, PolicyInfo, Quota, QuotaList,
+    SUBJECT_PREFIX, SetMode, TestAnswer, TestRequest, UserInfo, UserList,
 };
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
@@ -187,6 +187,24 @@ impl Admin {
     /// As [`Self::create_user`].
     pub async fn reseal_passwords(&self) -> Result<(), CallError> {
         self.change_table(RemotingCommand::request(code::LEDGER_ACL_RESEAL, 0)).await
+    }
+
+    /// Returns the quotas of users and then of topics, by name.
+    ///
+    /// # Errors
+    /// As [`Self::users`].
+    pub async fn quotas(&self) -> Result<Vec<Quota>, CallError> {
+        let list: Option<QuotaList> = self.query_table(RemotingCommand::request(code::LEDGER_QUOTA_LIST, 0)).await?;
+        Ok(list.unwrap_or_default().0)
+    }
+
+    /// Changes the limits of a user or a topic. A limit of `None` stays as it is, and a limit of 0
+    /// is removed.
+    ///
+    /// # Errors
+    /// As [`Self::create_user`].
+    pub async fn set_quota(&self, change: &Quota) -> Result<(), CallError> {
+        self.change_table(RemotingCommand::request(code::LEDGER_QUOTA_SET, 0).with_body(change.to_json())).await
     }
 
     /// Returns the access control status of the node or name server at `addr`: its mode, the

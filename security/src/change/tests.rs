@@ -216,3 +216,28 @@ fn a_deletion_without_a_policy_type_covers_both_policies() {
     let custom_only = DeleteAcl { subject, policy_type: Some("Custom".to_owned()), resource };
     assert_eq!(before.after(Change::DeleteAcl(custom_only)).acl("alice"), Some(default));
 }
+
+/// A new user of the same name must not inherit a quota, and the table must stay readable by
+/// release 0.2.0 while it has none.
+#[test]
+fn a_quota_keeps_its_other_limits_and_ends_with_its_user() {
+    let rates = |messages_per_second, bytes_per_second| Rates { messages_per_second, bytes_per_second };
+    let quota = |subject: &str, send| Quota { subject: subject.parse().unwrap(), send, read: Rates::default() };
+    let set = |subject, send| Change::SetQuota(quota(subject, send));
+    let plain = table(Mode::Enforce);
+    let limited =
+        plain.after(set("User:alice", rates(Some(5), Some(6)))).after(set("user:alice", rates(Some(0), None)));
+    assert!(limited.quotas().eq([&quota("User:alice", rates(None, Some(6)))]));
+    assert_eq!(AccessTable::decode(&limited.encode()).unwrap(), limited);
+    for ended in [set("User:alice", Rates::UNLIMITED), Change::DeleteUser("alice".to_owned())] {
+        let ended = limited.after(ended);
+        assert_eq!((ended.quotas().count(), &ended.encode()[..2]), (0, &[8, 1][..]), "field 1 is the format");
+    }
+    assert_eq!(limited.encode()[..2], [8, 2]);
+    for refused in ["User:nobody", "Topic:Orders*", "User:admin"] {
+        assert!(
+            plain.apply(&set(refused, rates(Some(1), None)), &plain.caller("alice"), &keys()).is_err(),
+            "{refused}"
+        );
+    }
+}

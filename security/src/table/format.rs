@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ledgermq_protocol::acl::{EntryInfo, TableVersion};
+use ledgermq_protocol::acl::{EntryInfo, Quota, QuotaSubject, Rates, TableVersion};
 use prost::Message;
 use thiserror::Error;
 
@@ -23,7 +23,10 @@ pub const TABLE_BYTES_MAX: usize = (2 << 20) - 1_024;
 
 /// The version of the access table's encoding. A new field that restricts access needs a new
 /// version, because older releases would skip the field and allow too much.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+
+/// The version of a table without quotas, which release 0.2.0 can read too.
+const FORMAT_WITHOUT_QUOTAS: u32 = 1;
 
 /// The reason why bytes cannot be decoded as an access table, which holds all users and their
 /// rights.
@@ -33,7 +36,7 @@ pub enum TableError {
     #[error("the access table has {0} bytes, and the limit is {TABLE_BYTES_MAX}")]
     TooLarge(usize),
     /// The table of users and rights was written in the format of a newer release.
-    #[error("the access table has format {0}, and this program reads only format {FORMAT}")]
+    #[error("the access table has format {0}, and this program reads only formats up to {FORMAT}")]
     Format(u32),
     /// The encoded table is malformed. The value names the invalid part.
     #[error("the access table is damaged: its {0} is not valid")]
@@ -54,6 +57,23 @@ struct StoredTable {
     mode: String,
     #[prost(message, repeated, tag = "6")]
     users: Vec<StoredUser>,
+    #[prost(message, repeated, tag = "7")]
+    quotas: Vec<StoredQuota>,
+}
+
+/// A quota, with its limits per second. 0 means no limit.
+#[derive(Message)]
+struct StoredQuota {
+    #[prost(string, tag = "1")]
+    subject: String,
+    #[prost(uint64, tag = "2")]
+    send_messages: u64,
+    #[prost(uint64, tag = "3")]
+    send_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    read_messages: u64,
+    #[prost(uint64, tag = "5")]
+    read_bytes: u64,
 }
 
 #[derive(Message)]
@@ -90,12 +110,13 @@ impl AccessTable {
     /// Encodes the table of users. The bytes contain passwords only in encrypted form.
     pub fn encode(&self) -> Bytes {
         let stored = StoredTable {
-            format: FORMAT,
+            format: if self.quotas.is_empty() { FORMAT_WITHOUT_QUOTAS } else { FORMAT },
             epoch: self.version.epoch,
             number: self.version.number,
             ordering_group: self.version.ordering_group.clone(),
             mode: self.mode.to_string(),
             users: self.users.iter().map(|(name, user)| StoredUser::new(name, user)).collect(),
+            quotas: self.quotas().map(StoredQuota::new).collect(),
         };
         stored.encode_to_vec().into()
     }
@@ -109,7 +130,7 @@ impl AccessTable {
             return Err(TableError::TooLarge(bytes.len()));
         }
         let stored = StoredTable::decode(bytes).map_err(|_| TableError::Damaged("encoding"))?;
-        if stored.format != FORMAT {
+        if !(FORMAT_WITHOUT_QUOTAS..=FORMAT).contains(&stored.format) {
             return Err(TableError::Format(stored.format));
         }
         if !stored.users.is_sorted_by(|a, b| a.name < b.name) {
@@ -119,6 +140,7 @@ impl AccessTable {
             version: TableVersion { epoch: stored.epoch, number: stored.number, ordering_group: stored.ordering_group },
             mode: stored.mode.parse().map_err(|_| TableError::Damaged("mode"))?,
             users: stored.users.into_iter().map(StoredUser::parse).collect::<Result<_, _>>()?,
+            quotas: stored.quotas.into_iter().map(StoredQuota::parse).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -155,6 +177,26 @@ impl StoredUser {
             policies,
         };
         Ok((self.name, user))
+    }
+}
+
+impl StoredQuota {
+    fn new(Quota { subject, send, read }: &Quota) -> Self {
+        Self {
+            subject: subject.to_string(),
+            send_messages: send.messages_per_second.unwrap_or(0),
+            send_bytes: send.bytes_per_second.unwrap_or(0),
+            read_messages: read.messages_per_second.unwrap_or(0),
+            read_bytes: read.bytes_per_second.unwrap_or(0),
+        }
+    }
+
+    fn parse(self) -> Result<(QuotaSubject, Quota), TableError> {
+        let subject: QuotaSubject = self.subject.parse().map_err(|_| TableError::Damaged("subject of a quota"))?;
+        let limit = |rate| (rate > 0).then_some(rate);
+        let rates = |messages, bytes| Rates { messages_per_second: limit(messages), bytes_per_second: limit(bytes) };
+        let (send, read) = (rates(self.send_messages, self.send_bytes), rates(self.read_messages, self.read_bytes));
+        Ok((subject.clone(), Quota { subject, send, read }))
     }
 }
 

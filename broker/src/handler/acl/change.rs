@@ -1,5 +1,5 @@
-//! The requests that change users, policies or the access control mode. Any node accepts them, and
-//! forwards them to the leader of the one Raft group that makes such changes.
+//! The requests that change users, policies, quotas or the access control mode. Any node accepts
+//! them, and forwards them to the leader of the one Raft group that makes such changes.
 //!
 //! A change to the access table succeeds even if it is already in effect. So it can be retried when
 //! its outcome is unknown.
@@ -14,7 +14,7 @@ use ledgermq_protocol::remoting::headers::acl::{AclSubject, DeleteAcl, DeleteAcl
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Change;
-use ledgermq_state::command::ACCESS_LEVEL;
+use ledgermq_state::command::{ACCESS_LEVEL, QUOTA_LEVEL};
 use ledgermq_state::stamp::{Refusal, check_level};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub async fn change(keeper: Arc<Keeper>, request: RemotingCommand, responder: &Responder) -> Handled {
     let made = async {
         let change = parse(&request)?;
-        check_cluster(&keeper)?;
+        check_cluster(&keeper, &change)?;
         make(&keeper, &change, &request, responder).await
     };
     // An earlier attempt at this change may have replaced the sender's own password. A failed
@@ -83,22 +83,24 @@ fn parse(request: &RemotingCommand) -> Result<Change, Refusal> {
         code::LEDGER_ACL_MOVE => Change::Move(body::<MoveOrdering>(request)?.group),
         code::LEDGER_ACL_RESEAL => Change::Reseal,
         code::LEDGER_ACL_IMPORT => Change::Import(body(request)?),
+        code::LEDGER_QUOTA_SET => Change::SetQuota(body(request)?),
         other => unreachable!("the table of requests sends code {other} to the wrong handler"),
     })
 }
 
 /// Refuses changes to the access table if the data format level is too low to store it, or if this
 /// node has no mutual TLS keys to share it.
-fn check_cluster(keeper: &Keeper) -> Result<(), Refusal> {
+fn check_cluster(keeper: &Keeper, change: &Change) -> Result<(), Refusal> {
+    let level = if matches!(change, Change::SetQuota(_)) { QUOTA_LEVEL } else { ACCESS_LEVEL };
     // A replica knows its data format level only once it has applied the command that created its
     // Raft group.
     let mut states = keeper.replicas().iter().map(|replica| replica.tables()).filter(|state| state.genesis().is_some());
-    states.try_for_each(|state| check_level(state, ACCESS_LEVEL))?;
+    states.try_for_each(|state| check_level(state, level))?;
     if keeper.peers().has_keys() {
         return Ok(());
     }
-    let remark = "nodes share users only over mutual TLS, and this node has no keys for it: give all nodes the same \
-        cluster_secret (`openssl rand -base64 32` makes one), and restart them one by one";
+    let remark = "nodes share users and quotas only over mutual TLS, and this node has no keys for it: give all nodes \
+        the same cluster_secret (`openssl rand -base64 32` makes one), and restart them one by one";
     Err(Refusal::new(ResponseCode::ILLEGAL_OPERATION, remark))
 }
 

@@ -1,10 +1,10 @@
-//! The requests that show users, policies and a node's access control status. They read this node's
-//! copy of the access table, and so need no leader.
+//! The requests that show users, policies, quotas and a node's access control status. They read
+//! this node's copy of the access table, and so need no leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ledgermq_protocol::acl::{AclList, TestRequest, UserList};
+use ledgermq_protocol::acl::{AclList, QuotaList, TestRequest, UserList};
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -49,6 +49,9 @@ pub async fn read(
             }
             code::LEDGER_ACL_STATUS => Some(guard.status(keeper.peers().has_keys()).to_json()),
             code::LEDGER_ACL_OBSERVED => Some(guard.observed().to_json()),
+            code::LEDGER_QUOTA_LIST => {
+                Some(QuotaList(guard.table().iter().flat_map(|table| table.quotas()).cloned().collect()).to_json())
+            }
             code::LEDGER_ACL_TEST => {
                 let tested = guard.test(&body::<TestRequest>(&request)?);
                 Some(tested.map_err(|error| Refusal::new(error.code(), error.remark()))?.to_json())

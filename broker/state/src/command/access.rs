@@ -9,6 +9,9 @@ use super::{CommandError, well_formed};
 /// The data format level that a Raft group must have reached before its log may hold [`SetAccess`].
 pub const ACCESS_LEVEL: u32 = 2;
 
+/// The format level at which all members can read an access table with quotas.
+pub const QUOTA_LEVEL: u32 = 3;
+
 /// Command that stores a whole access control table with its version. It has no effect unless the
 /// version is newer than the stored one.
 ///

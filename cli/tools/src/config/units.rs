@@ -8,7 +8,7 @@ use bytesize::ByteSize;
 const NUMBER_MAX: u64 = i64::MAX as u64;
 
 /// Parses a whole number. Underscores may group its digits, as in TOML.
-pub(super) fn number(text: &str) -> Result<u64, String> {
+pub(crate) fn number(text: &str) -> Result<u64, String> {
     let parsed = text.replace('_', "").parse().ok().filter(|number| *number <= NUMBER_MAX);
     parsed.ok_or_else(|| "expected a whole number of 0 or higher".to_owned())
 }
@@ -32,7 +32,7 @@ pub(super) fn millis(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a number of bytes, or a size such as `64MiB` (powers of 1024) or `1GB` (powers of 1000).
-pub(super) fn bytes(text: &str) -> Result<u64, String> {
+pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     if let Ok(plain) = number(text) {
         return Ok(plain);
     }
@@ -55,7 +55,7 @@ pub(super) fn millis_with_unit(millis: u64) -> Option<String> {
 }
 
 /// Writes bytes with the largest binary unit that divides them.
-pub(super) fn bytes_with_unit(bytes: u64) -> Option<String> {
+pub(crate) fn bytes_with_unit(bytes: u64) -> Option<String> {
     with_unit(bytes, &[("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)])
 }
 

@@ -43,7 +43,7 @@ fn unknown_contents_are_refused() {
         change(&mut stored);
         AccessTable::decode(&stored.encode_to_vec()).unwrap_err()
     };
-    assert_eq!(decode_after(|it| it.format = 2), TableError::Format(2));
+    assert_eq!(decode_after(|it| it.format = 3), TableError::Format(3));
     assert_eq!(decode_after(|it| it.mode.clear()), TableError::Damaged("mode"));
     assert_eq!(decode_after(|it| it.users[1].name = "admin".to_owned()), TableError::Damaged("order of users"));
     assert_eq!(decode_after(|it| it.users[1].status.clear()), TableError::Damaged("status of a user"));

@@ -304,6 +304,8 @@ fn users() -> Vec<Case> {
         case("Super", body(code::LEDGER_ACL_MOVE, json!({"group": "broker-a"}))),
         case("Super", fields(code::LEDGER_ACL_RESEAL, "")),
         case("Super", body(code::LEDGER_ACL_IMPORT, json!({"users": [], "acls": []}))),
+        case(CLUSTER_UPDATE, body(code::LEDGER_QUOTA_SET, json!({"subject": "User:target"}))),
+        case(READ_USERS, fields(code::LEDGER_QUOTA_LIST, "")),
         case("Node", sync),
     ]
 }

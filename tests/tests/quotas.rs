@@ -1,0 +1,108 @@
+//! Measures a tenant that sends as fast as it can under a quota, beside a calm tenant.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ledgermq_tests::cluster::{Cluster, report};
+use ledgermq_tests::program;
+use ledgermq_tests::user::User;
+use ledgermq_tests::wire::{Connection, code, frame, send_fields};
+
+/// The greedy tenant's quota at each of the three nodes, in messages per second.
+const QUOTA: u64 = 500;
+
+/// Sends that the greedy tenant keeps in flight at each node. Only a second's quota may wait, so
+/// the others are refused.
+const IN_FLIGHT: usize = 2_000;
+
+/// Length of one turn of the measurement.
+const TURN: Duration = Duration::from_secs(30);
+
+/// Pause of the calm tenant after each send.
+const CALM_PAUSE: Duration = Duration::from_millis(5);
+
+const SYSTEM_BUSY: i32 = 2;
+const BODY: [u8; 256] = [b'm'; 256];
+
+/// Sends to one leader until `is_over`. Returns the numbers of stored and of refused messages.
+fn flood(leader: &str, user: &User, is_over: &AtomicBool) -> (u64, u64) {
+    let mut connection = Connection::open(leader).unwrap();
+    let send = frame(code::SEND_V2, 1, &user.sign(&send_fields("p", "Clicks", 0, ""), &BODY), &BODY);
+    connection.write(&send.repeat(IN_FLIGHT)).unwrap();
+    let (mut stored, mut refused) = (0, 0);
+    while !is_over.load(Ordering::Relaxed) {
+        match connection.read().unwrap().unwrap().code {
+            0 => stored += 1,
+            SYSTEM_BUSY => refused += 1,
+            other => panic!("a send got the code {other}"),
+        }
+        connection.write(&send).unwrap();
+    }
+    (stored, refused)
+}
+
+/// Sends to the leaders in turn, and returns the 99th percentile of the latencies.
+fn calm_p99(leaders: &[String], user: &User) -> Duration {
+    let open = |leader: &String| Connection::open(leader).unwrap().signed_by(Some(user.clone()));
+    let (mut connections, mut latencies) = (Vec::from_iter(leaders.iter().map(open)), Vec::new());
+    let started = Instant::now();
+    while started.elapsed() < TURN {
+        for connection in &mut connections {
+            let sent = Instant::now();
+            connection.call(code::SEND_V2, &send_fields("p", "Orders", 0, ""), &BODY).unwrap().success("send").unwrap();
+            latencies.push(sent.elapsed());
+            thread::sleep(CALM_PAUSE);
+        }
+    }
+    latencies.sort();
+    latencies[latencies.len() * 99 / 100]
+}
+
+/// Returns the calm tenant's p99 beside the flood, and the flood's stored and refused sends per
+/// second and node.
+fn beside_flood(leaders: &[String], calm: &User, greedy: &User) -> (Duration, f64, f64) {
+    let (is_over, started) = (&AtomicBool::new(false), Instant::now());
+    thread::scope(|scope| {
+        let floods = Vec::from_iter(leaders.iter().map(|leader| scope.spawn(move || flood(leader, greedy, is_over))));
+        let p99 = calm_p99(leaders, calm);
+        is_over.store(true, Ordering::Relaxed);
+        let counts = Vec::from_iter(floods.into_iter().map(|flood| flood.join().unwrap()));
+        let rate = |count: u64| count as f64 / started.elapsed().as_secs_f64() / leaders.len() as f64;
+        (p99, rate(counts.iter().map(|it| it.0).sum()), rate(counts.iter().map(|it| it.1).sum()))
+    })
+}
+
+#[test]
+#[ignore = "drill: measures latencies, and needs a quiet machine"]
+fn a_greedy_tenant_gets_its_quota_beside_a_calm_one() {
+    let cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
+    let admin = |line: &str| drop(program::run(&mut cluster.admin(&Vec::from_iter(line.split(' '))).unwrap()).unwrap());
+    let [calm, greedy] = [("calm", "Orders"), ("greedy", "Clicks")].map(|(name, topic)| {
+        let user = User::named(name);
+        admin(&format!("topic create {topic} --queues 1"));
+        cluster.create_user(&user).unwrap();
+        cluster.allow(&user, "Pub", &[&format!("Topic:{topic}")]).unwrap();
+        user
+    });
+    admin(&format!("quota set User:greedy --send-messages {QUOTA}"));
+    cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
+    let leaders = Vec::from_iter(cluster.brokers().unwrap().iter().map(|name| cluster.await_leading(name).unwrap()));
+    for turn in 1..=3 {
+        let alone = calm_p99(&leaders, &calm);
+        let (beside, stored, refused) = beside_flood(&leaders, &calm, &greedy);
+        report(&format!(
+            "drill: turn {turn}: under a quota of {QUOTA}/s a node stored {stored:.0}/s and refused {refused:.0}/s; \
+             the calm p99 was {alone:.1?} alone and {beside:.1?} beside it"
+        ));
+        // A slow machine can only lower the rate.
+        assert!(stored <= QUOTA as f64 * 1.1);
+    }
+    for counter in ["slowed", "refused"] {
+        let series = format!("ledgermq_quota_{counter}_total{{direction=\"send\",subject=\"User:greedy\"}}");
+        assert!(cluster.total(&series).unwrap() > 0, "{series}");
+    }
+    admin("quota remove User:greedy");
+    let (beside, stored, _) = beside_flood(&leaders, &calm, &greedy);
+    report(&format!("drill: without the quota a node stored {stored:.0}/s, and the calm p99 was {beside:.1?}"));
+}
