@@ -108,7 +108,7 @@ impl Throttle {
         if !wait.is_zero() {
             tightest.count_slowed();
         }
-        demand.shorten_poll(&mut request, wait);
+        demand.prepare_for_wait(&mut request, wait);
         let (bytes, resume) = (demand.memory_bytes(), resume(&mut request));
         line.bytes += bytes;
         for meter in meters.iter() {

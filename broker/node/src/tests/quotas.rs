@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::headers::pull::FLAG_SUBSCRIPTION;
+use ledgermq_protocol::remoting::headers::pull::{FLAG_COMMIT_OFFSET, FLAG_SUBSCRIPTION, FLAG_SUSPEND};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Usage;
@@ -108,6 +108,22 @@ async fn a_reader_in_debt_gets_flow_control() {
         owner.produce("T", 1, "sending has no limit", "").await;
         set_quota(&cluster, "User:owner", "read", "bytes", 0).await;
     }
+    cluster.stop().await;
+}
+
+/// A pull that has waited must not overwrite a later commit with the offset that it carries.
+#[tokio::test]
+async fn a_slowed_pull_takes_no_commit_back() {
+    let cluster = two_users(1).await;
+    let mut owner = client_of(&cluster, "owner").await;
+    owner.ask(batch_request(RequestCode::SEND_BATCH_MESSAGE, &["m"; 20])).await;
+    set_quota(&cluster, "User:owner", "read", "messages", 10).await;
+    assert_eq!(bodies(&owner.ask(pull(0)).await).len(), 20);
+    let committing = pull_header("g", "T", 0, 0, FLAG_SUBSCRIPTION | FLAG_SUSPEND | FLAG_COMMIT_OFFSET);
+    let commit = owner.send_together(vec![pull_request(&committing), update_request("g", "T", 0, 20)]).await;
+    assert_eq!(owner.answer(commit - 1).await.code, ResponseCode::SUCCESS);
+    let query = RemotingCommand { code: RequestCode::QUERY_CONSUMER_OFFSET, ..update_request("g", "T", 0, 0) };
+    assert_eq!(field(&owner.ask(query).await, "offset"), 20);
     cluster.stop().await;
 }
 

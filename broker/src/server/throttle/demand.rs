@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::headers::pull::FLAG_SUSPEND;
+use ledgermq_protocol::remoting::headers::pull::{FLAG_COMMIT_OFFSET, FLAG_SUSPEND};
 use ledgermq_protocol::remoting::headers::send::SendMessage;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_security::{Amount, Direction, Guard, Meters};
@@ -18,6 +18,9 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Longest wait of a long poll for its turn.
 const POLL_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The header field with the flags of a pull.
+const PULL_FLAGS: &str = "sysFlag";
 
 /// A request that is subject to a quota.
 pub(in crate::server) struct Demand {
@@ -64,19 +67,28 @@ impl Demand {
         OVERHEAD_BYTES + self.sent.map_or(0, |sent| sent.bytes as usize)
     }
 
-    /// Takes the wait for its turn off a long poll, so that the client gets its response in time.
-    pub(super) fn shorten_poll(&self, request: &mut RemotingCommand, wait: Duration) {
+    /// Changes a read so that its wait does no harm. No new value is longer than the old one, so
+    /// the header has room for it.
+    pub(super) fn prepare_for_wait(&self, request: &mut RemotingCommand, wait: Duration) {
+        // The wait is part of a long poll, so that the client gets its response in time.
         if let Some((field, poll)) = self.poll {
-            // The new value is no longer than the old one, so the header has room for it.
             let _ = request.ext.try_insert(field, &poll.saturating_sub(wait).as_millis().to_string());
+        }
+        // A pull's offset would overwrite the commits that arrive during the wait. Consumers also
+        // commit by separate requests, because a follower ignores this offset too.
+        if let (None, Some(flags)) = (self.sent, pull_flags(request)) {
+            let _ = request.ext.try_insert(PULL_FLAGS, &(flags & !FLAG_COMMIT_OFFSET).to_string());
         }
     }
 }
 
+fn pull_flags(request: &RemotingCommand) -> Option<i32> {
+    request.ext.get(PULL_FLAGS)?.parse().ok()
+}
+
 fn poll_of(row: &Row, request: &RemotingCommand) -> Option<(&'static str, Duration)> {
     let field = if row.is_pull {
-        let flags: i32 = request.ext.get("sysFlag")?.parse().ok()?;
-        (flags & FLAG_SUSPEND != 0).then_some("suspendTimeoutMillis")?
+        (pull_flags(request)? & FLAG_SUSPEND != 0).then_some("suspendTimeoutMillis")?
     } else {
         "pollTime"
     };
