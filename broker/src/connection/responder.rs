@@ -253,6 +253,11 @@ impl Responder {
         has_room
     }
 
+    /// Returns the size of the memory that is reserved for the request.
+    pub(crate) fn claimed_bytes(&self) -> usize {
+        self.claim.bytes()
+    }
+
     /// Releases the memory reserved for the request.
     pub(crate) fn release_claim(&mut self) {
         // Release the request's memory before waking the connection's reader, so that the reader

@@ -109,7 +109,7 @@ impl Throttle {
             tightest.count_slowed();
         }
         demand.prepare_for_wait(&mut request, wait);
-        let (bytes, resume) = (demand.memory_bytes(), resume(&mut request));
+        let (bytes, resume) = (demand.memory_bytes(&responder), resume(&mut request));
         line.bytes += bytes;
         for meter in meters.iter() {
             meter.waiting_bytes.fetch_add(bytes, Relaxed);

@@ -2,6 +2,7 @@
 //!
 //! The tests assert only lower bounds on time. A debt of many minutes makes each refusal certain.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ledgermq_protocol::extension::code;
@@ -124,6 +125,25 @@ async fn a_slowed_pull_takes_no_commit_back() {
     assert_eq!(owner.answer(commit - 1).await.code, ResponseCode::SUCCESS);
     let query = RemotingCommand { code: RequestCode::QUERY_CONSUMER_OFFSET, ..update_request("g", "T", 0, 0) };
     assert_eq!(field(&owner.ask(query).await, "offset"), 20);
+    cluster.stop().await;
+}
+
+/// All bytes of a waiting request must count against its subject's share. Otherwise pulls with a
+/// needless body could hold the request budget of the whole node.
+#[tokio::test]
+async fn a_waiting_request_counts_with_its_whole_size() {
+    const BODY_BYTES: usize = 100_000;
+    let cluster = two_users(1).await;
+    let mut owner = client_of(&cluster, "owner").await;
+    owner.produce("T", 0, "m", "").await;
+    set_quota(&cluster, "User:owner", "read", "messages", 2).await;
+    let meter = cluster.nodes[0].replicas[0].guard.all_meters().remove(0);
+    let padded = pull(0).with_body(vec![0; BODY_BYTES]);
+    let pulling = async { while owner.ask(padded.clone()).await.code == ResponseCode::SUCCESS {} };
+    tokio::select! {
+        () = await_that("the body is counted", || meter.waiting_bytes.load(Ordering::Relaxed) > BODY_BYTES) => {}
+        () = pulling => panic!("a pull has failed"),
+    }
     cluster.stop().await;
 }
 

@@ -62,9 +62,10 @@ impl Demand {
         Some(Self { meters, sent: None, patience, poll })
     }
 
-    /// Returns about the memory that the request holds while it waits.
-    pub(super) fn memory_bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.sent.map_or(0, |sent| sent.bytes as usize)
+    /// Returns about the memory that the request holds while it waits. A send that another node's
+    /// gateway has passed on reserves only its header, so its messages count as a minimum.
+    pub(super) fn memory_bytes(&self, responder: &Responder) -> usize {
+        responder.claimed_bytes().max(OVERHEAD_BYTES + self.sent.map_or(0, |sent| sent.bytes as usize))
     }
 
     /// Changes a read so that its wait does no harm. No new value is longer than the old one, so
