@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::headers::pop::{Notification, PollingInfo, PollingInfoResponse, PopMessage};
+use ledgermq_protocol::remoting::headers::pop::{
+    MESSAGES_MAX, Notification, PollingInfo, PollingInfoResponse, PopMessage,
+};
 use ledgermq_state::stamp::Refusal;
 
 use super::answer::{Handled, success};
@@ -26,16 +28,17 @@ pub async fn notification(replica: Arc<Replica>, request: RemotingCommand, respo
 }
 
 /// Returns the pop for which a NOTIFICATION waits. A follower's NOTIFICATION is a copy of its
-/// client's pop, and so also has the filter.
+/// client's pop, and so also has the filter and the number of messages.
 fn planned_pop(request: &RemotingCommand) -> Result<PopMessage, Refusal> {
     let asked: Notification = header(request)?;
-    let (expression_type, expression) =
-        request.header::<PopMessage>().map_or((None, None), |pop| (pop.expression_type, pop.expression));
+    let copied = request.header::<PopMessage>().ok();
+    let max_msg_nums = copied.as_ref().map_or(1, |pop| pop.max_msg_nums.clamp(1, MESSAGES_MAX));
+    let (expression_type, expression) = copied.map_or((None, None), |pop| (pop.expression_type, pop.expression));
     Ok(PopMessage {
         consumer_group: asked.consumer_group,
         topic: asked.topic,
         queue_id: asked.queue_id,
-        max_msg_nums: 1,
+        max_msg_nums,
         invisible_ms: 0,
         poll_ms: asked.poll_ms,
         born_ms: asked.born_ms,

@@ -208,7 +208,8 @@ async fn foresee(replica: &Arc<Replica>, asked: &Arc<PopQuery>) -> Result<PopOut
         if asked.member_filters.is_empty() {
             return Ok(PopOutcome::Something);
         }
-        let found = Box::pin(look(replica, asked, queue, 1)).await.map_err(refused)?;
+        // Search as far as the pop would: a redelivery for this member may follow those for others.
+        let found = Box::pin(look(replica, asked, queue, asked.messages_max)).await.map_err(refused)?;
         if found.len() > 0 || !found.dead.is_empty() || found.moves || found.lacks_room {
             return Ok(PopOutcome::Something);
         }

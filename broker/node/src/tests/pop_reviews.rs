@@ -10,6 +10,7 @@ use ledgermq_grpc::time::duration;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::headers::pop::PopMessage;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_state::command::{Command, SetMemberFilters};
@@ -275,6 +276,26 @@ async fn receives_with_different_filters_park() {
         assert_eq!(shown(&woken(wants("refunded")).await), [("refunded", 1)]);
         assert_eq!(shown(&woken(paid).await), [("paid", 1)]);
     }
+    cluster.stop().await;
+}
+
+/// A follower's receive waits with a NOTIFICATION. That request must report a redelivery which
+/// follows a redelivery for another member, because the pop would get it.
+#[tokio::test]
+async fn a_notification_looks_past_the_redeliveries_of_others() {
+    let (cluster, mut producer) = with_messages(1, 0, group()).await;
+    add_topic(&cluster, "T", "NORMAL").await;
+    let _members = (member(&cluster, 0, "paid").await, member(&cluster, 0, "refunded").await);
+    await_stored(&cluster).await;
+    produce(&cluster, &["refunded", "paid"]).await;
+    let client = patient(&cluster, 0).await;
+    for tag in ["refunded", "paid"] {
+        assert_eq!(shown(&woken(poll(&client, filter(FilterType::Tag, tag))).await), [(tag, 1)]);
+    }
+    cluster.set_clocks(LONG_MS + 60_000).await;
+    let pop = PopMessage { expression: Some("paid".into()), ..pop_header(32, 60_000, 0) };
+    let told = producer.ask(RemotingCommand::request(RequestCode::NOTIFICATION, 0).with_header(&pop)).await;
+    assert_eq!(told.ext.get("hasMsg"), Some("true"));
     cluster.stop().await;
 }
 
