@@ -133,9 +133,11 @@ struct Session {
 
 struct Stream {
     id: StreamId,
+    /// The id of the connection that carries the stream.
+    connection: u64,
     /// Wakes the stream for a transaction check.
     waker: Option<Waker>,
-    /// The target of each [`Presence`] that was taken while this stream was the session's last.
+    /// The target of each [`Presence`] that ends with this stream.
     life: Arc<()>,
 }
 
@@ -164,7 +166,7 @@ impl Sessions {
         }
         let id = inner.put(known, call, role)?;
         let session = inner.sessions.get_mut(&id)?;
-        stream.into_iter().for_each(|stream| session.prefer(stream));
+        stream.into_iter().for_each(|stream| session.prefer(stream, call.connection.id()));
         self.announce(&mut inner, id, groups);
         Some(id)
     }
@@ -214,7 +216,10 @@ impl Sessions {
     pub(super) fn presence(&self, call: &Call) -> Option<Presence> {
         let inner = self.inner.lock();
         let session = &inner.sessions[&inner.own_session(call)?];
-        Some(match session.streams.last() {
+        // A client may have several connections, each with a stream. Only the stream beside the
+        // call shows a break that has lost this call's response.
+        let beside = session.streams.iter().rfind(|stream| stream.connection == call.connection.id());
+        Some(match beside.or(session.streams.last()) {
             Some(stream) => Presence(Arc::downgrade(&stream.life)),
             // The client keeps one connection for its calls, so the end of that connection is a
             // break.
@@ -388,13 +393,13 @@ impl Session {
     }
 
     /// Makes a stream the last one, which gets the transaction checks.
-    fn prefer(&mut self, id: StreamId) {
+    fn prefer(&mut self, id: StreamId, connection: u64) {
         let known = self.streams.iter().position(|it| it.id == id).map(|at| self.streams.remove(at));
         if self.streams.len() == STREAMS_MAX {
             self.streams.remove(0);
         }
         self.streams.reserve_exact(1);
-        self.streams.push(known.unwrap_or_else(|| Stream { id, waker: None, life: Arc::default() }));
+        self.streams.push(known.unwrap_or_else(|| Stream { id, connection, waker: None, life: Arc::default() }));
     }
 
     fn wake(&mut self) {

@@ -66,6 +66,19 @@ fn a_session_ends_with_its_last_stream() {
     assert_empty(&sessions);
 }
 
+/// A client that knows a node under two addresses has two connections. The stream on one must not
+/// hide a break of the other, or a message whose response was lost would be renewed for hours.
+#[test]
+fn a_presence_ends_with_the_stream_on_its_own_connection() {
+    let (sessions, streams) = (Sessions::default(), [StreamId::new(), StreamId::new()]);
+    let calls = [1, 2].map(|id| call(&connection(id), "c"));
+    let id = enter(&sessions, &calls[0], Some(streams[0])).unwrap();
+    enter(&sessions, &calls[1], Some(streams[1])).unwrap();
+    let presences = calls.map(|call| sessions.presence(&call).unwrap());
+    sessions.end_stream(id, streams[0]);
+    assert_eq!(presences.map(|presence| presence.is_unbroken()), [false, true]);
+}
+
 /// A proxy may open a connection for each call, and may send the heartbeats to another node. The
 /// leaders must keep the client in both cases.
 #[test]
