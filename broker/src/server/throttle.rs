@@ -22,13 +22,20 @@ use tokio::sync::Notify;
 pub(super) use self::demand::Demand;
 use crate::connection::responder::Responder;
 
-/// Time by which a refusal is delayed. Clients repeat a refused request at once or after 20 ms, and
-/// would otherwise take processor time from the other tenants.
+/// Minimum delay of a refusal. Clients repeat a refused request at once or after 20 ms, and would
+/// otherwise take processor time from the other tenants.
 const REFUSAL_DELAY: Duration = Duration::from_millis(200);
 
-/// Maximum number of delayed refusals, which allows 10,000 a second. A further one is sent at once,
-/// and pauses its connection.
+/// Minimum time between the turns of two refusals. Requests that are refused together would
+/// otherwise return together, and each such wave would hold up the other tenants.
+const REFUSAL_SPACING: Duration = Duration::from_millis(1);
+
+/// Maximum number of delayed refusals, so that each one comes within the clients' 3 s. A further
+/// one is sent at once, and pauses its connection.
 const REFUSALS_MAX: usize = 2_048;
+
+/// Minimum sleep between two turns. Sends that are released together share one sync of the disk.
+const SLEEP_MIN: Duration = Duration::from_millis(20);
 
 /// Continues a request whose turn has come.
 type Resume = Box<dyn FnOnce(RemotingCommand, Responder) + Send>;
@@ -49,6 +56,7 @@ struct Line {
     arrivals: u64,
     bytes: usize,
     refusals: usize,
+    last_refusal_turn: Option<Instant>,
 }
 
 enum Entry {
@@ -94,7 +102,9 @@ impl Throttle {
             } else {
                 responder.release_claim();
                 line.refusals += 1;
-                self.insert(&mut line, now + REFUSAL_DELAY, Entry::Refusal(responder, refusal));
+                let next_free = line.last_refusal_turn.map_or(now, |last| last + REFUSAL_SPACING);
+                let turn = *line.last_refusal_turn.insert(next_free.max(now + REFUSAL_DELAY));
+                self.insert(&mut line, turn, Entry::Refusal(responder, refusal));
             }
             return None;
         }
@@ -135,7 +145,10 @@ impl Throttle {
                     self.release(entry);
                     tokio::task::coop::consume_budget().await;
                 }
-                Err(Some(turn)) => drop(tokio::time::timeout_at(turn.into(), self.bell.notified()).await),
+                Err(Some(turn)) => {
+                    let sleep = turn.saturating_duration_since(Instant::now()).max(SLEEP_MIN);
+                    let _ = tokio::time::timeout(sleep, self.bell.notified()).await;
+                }
                 Err(None) => self.bell.notified().await,
             }
         }

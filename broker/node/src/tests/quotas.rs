@@ -155,3 +155,17 @@ async fn a_quota_needs_a_finished_upgrade() {
     assert!(answer.remark.as_deref().is_some_and(|it| it.contains("needs level 3")), "{answer:?}");
     cluster.stop().await;
 }
+
+/// Refusals that leave together bring their retries back together.
+#[tokio::test]
+async fn many_refusals_are_spread_over_time() {
+    let cluster = two_users(1).await;
+    let mut owner = client_of(&cluster, "owner").await;
+    set_quota(&cluster, "User:owner", "send", "bytes", 1).await;
+    owner.produce("T", 0, &"m".repeat(1_000), "").await;
+    let started = Instant::now();
+    owner.send_together(vec![send_request("T", 0, b"m", ""); 800]).await;
+    assert_over(&owner.ask(send_request("T", 0, b"m", "")).await, ResponseCode::SYSTEM_BUSY, "User:owner");
+    assert!(started.elapsed() >= Duration::from_secs(1));
+    cluster.stop().await;
+}
