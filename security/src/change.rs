@@ -23,7 +23,7 @@ use crate::sealing::{PasswordKeys, SealedPassword};
 use crate::secret::Secret;
 use crate::table::{AccessTable, TABLE_BYTES_MAX};
 use crate::user::User;
-use crate::words::{PolicyType, UserStatus, UserType};
+use crate::words::{Decision, PolicyType, UserStatus, UserType};
 
 /// Maximum length of a user's name, in bytes.
 const USER_NAME_LEN_MAX: usize = 128;
@@ -292,11 +292,16 @@ impl Draft<'_> {
         };
         let resource = Resource::parse(resource)?;
         // RocketMQ takes a missing policy type for Custom. But `mqadmin` cannot name a type, so it
-        // would report success while an imported Default entry stays.
+        // would report success while an imported Default right stays. A Default denial must stay,
+        // or the deletion would grant the account's default permission.
         let named = header.policy_type.as_deref().filter(|word| !word.is_empty());
         let only = named.map(|word| policy_type(Some(word))).transpose()?;
-        for (_, entries) in user.policies.iter_mut().filter(|(own, _)| only.is_none_or(|only| only == **own)) {
-            entries.retain(|entry| entry.resource != resource);
+        for (own, entries) in &mut user.policies {
+            let is_chosen = |entry: &Entry| match only {
+                Some(only) => only == *own,
+                None => *own == PolicyType::Custom || entry.decision == Decision::Allow,
+            };
+            entries.retain(|entry| entry.resource != resource || !is_chosen(entry));
         }
         user.policies.retain(|_, entries| !entries.is_empty());
         Ok(())

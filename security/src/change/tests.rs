@@ -241,3 +241,12 @@ fn a_quota_keeps_its_other_limits_and_ends_with_its_user() {
         );
     }
 }
+
+/// Without its Default denial, the topic would fall under the right for all topics.
+#[test]
+fn a_deletion_without_a_policy_type_keeps_a_default_denial() {
+    let default = acl("alice", "Default", &["Allow Pub Topic:*", "Deny All Topic:orders"]);
+    let imported = table(Mode::Enforce).after(Change::PutAcl(default));
+    let before = imported.after(put("alice", &["Allow Sub Topic:orders"]));
+    assert_eq!(before.after(delete_acl("User:alice", Some("Topic:orders"))).acl("alice"), imported.acl("alice"));
+}
