@@ -124,7 +124,7 @@ impl Guard {
         let next = Arc::new(InForce::new(table.clone(), &self.keys, &self.in_force.load()));
         let previous = self.in_force.swap(next.clone());
         self.is_enforcing.store(next.mode == Mode::Enforce, Ordering::SeqCst);
-        self.has_quotas.store(!table.quotas.is_empty(), Ordering::Relaxed);
+        self.has_quotas.store(next.meters.all().next().is_some(), Ordering::Relaxed);
         if next.mode == previous.mode {
             self.observed.forget_solved(&next);
         } else {

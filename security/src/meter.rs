@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ledgermq_protocol::acl::{Quota, QuotaSubject, Rates};
@@ -71,19 +71,23 @@ struct State {
     rates: Rates,
     /// The times at which the charged messages, and the charged bytes, are paid off.
     paid_at: [Option<Instant>; 2],
+    /// The turn of the last request that had to wait for this quota. It outlives a forgiven debt,
+    /// so that no later send overtakes that request.
+    last_turn: Option<Instant>,
     usage: Usage,
 }
 
 impl Meter {
-    /// Returns the time until the subject is out of debt.
+    /// Returns the time until the subject is out of debt, and its waiting requests have passed.
     pub fn wait(&self, now: Instant) -> Duration {
-        let paid_at = self.state.lock().paid_at.into_iter().flatten().max();
-        paid_at.map_or(Duration::ZERO, |paid_at| paid_at.saturating_duration_since(now + BURST))
+        let state = self.state.lock();
+        let debts = state.paid_at.iter().flatten().map(|paid_at| paid_at.saturating_duration_since(now + BURST));
+        debts.chain(state.last_turn.map(|turn| turn.saturating_duration_since(now))).max().unwrap_or_default()
     }
 
     /// Charges messages to the subject.
     pub fn charge(&self, amount: Amount, now: Instant) {
-        let State { rates, paid_at, usage } = &mut *self.state.lock();
+        let State { rates, paid_at, usage, .. } = &mut *self.state.lock();
         let costs = [(amount.messages, rates.messages_per_second), (amount.bytes, rates.bytes_per_second)];
         for (paid_at, (count, rate)) in paid_at.iter_mut().zip(costs) {
             if let Some(rate) = rate {
@@ -95,9 +99,11 @@ impl Meter {
         usage.passed.bytes += amount.bytes;
     }
 
-    /// Counts a request that has to wait.
-    pub fn count_slowed(&self) {
-        self.state.lock().usage.slowed += 1;
+    /// Records a request that has to wait until `turn`.
+    pub fn note_slowed(&self, turn: Instant) {
+        let mut state = self.state.lock();
+        state.usage.slowed += 1;
+        state.last_turn = Some(turn);
     }
 
     /// Counts a refused request.
@@ -162,7 +168,22 @@ impl MeterIndex {
                 new[direction as usize].insert(name.clone(), meter);
             }
         }
+        next.keep_waiting_senders(self);
         next
+    }
+
+    /// Takes over the meters of removed quotas whose sends still wait. Such a meter has no limits,
+    /// and only keeps later sends in line.
+    fn keep_waiting_senders(&mut self, old: &Self) {
+        const SEND: usize = Direction::Send as usize;
+        for (old, new) in [(&old.users[SEND], &mut self.users[SEND]), (&old.topics[SEND], &mut self.topics[SEND])] {
+            for (name, meter) in old {
+                if meter.waiting_bytes.load(Ordering::Relaxed) > 0 && !new.contains_key(name) {
+                    meter.set_rates(Rates::default());
+                    new.insert(name.clone(), Arc::clone(meter));
+                }
+            }
+        }
     }
 
     pub(crate) fn of(&self, user: Option<&str>, topic: &str, direction: Direction) -> Option<Meters> {

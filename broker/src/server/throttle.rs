@@ -116,7 +116,7 @@ impl Throttle {
             return Some((request, responder));
         }
         if !wait.is_zero() {
-            tightest.count_slowed();
+            tightest.note_slowed(now + wait);
         }
         demand.prepare_for_wait(&mut request, wait);
         let (bytes, resume) = (demand.memory_bytes(&responder), resume(&mut request));

@@ -169,3 +169,19 @@ async fn many_refusals_are_spread_over_time() {
     assert!(started.elapsed() >= Duration::from_secs(1));
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn a_changed_or_removed_quota_lets_no_send_overtake() {
+    let cluster = two_users(1).await;
+    let mut owner = client_of(&cluster, "owner").await;
+    owner.produce("T", 0, "first", "").await;
+    for (rate, stored) in [(21, 39), (0, 78)] {
+        set_quota(&cluster, "User:owner", "send", "messages", 20).await;
+        let charged = usage(&cluster, 0).passed.messages + 38;
+        owner.send_together(vec![send_request("T", 0, b"m", ""); 38]).await;
+        await_that("the sends have arrived", || usage(&cluster, 0).passed.messages == charged).await;
+        set_quota(&cluster, "User:owner", "send", "messages", rate).await;
+        assert_eq!(field(&owner.ask(send_request("T", 0, b"last", "")).await, "queueOffset"), stored);
+    }
+    cluster.stop().await;
+}
