@@ -116,6 +116,15 @@ impl Meter {
         self.state.lock().usage
     }
 
+    /// Returns the number of messages that the limits allow in a second. A limit on bytes counts by
+    /// the average size of the charged messages, so it is `None` before the first one.
+    fn messages_per_second(&self) -> Option<u64> {
+        let State { rates, usage: Usage { passed, .. }, .. } = *self.state.lock();
+        let average_bytes = passed.bytes.checked_div(passed.messages);
+        let by_bytes = rates.bytes_per_second.zip(average_bytes).and_then(|(rate, bytes)| rate.checked_div(bytes));
+        rates.messages_per_second.into_iter().chain(by_bytes).min()
+    }
+
     /// Sets the limits. A change forgives the debt, so that a raised quota helps at once.
     fn set_rates(&self, rates: Rates) {
         let mut state = self.state.lock();
@@ -133,6 +142,15 @@ impl Meters {
     /// Returns one or two meters.
     pub fn iter(&self) -> impl Iterator<Item = &Meter> {
         self.0.iter().flatten().map(Arc::as_ref)
+    }
+
+    /// Returns how many messages one read may fetch: its share of a second's quota. A consumer
+    /// reads all its queues at once, and whole batches from each could run up a debt of minutes.
+    pub fn batch_max(&self) -> Option<u64> {
+        // The index holds one reference to a meter, and each open request holds another.
+        let open_reads = |meter: &Arc<Meter>| (Arc::strong_count(meter) as u64 - 1).max(1);
+        let shares = self.0.iter().flatten().filter_map(|meter| Some(meter.messages_per_second()? / open_reads(meter)));
+        shares.min().map(|share| share.max(1))
     }
 
     /// Charges messages to each meter.

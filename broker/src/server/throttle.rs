@@ -110,7 +110,10 @@ impl Throttle {
         }
         match demand.sent {
             Some(amount) => meters.charge(amount, now),
-            None => responder.charge_to(meters.clone()),
+            None => {
+                demand.limit_batch(&mut request);
+                responder.charge_to(meters.clone());
+            }
         }
         if !must_wait {
             return Some((request, responder));

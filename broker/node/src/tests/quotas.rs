@@ -119,7 +119,9 @@ async fn a_slowed_pull_takes_no_commit_back() {
     let mut owner = client_of(&cluster, "owner").await;
     owner.ask(batch_request(RequestCode::SEND_BATCH_MESSAGE, &["m"; 20])).await;
     set_quota(&cluster, "User:owner", "read", "messages", 10).await;
-    assert_eq!(bodies(&owner.ask(pull(0)).await).len(), 20);
+    while usage(&cluster, 0).passed.messages < 20 {
+        owner.ask(pull(0)).await;
+    }
     let committing = pull_header("g", "T", 0, 0, FLAG_SUBSCRIPTION | FLAG_SUSPEND | FLAG_COMMIT_OFFSET);
     let commit = owner.send_together(vec![pull_request(&committing), update_request("g", "T", 0, 20)]).await;
     assert_eq!(owner.answer(commit - 1).await.code, ResponseCode::SUCCESS);
@@ -183,5 +185,25 @@ async fn a_changed_or_removed_quota_lets_no_send_overtake() {
         set_quota(&cluster, "User:owner", "send", "messages", rate).await;
         assert_eq!(field(&owner.ask(send_request("T", 0, b"last", "")).await, "queueOffset"), stored);
     }
+    cluster.stop().await;
+}
+
+/// Parked reads are woken together, and are charged only afterwards.
+#[tokio::test]
+async fn open_reads_share_the_quota_of_a_second() {
+    let cluster = two_users(1).await;
+    let mut owner = client_of(&cluster, "owner").await;
+    owner.produce("T", 0, "first", "").await;
+    set_quota(&cluster, "User:owner", "read", "messages", 10).await;
+    let parked = pull_request(&pull_header("g", "T", 0, 1, FLAG_SUBSCRIPTION | FLAG_SUSPEND));
+    owner.send_together(vec![parked; 20]).await;
+    owner.produce("T", 1, "follows the pulls", "").await;
+    client_of(&cluster, "owner").await.ask(batch_request(RequestCode::SEND_BATCH_MESSAGE, &["m"; 32])).await;
+    let mut read = 0;
+    for _ in 0..20 {
+        read += bodies(&owner.pushed().await).len();
+    }
+    // The first reads get 10, 5, 3, 2 and 2 messages, and each further one gets a single message.
+    assert!((20..=37).contains(&read), "{read}");
     cluster.stop().await;
 }

@@ -22,6 +22,9 @@ const POLL_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The header field with the flags of a pull.
 const PULL_FLAGS: &str = "sysFlag";
 
+/// The header field with the number of messages that a pull, pop or peek asks for.
+const BATCH: &str = "maxMsgNums";
+
 /// A request that is subject to a quota.
 pub(in crate::server) struct Demand {
     pub(super) meters: Meters,
@@ -66,6 +69,14 @@ impl Demand {
     /// gateway has passed on reserves only its header, so its messages count as a minimum.
     pub(super) fn memory_bytes(&self, responder: &Responder) -> usize {
         responder.claimed_bytes().max(OVERHEAD_BYTES + self.sent.map_or(0, |sent| sent.bytes as usize))
+    }
+
+    /// Lowers the number of messages that a read asks for to what its quotas allow.
+    pub(super) fn limit_batch(&self, request: &mut RemotingCommand) {
+        let asked = request.ext.get(BATCH).and_then(|asked| asked.parse::<u64>().ok());
+        if let Some(allowed) = self.meters.batch_max().filter(|allowed| Some(*allowed) < asked) {
+            let _ = request.ext.try_insert(BATCH, &allowed.to_string());
+        }
     }
 
     /// Changes a read so that its wait does no harm. No new value is longer than the old one, so
