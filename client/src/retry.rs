@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 use rand::Rng;
 use tokio::time::Instant;
 
-use crate::error::{CallError, Cause};
+use crate::error::{CallError, Cause, RequestError};
 
 /// The first backoff pause between attempts. It is short because name servers report most failovers
 /// within milliseconds. Such a report also ends a pause early.
@@ -36,12 +37,22 @@ pub(crate) struct Attempts {
     made: u32,
     pauses: u32,
     outcome_unknown: bool,
+    /// The cause of the last failure, if the server has asked the client to slow down.
+    slowed_by: Option<Box<Cause>>,
 }
 
 impl Attempts {
     pub(crate) fn new(deadline: Duration, attempts_max: u32) -> Self {
         let started = Instant::now();
-        Self { started, deadline: started + deadline, attempts_max, made: 0, pauses: 0, outcome_unknown: false }
+        Self {
+            started,
+            deadline: started + deadline,
+            attempts_max,
+            made: 0,
+            pauses: 0,
+            outcome_unknown: false,
+            slowed_by: None,
+        }
     }
 
     /// Returns the deadline of the whole operation.
@@ -86,8 +97,14 @@ impl Attempts {
         self.outcome_unknown |= outcome_unknown;
         let left = self.deadline.saturating_duration_since(Instant::now());
         if self.made >= self.attempts_max || left.is_zero() || cause.is_hopeless() {
-            return Err(self.give_up(cause));
+            // A quota delays its refusals, so the deadline often cuts the last attempt short.
+            let is_cut_short = left.is_zero() && matches!(cause, Cause::Request(RequestError::TimedOut { .. }));
+            let slowed_by = self.slowed_by.take().filter(|_| is_cut_short);
+            return Err(self.give_up(slowed_by.map_or(cause, |refusal| *refusal)));
         }
+        let is_slowed =
+            matches!(cause, Cause::Refused { code: ResponseCode::SYSTEM_BUSY | ResponseCode::FLOW_CONTROL, .. });
+        self.slowed_by = is_slowed.then(|| Box::new(cause));
         Ok(self.pause().min(left))
     }
 
@@ -127,6 +144,16 @@ mod tests {
         let error = attempts.failed_with(cause(), false).unwrap_err();
         assert!(error.outcome_unknown(), "one attempt with an unknown outcome makes the operation's outcome unknown");
         assert!(matches!(error, CallError::GaveUp { attempts: 3, .. }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_that_the_deadline_cuts_short_does_not_hide_a_quota() {
+        let mut attempts = Attempts::new(Duration::from_secs(1), 10);
+        let (addr, code) = ("a".to_owned(), ResponseCode::FLOW_CONTROL);
+        attempts.failed_with(Cause::Refused { addr: addr.clone(), code, remark: String::new() }, false).unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let error = attempts.failed_with(RequestError::TimedOut { addr, after_ms: 9 }.into(), true).unwrap_err();
+        assert_eq!((error.code(), error.outcome_unknown()), (Some(code), true));
     }
 
     /// Backoff pauses grow, but never exceed their limit or the operation's deadline.
