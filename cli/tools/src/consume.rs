@@ -267,6 +267,8 @@ async fn print_all(
     while left > 0 {
         let message = match messages.next().await {
             None => break,
+            // A quota only slows the reading down.
+            Some(Err(PullError::Call(error))) if error.code() == Some(ResponseCode::FLOW_CONTROL) => continue,
             Some(Err(error)) if args.follow && !is_bad_filter(&error) && !error.is_denied() => {
                 tracing::warn!(%error, "a pull failed and will be retried");
                 continue;

@@ -30,6 +30,7 @@ fn tenants_stay_apart() {
     a_resend_reaches_no_foreign_topic(&shell, &mut tenant);
     a_watcher_reads_no_message(&shell);
     a_quota_limits_a_certificate_in_every_mode(&shell, keys.path());
+    consume_outlasts_a_long_debt(&shell);
 }
 
 fn issue_client_certificate(dir: &Path) {
@@ -105,4 +106,14 @@ fn a_quota_limits_a_certificate_in_every_mode(shell: &Shell, keys: &Path) {
     assert_eq!(shell.json("admin quota list"), json!([quota]));
     assert_eq!(shell.0.sum(1, "ledgermq_quota_refused_total{").unwrap(), 0, "the restarted node has the quota");
     assert_eq!(shell.json("admin quota remove User:shop"), quota);
+}
+
+/// The first message leaves a debt that lasts longer than the attempts of one call.
+fn consume_outlasts_a_long_debt(shell: &Shell) {
+    shell.ok(ADMIN, "admin topic create Slow --queues 1");
+    shell.ok(ADMIN, &format!("produce -t Slow --order one {}", "m".repeat(12_000)));
+    shell.ok(ADMIN, "admin quota set Topic:Slow --read-bytes 1000");
+    for _ in 0..2 {
+        assert_eq!(shell.ok(ADMIN, "consume -t Slow").lines().count(), 1);
+    }
 }
