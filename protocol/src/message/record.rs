@@ -75,14 +75,14 @@ const V6_EXTRA_LEN: usize = 12;
 /// Size of a V1 record with IPv4 hosts and empty body, topic and properties.
 const EMPTY_RECORD_LEN: usize = 91;
 
-/// Maximum size of a record without its body. The extra byte is for the 2-byte length of a long
-/// topic.
-const MAX_REST_LEN: usize = EMPTY_RECORD_LEN + 1 + 2 * V6_EXTRA_LEN + MAX_TOPIC_LEN + MAX_PROPERTIES_LEN;
-
-const _: () = assert!(
-    MAX_BODY_LEN + MAX_REST_LEN <= MAX_RECORD_LEN,
-    "every accepted message must fit a record when it is copied"
-);
+const _: () = {
+    // The extra byte is for the 2-byte length of a long topic.
+    let without_body = EMPTY_RECORD_LEN + 1 + 2 * V6_EXTRA_LEN + MAX_TOPIC_LEN + MAX_PROPERTIES_LEN;
+    assert!(
+        MAX_BODY_LEN + without_body <= MAX_RECORD_LEN,
+        "every accepted message must fit a record when it is copied"
+    );
+};
 
 /// The fields of a record, except for the offsets and store time that the leader assigns.
 #[derive(Debug, Clone, Copy)]
