@@ -7,8 +7,9 @@ use crate::report::{Reports, SILENT_AFTER_MS};
 /// Time for which a move waits for its silent target. A restart must not waste a long copy.
 pub const TARGET_PATIENCE_MS: u64 = 60_000;
 
-/// Drops each such move. The group's leader then removes the move's learner.
-pub(crate) fn cancel_moves(layout: &mut Layout, reports: &Reports) {
+/// Drops each such move. The group's leader then removes the move's learner. Returns whether there
+/// was one.
+pub(crate) fn cancel_moves(layout: &mut Layout, reports: &Reports) -> bool {
     let model = Model::new(layout, reports);
     let is_void = |shift: &Shift| {
         let joins = model.groups[shift.group].group.newcomers().first();
@@ -21,11 +22,13 @@ pub(crate) fn cancel_moves(layout: &mut Layout, reports: &Reports) {
         (placed.name.to_owned(), placed.group.newcomers().first().and_then(refused))
     };
     let void: Vec<_> = shifts.filter(is_void).map(with_refusal).collect();
+    let has_cancelled = !void.is_empty();
     for (name, refusal) in void {
         let Some(group) = layout.groups.get_mut(&name) else { continue };
         group.refusals.extend(refusal);
         group.cancel_move();
     }
+    has_cancelled
 }
 
 /// Returns why the running node of `newcomer` cannot take that replica, if that is so.

@@ -35,9 +35,10 @@ pub fn first_layout(reports: &Reports, is_new_cluster: bool) -> Layout {
 /// the same reports changes nothing. `new_id` supplies random numbers.
 pub fn plan(layout: &Layout, reports: &Reports, new_id: &mut impl FnMut() -> u128) -> Layout {
     let mut layout = observe(layout, reports);
-    cancel_moves(&mut layout, reports);
-    // The retirement of a group may have waited for a cancelled move.
-    layout = observe(&layout, reports);
+    if cancel_moves(&mut layout, reports) {
+        // The retirement of a group may have waited for a cancelled move.
+        layout = observe(&layout, reports);
+    }
     // A node that is not heard yet may be the best target.
     while reports.covers(&layout) {
         let moves = next_moves(&layout, reports, new_id);
