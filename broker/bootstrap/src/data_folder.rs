@@ -73,15 +73,12 @@ impl DataFolder {
         Ok(identity)
     }
 
-    /// Returns the slots that a new replica may take now, each with its address for clients.
-    pub fn free_slots(&self, identity: &NodeIdentity) -> Vec<(usize, String)> {
-        let slots = self.0.free_slots(identity, now_ms()).into_iter();
-        slots.map(|slot| (slot, self.0.client_address(&identity.raft, slot))).collect()
-    }
-
-    /// Returns the number of slots that are unused, also if they still rest.
-    pub fn unused_slots(&self, identity: &NodeIdentity) -> usize {
-        self.0.free_slots(identity, u64::MAX).len()
+    /// Returns the slots that a new replica may take now, each with its address for clients, and
+    /// the number of slots that still rest.
+    pub fn free_slots(&self, identity: &NodeIdentity) -> (Vec<(usize, String)>, usize) {
+        let (unused, now_ms) = (self.0.unused_slots(identity).into_iter(), now_ms());
+        let (resting, free): (Vec<_>, Vec<_>) = unused.partition(|slot| identity.history.is_resting(*slot, now_ms));
+        (free.into_iter().map(|slot| (slot, self.0.client_address(&identity.raft, slot))).collect(), resting.len())
     }
 
     /// Creates a replica in `slot`, and returns the config with which to open it.

@@ -128,13 +128,11 @@ impl Agent {
 
     /// Reads the identity file, which an admin command may have changed, and updates the report.
     async fn read_identity(&self) -> Result<NodeIdentity> {
-        let read = |folder: &DataFolder| {
-            folder.identity().map(|identity| (folder.free_slots(&identity), folder.unused_slots(&identity), identity))
-        };
-        let (slots, unused, identity) = self.on_disk(read).await?;
+        let read = |folder: &DataFolder| folder.identity().map(|identity| (folder.free_slots(&identity), identity));
+        let ((slots, resting), identity) = self.on_disk(read).await?;
         self.own.send_modify(|own| {
             own.folder = identity.history.folder;
-            own.resting_slots = unused.saturating_sub(slots.len()) as u8;
+            own.resting_slots = resting as u8;
             own.free_slots = slots.into_iter().map(|(slot, client)| FreeSlot { slot, client }).collect();
         });
         Ok(identity)

@@ -52,7 +52,7 @@ impl History {
 
     /// Whether clients may still send requests for a deleted replica to `slot`. A clock that is set
     /// back does not block the slot for longer.
-    pub(super) fn is_resting(&self, slot: usize, now_ms: u64) -> bool {
+    pub(crate) fn is_resting(&self, slot: usize, now_ms: u64) -> bool {
         self.freed_ms(slot).is_some_and(|freed_ms| now_ms.abs_diff(freed_ms) < SLOT_REST_MS)
     }
 }

@@ -144,9 +144,16 @@ impl SeededConfig {
         Ok(config)
     }
 
-    /// Returns the slots that a new replica may take at `now_ms`, the one that has been free for
-    /// longest first. A slot is left out if the config gives it no usable ports.
+    /// Returns the [unused slots](Self::unused_slots) that a new replica may take at `now_ms`.
     pub fn free_slots(&self, identity: &NodeIdentity, now_ms: u64) -> Vec<usize> {
+        let mut free = self.unused_slots(identity);
+        free.retain(|slot| !identity.history.is_resting(*slot, now_ms));
+        free
+    }
+
+    /// Returns the slots without a replica, the one that has been free for longest first. A slot is
+    /// left out if the config gives it no usable ports.
+    pub(crate) fn unused_slots(&self, identity: &NodeIdentity) -> Vec<usize> {
         let has_ports = |slot: &usize| {
             let mut grown = identity.clone();
             grown.groups.push(GroupIdentity { name: "@new".to_owned(), id: Uuid::max(), ..self.placeholder(*slot) });
@@ -154,7 +161,6 @@ impl SeededConfig {
         };
         let is_unused = |slot: &usize| identity.groups.iter().all(|group| group.slot != *slot);
         let mut free = Vec::from_iter((0..self.replicas_max).filter(is_unused).filter(has_ports));
-        free.retain(|slot| !identity.history.is_resting(*slot, now_ms));
         free.sort_by_key(|slot| identity.history.freed_ms(*slot));
         free
     }
