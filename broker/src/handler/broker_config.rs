@@ -22,8 +22,7 @@ use ledgermq_state::stamp::{Refusal, check_level};
 
 use super::answer::{Handled, carry_out, success};
 use crate::connection::responder::Responder;
-use crate::live_config::PAUSE_ATTRIBUTE;
-use crate::live_config::level_of_key;
+use crate::live_config::{PAUSE_ATTRIBUTE, level_of_key};
 use crate::namesrv::topics::data_version;
 use crate::replica::Replica;
 

@@ -60,7 +60,7 @@ impl Replica {
 
     /// Like [`Self::admit_send`], for a message that a consumer sends back.
     pub(crate) fn admit_retry(&self) -> Result<(), Refusal> {
-        self.admit_while_retiring(true)
+        if self.is_retiring() { self.admit_while_retiring(true) } else { Ok(()) }
     }
 
     fn admit_while_retiring(&self, is_retry: bool) -> Result<(), Refusal> {
