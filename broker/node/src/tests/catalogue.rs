@@ -158,6 +158,19 @@ impl Groups {
         eventually("the order is carried out", is_done).await;
     }
 
+    /// Deletes the topic T while `d` is down, and creates it there with three queues. `d` then
+    /// returns, but the muted other groups cannot tell it.
+    async fn recreate_topic_unseen(&mut self) {
+        self.down("d").await;
+        for order in [delete_topic("T"), put_topic("T", 3, &["d"])] {
+            self.order(order).await;
+        }
+        for name in ["b", "c"] {
+            assert!(self.replica(name).faults.play(Fault::Mute, FAULT_TIME_MAX));
+        }
+        self.up("d").await;
+    }
+
     fn queues(&self, name: &str, topic: &str) -> Option<u32> {
         self.replica(name).tables().topic(topic).map(|topic| topic.settings().write_queues)
     }
@@ -251,14 +264,7 @@ async fn a_group_that_was_down_catches_up() {
 async fn a_late_deletion_takes_no_later_message() {
     let mut groups = Groups::start(LEVEL, false).await;
     groups.order(put_topic("T", 2, &["d"])).await;
-    groups.down("d").await;
-    for order in [delete_topic("T"), put_topic("T", 3, &["d"])] {
-        groups.order(order).await;
-    }
-    for name in ["b", "c"] {
-        assert!(groups.replica(name).faults.play(Fault::Mute, FAULT_TIME_MAX));
-    }
-    groups.up("d").await;
+    groups.recreate_topic_unseen().await;
     groups.client("d").await.produce("T", 0, "acknowledged", "").await;
     ["b", "c"].into_iter().for_each(|name| groups.replica(name).faults.end());
     await_that("the group has followed", || groups.queues("d", "T") == Some(3)).await;
@@ -273,14 +279,7 @@ async fn a_due_message_stops_no_late_deletion() {
     let mut groups = Groups::start(LEVEL, false).await;
     groups.order(put_topic("T", 2, &["d"])).await;
     groups.client("d").await.change(send_request("T", 0, b"delayed", "TIMER_DELAY_MS\u{1}2000\u{2}")).await;
-    groups.down("d").await;
-    for order in [delete_topic("T"), put_topic("T", 3, &["d"])] {
-        groups.order(order).await;
-    }
-    for name in ["b", "c"] {
-        assert!(groups.replica(name).faults.play(Fault::Mute, FAULT_TIME_MAX));
-    }
-    groups.up("d").await;
+    groups.recreate_topic_unseen().await;
     await_that("the message is due", || groups.replica("d").tables().topic("T").unwrap().messages() == 1).await;
     ["b", "c"].into_iter().for_each(|name| groups.replica(name).faults.end());
     await_that("the group has followed", || groups.queues("d", "T") == Some(3)).await;
