@@ -123,7 +123,7 @@ fn a_group_is_added_with_the_clusters_settings_and_retired_when_empty() -> Resul
     site.await_whole()
 }
 
-/// The balancer runs in the ordering group, so `health` once said "all is well" without that group.
+/// The balancer runs in the ordering group, so `health` must notice that group's loss by itself.
 #[test]
 fn health_reports_a_vanished_ordering_group() -> Result<()> {
     let mut site = found(Site::new()?, "group_count = 1")?;

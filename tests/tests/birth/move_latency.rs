@@ -85,8 +85,8 @@ fn watch(site: &Site, is_reached: impl Fn(Duration, &[u16]) -> bool) -> Result<(
     }
 }
 
-/// Writes what a move writes, at its rate, without any node. All machines of the site share one
-/// disk, so the sends cannot do better than beside these writes.
+/// Writes 2 GiB to a plain file, at the rate of a move. All machines of the site share one disk, so
+/// a move must slow the sends at least as much as these writes do.
 fn write_plainly(site: &Site) -> Result<()> {
     let (mut file, began) = (std::fs::File::create(site.path(1, "plain"))?, Instant::now());
     let chunk = vec![b'p'; 1 << 20];

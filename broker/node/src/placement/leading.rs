@@ -106,8 +106,9 @@ impl Leading {
 }
 
 /// Prepares the last look at a group that seems empty, and that stores no more retries. A consumer
-/// group may so far have read a topic only in other Raft groups. It gets its offsets here, so that
-/// the look counts its unread messages. The error says what may still be lost.
+/// group may so far have read a topic only in other Raft groups. Such a consumer group gets offsets
+/// in this Raft group, so that the look counts its unread messages. The error says what may still
+/// be lost.
 async fn close(replica: Arc<Replica>) -> Result<(), String> {
     tokio::time::sleep(SETTLE).await;
     for topic in own_topics(&replica) {
