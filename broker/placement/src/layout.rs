@@ -212,6 +212,9 @@ pub struct Move {
     pub leaves: Option<u64>,
     /// Why the move is made.
     pub reason: Reason,
+    /// Size of one replica when the move was planned.
+    #[serde(default)]
+    pub bytes: u64,
 }
 
 /// A replica that a node is to create.

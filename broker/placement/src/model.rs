@@ -247,8 +247,12 @@ impl<'a> Model<'a> {
 
     /// Adds a group with its members, and returns its number.
     pub(crate) fn add_group(&mut self, name: &'a str, group: &'a Group, view: Option<&'a GroupView>) -> usize {
-        let sizes = group.members.iter().filter_map(|member| self.reports.replica(&member.node, member.replica));
-        let (index, bytes) = (self.groups.len(), sizes.map(|replica| replica.bytes).max().unwrap_or(0));
+        let size = |member: &Member| Some(self.reports.replica(&member.node, member.replica)?.bytes);
+        // A move keeps its room on the target while no voter reports.
+        let is_known = group.members.iter().any(|member| member.votes && size(member).is_some());
+        let planned = group.moving.as_ref().filter(|_| !is_known).map(|moving| moving.bytes);
+        let (index, bytes) =
+            (self.groups.len(), group.members.iter().filter_map(size).chain(planned).max().unwrap_or(0));
         self.groups.push(Placed { name, group, view, bytes, voters: Vec::new(), shifts: 0, occupied: Vec::new() });
         if let GroupState::Founding(founders) = &group.state {
             founders.iter().for_each(|founder| self.add_newcomer(index, founder));

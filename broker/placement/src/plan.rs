@@ -75,7 +75,7 @@ fn next_moves(layout: &Layout, reports: &Reports, new_id: &mut impl FnMut() -> u
         }
         let placed = &model.groups[shift.group];
         let (voters, leaves) = (voter_ids(&placed.group.members), shift.from.and_then(|leaver| leaver.raft_id));
-        moves.push((placed.name.to_owned(), Move { voters, joins, leaves, reason: shift.reason }));
+        moves.push((placed.name.to_owned(), Move { voters, joins, leaves, reason: shift.reason, bytes: placed.bytes }));
         model.apply(shift);
     }
     moves

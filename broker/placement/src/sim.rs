@@ -73,6 +73,14 @@ fn every_placement_holds() {
     }
 }
 
+/// These rare histories have each shown a fault.
+#[test]
+fn rare_placements_hold() {
+    for seed in [8_004_118, 716_590_950_525] {
+        assert_eq!(scenario::run(seed, false).err(), None, "seed {seed}");
+    }
+}
+
 /// A seed must give the same run each time. Otherwise a failure could not be replayed.
 #[test]
 fn a_placement_is_replayed_from_its_seed() {
