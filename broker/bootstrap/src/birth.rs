@@ -39,7 +39,7 @@ mod wait;
 pub use error::BirthError;
 pub use member::answers_of_running_node;
 pub use member::{call_seeds, find_own_address};
-pub use record::{ClientAddress, FoundedGroup, Record, Terms};
+pub use record::{ClientAddress, Record, Terms};
 pub use run::is_founded_by_seeds;
 pub use run::{enrol, found, marked_cluster, peek};
 pub use settings::{Home, Outcome, Outsider, Settings};

@@ -44,8 +44,13 @@ impl Blueprint {
     /// # Errors
     /// [`MetaError::Exists`] if the folder holds a replica, or an I/O error.
     pub fn create(&self, data_dir: &Path) -> Result<(), MetaError> {
+        self.create_on(&os_fs(), data_dir)
+    }
+
+    /// Like [`Self::create`], on a file system that may be simulated.
+    pub(crate) fn create_on(&self, fs: &Arc<dyn Fs>, data_dir: &Path) -> Result<(), MetaError> {
         let make = if self.founders.contains(&self.own) { replica::create } else { replica::join };
-        make(&os_fs(), &data_dir.join(&self.name), self.identity(), self.format, self.founders.clone())
+        make(fs, &data_dir.join(&self.name), self.identity(), self.format, self.founders.clone())
     }
 
     /// Like [`Self::create`], but keeps the folder of an earlier attempt that a crash has ended.
@@ -77,7 +82,7 @@ impl Blueprint {
         }
     }
 
-    fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> Identity {
         let Member { raft_id, replica } = self.own;
         Identity { cluster_id: self.cluster_id, group: GroupId(self.id), replica, raft_id }
     }

@@ -13,9 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_bootstrap::birth::{self, ClientAddress, Home, Outcome, Outsider, Record, Settings, Terms};
-use ledgermq_bootstrap::config::{
-    BrokerConfig, GroupIdentity, History, HostPort, JoinWord, NodeIdentity, SeededConfig, canonical,
-};
+use ledgermq_bootstrap::config::{BrokerConfig, History, HostPort, JoinWord, NodeIdentity, SeededConfig, canonical};
 use ledgermq_node::Lobby;
 use ledgermq_security::{Mode, secret};
 use ledgermq_tools::admin::as_node::NodeClient;
@@ -287,21 +285,11 @@ impl Entry<'_> {
 
 /// Returns the identity of the seed at `place` in a cluster's birth record.
 fn founder(name: &str, record: &Record, place: usize) -> NodeIdentity {
-    let raft_id = place as u64 + 1;
-    let groups = record.groups().into_iter().enumerate().map(|(slot, group)| GroupIdentity {
-        name: group.name,
-        id: group.id,
-        raft_id,
-        slot,
-        preferred_leader: Some(group.preferred_leader),
-        listen: None,
-        advertise: None,
-        members: group.members,
-    });
+    let groups = record.replicas(place).into_iter().enumerate().map(|(slot, replica)| replica.entry(slot));
     NodeIdentity {
         cluster: record.terms.cluster.clone(),
         cluster_id: record.cluster_id(),
-        node_id: raft_id,
+        node_id: place as u64 + 1,
         name: name.to_owned(),
         raft: record.terms.seeds[place].clone(),
         history: History::default(),

@@ -8,6 +8,7 @@ use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use uuid::{Builder, Uuid};
 
+use crate::Blueprint;
 use crate::config::{GROUPS_MAX, MEMBERS_MAX, MemberConfig, group_name};
 
 /// The settings that must be equal on all seeds.
@@ -108,27 +109,15 @@ pub struct Record {
     pub(super) promises: Vec<Promise>,
 }
 
-/// A group that a birth creates.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundedGroup {
-    /// The broker name.
-    pub name: String,
-    /// Id of the group.
-    pub id: Uuid,
-    /// Raft id of the member that should lead.
-    pub preferred_leader: u64,
-    /// The members, in the order of the seeds.
-    pub members: Vec<MemberConfig>,
-}
-
 impl Record {
     /// Returns the id of the cluster.
     pub fn cluster_id(&self) -> Uuid {
         self.derive(0, 0)
     }
 
-    /// Returns the groups. Each seed is a member of each group, and the seeds lead in turn.
-    pub fn groups(&self) -> Vec<FoundedGroup> {
+    /// Returns the replicas of the seed at `place`, in the order of their slots. Each seed is a
+    /// member of each group, and the seeds lead in turn.
+    pub fn replicas(&self, place: usize) -> Vec<Blueprint> {
         let group = |slot: usize| {
             let number = slot as u64 + 1;
             let member = |(raft_id, (seed, promise)): (u64, (&String, &Promise))| MemberConfig {
@@ -137,11 +126,17 @@ impl Record {
                 raft: seed.clone(),
                 broker: promise.clients[slot].at(seed),
             };
-            FoundedGroup {
+            let members: Vec<_> = (1..).zip(self.terms.seeds.iter().zip(&self.promises)).map(member).collect();
+            let founders = Blueprint::founders_of(&members);
+            Blueprint {
+                cluster_id: self.cluster_id(),
                 name: group_name(slot),
                 id: self.derive(number, 0),
-                preferred_leader: (slot % self.promises.len()) as u64 + 1,
-                members: (1..).zip(self.terms.seeds.iter().zip(&self.promises)).map(member).collect(),
+                format: self.format(),
+                own: founders[place],
+                founders,
+                members,
+                preferred_leader: Some((slot % self.promises.len()) as u64 + 1),
             }
         };
         (0..self.terms.group_count).map(group).collect()

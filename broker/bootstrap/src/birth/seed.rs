@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use ledgermq_dledger::fs::Fs;
 use ledgermq_dledger::log::meta::{self, LEVEL};
-use ledgermq_dledger::log::{Identity, Member, Meta, MetaError, MetaFile};
-use ledgermq_dledger::{GroupId, replica};
+use ledgermq_dledger::log::{Meta, MetaError, MetaFile};
 use uuid::Uuid;
 
 use super::answer::{Answer, Calls, Round, Standing};
@@ -213,17 +212,15 @@ impl Seed {
     /// in that stage, so a missing replica has never voted (invariant B2).
     fn create_replicas(&self, record: &Record) -> Result<(), BirthError> {
         let place = record.own_place(self.kept().0.id);
-        let (fs, data_dir, cluster_id) = (&self.fs, &self.settings.home.data_dir, record.cluster_id());
-        for group in record.groups() {
-            let (dir, own) = (data_dir.join(&group.name), &group.members[place]);
-            let identity =
-                Identity { cluster_id, group: GroupId(group.id), replica: own.replica, raft_id: own.raft_id };
-            let members: Vec<Member> =
-                group.members.iter().map(|it| Member { raft_id: it.raft_id, replica: it.replica }).collect();
-            match replica::create(fs, &dir, identity, record.format(), members.clone()) {
+        let (fs, data_dir) = (&self.fs, &self.settings.home.data_dir);
+        for blueprint in record.replicas(place) {
+            let dir = data_dir.join(&blueprint.name);
+            match blueprint.create_on(fs, data_dir) {
                 Err(MetaError::Exists(_)) if plant::on(Bug::LeftoversNotSynced) => {}
                 Err(MetaError::Exists(_)) => {
-                    if MetaFile::peek(fs, &dir)? != Meta::new(identity, record.format(), members) {
+                    if MetaFile::peek(fs, &dir)?
+                        != Meta::new(blueprint.identity(), blueprint.format, blueprint.founders)
+                    {
                         return Err(BirthError::UsedReplica(dir));
                     }
                     fs.sync_dir(&dir).map_err(BirthError::io(&dir, "data_dir"))?;

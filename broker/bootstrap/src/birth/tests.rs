@@ -142,15 +142,15 @@ fn the_ids_derive_from_all_promises() {
     record.promises[1].level = 1;
     assert_eq!(record.cluster_id().to_string(), "35c321cc-06a8-468e-872b-0f109ecd9ca4");
     assert_eq!(record.format().level, 1, "the oldest program must be able to read the groups");
-    let groups = record.groups();
-    assert_eq!((groups[1].name.as_str(), groups[1].preferred_leader), ("broker-b", 2));
+    let groups = record.replicas(0);
+    assert_eq!((groups[1].name.as_str(), groups[1].preferred_leader), ("broker-b", Some(2)));
     assert_eq!(groups[1].members[2].replica.to_string(), "b8df7bcd-7570-47e6-9ee5-a8482600e0d3");
     let clients: Vec<&str> = groups[1].members.iter().map(|member| member.broker.as_str()).collect();
     assert_eq!(clients, ["a:10921", "[::1]:10921", "outside:10921"]);
 
     let ids = |record: &Record| -> BTreeSet<Uuid> {
-        let of_group = |group: FoundedGroup| group.members.into_iter().map(|it| it.replica).chain([group.id]);
-        record.groups().into_iter().flat_map(of_group).chain([record.cluster_id()]).collect()
+        let of_group = |group: crate::Blueprint| group.members.into_iter().map(|it| it.replica).chain([group.id]);
+        record.replicas(0).into_iter().flat_map(of_group).chain([record.cluster_id()]).collect()
     };
     let before = ids(&record);
     record.promises[2].id = Uuid::from_u128(9);

@@ -113,7 +113,7 @@ async fn answer_on(address: SocketAddr, answers: ledgermq_dledger::SideProtocol)
 }
 
 fn founder_config(mut config: BrokerConfig, record: &Record, at: usize) -> BrokerConfig {
-    let group = record.groups().remove(0);
+    let group = record.replicas(0).remove(0);
     assert_eq!(group.members[at].broker, config.groups[0].listen.to_string());
     (config.cluster_id, config.groups[0].id, config.groups[0].members) = (record.cluster_id(), group.id, group.members);
     config
@@ -363,7 +363,7 @@ async fn a_seed_that_is_born_late_catches_up() {
 
     assert_eq!(machines.begin(2).end().await.unwrap(), Outcome::Founder { record: record.clone(), place: 2 });
     let meta = MetaFile::peek(&(Arc::new(OsFs) as _), &late.data_dir.join("broker-a")).unwrap();
-    assert_eq!(meta.identity.replica, record.groups()[0].members[2].replica);
+    assert_eq!(meta.identity.replica, record.replicas(0)[0].members[2].replica);
     let committed = nodes.iter().map(|node| node.replicas[0].log.handle.commit_index()).max().unwrap();
     nodes.push(BrokerNode::start(machines.config(&record, 2)).await.unwrap());
     await_that("the late seed has caught up", || nodes[2].replicas[0].tables().applied_index() >= committed).await;

@@ -369,7 +369,7 @@ impl World {
         };
         let listeners: Vec<usize> = (0..self.machines.len()).filter(hears).collect();
         let fs: Arc<dyn Fs> = machine.fs.clone();
-        for group in record.iter().flat_map(Record::groups).collect::<Vec<_>>() {
+        for group in record.iter().flat_map(|record| record.replicas(0)).collect::<Vec<_>>() {
             let voted = MetaFile::open(&fs, &Path::new(DATA_DIR).join(&group.name)).map_err(|it| it.to_string());
             let voted = voted.and_then(|(mut file, mut meta)| {
                 meta.term += 1;
