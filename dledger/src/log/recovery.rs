@@ -154,15 +154,31 @@ pub enum RecoveryError {
 /// Finds the last valid frame in the group folder `dir`. First syncs the segments beyond the
 /// durable frame, because a killed process may have left frames only in the page cache.
 pub fn recover(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<RecoveredLog, RecoveryError> {
-    recover_with(fs, dir, meta, OpenMode::ReadWrite)
+    recover_in_pieces(fs, dir, meta, READ_CHUNK)
+}
+
+/// Like [`recover`], but reads the frames after the durable one in pieces of `piece_bytes`.
+pub(crate) fn recover_in_pieces(
+    fs: &Arc<dyn Fs>,
+    dir: &Path,
+    meta: &Meta,
+    piece_bytes: usize,
+) -> Result<RecoveredLog, RecoveryError> {
+    recover_with(fs, dir, meta, OpenMode::ReadWrite, piece_bytes)
 }
 
 /// Like [`recover`], but opens the files read-only and syncs nothing. Used by the offline tools.
 pub(crate) fn recover_offline(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<RecoveredLog, RecoveryError> {
-    recover_with(fs, dir, meta, OpenMode::Read)
+    recover_with(fs, dir, meta, OpenMode::Read, READ_CHUNK)
 }
 
-fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Result<RecoveredLog, RecoveryError> {
+fn recover_with(
+    fs: &Arc<dyn Fs>,
+    dir: &Path,
+    meta: &Meta,
+    mode: OpenMode,
+    piece_bytes: usize,
+) -> Result<RecoveredLog, RecoveryError> {
     let layout = meta.format.layout();
     if meta.durable.index + 1 < meta.first.index {
         return Err(RecoveryError::Meta { dir: dir.to_owned(), durable: meta.durable.index, first: meta.first.index });
@@ -179,7 +195,7 @@ fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, mode: OpenMode) -> Re
     let from_disk = !plant::on(Bug::CacheTakenForDisk);
     let is_start = mode == OpenMode::ReadWrite && from_disk;
     let in_cache = is_start.then(|| cache::give_up(&place, &files, durable, meta.clean_shutdown)).transpose()?;
-    let mut scanner = place.scanner(&files, from_disk, READ_CHUNK);
+    let mut scanner = place.scanner(&files, from_disk, piece_bytes);
     let mut tail_repair = TailRepair::default();
     let mut tail = durable;
     let reason = loop {

@@ -19,7 +19,7 @@ use super::{FileRange, MANIFEST_FILE, REQUEST_BYTES_MAX, REQUEST_RANGES_MAX};
 use crate::fs::{File, Fs, OpenMode, make_provable};
 use crate::log::manifest::{MANIFEST_LEN_MAX, MANIFEST_NAME, Manifest, SnapshotId};
 use crate::log::meta::Meta;
-use crate::log::recovery::{RecoveryError, TailState, recover};
+use crate::log::recovery::{RecoveryError, TailState, recover_in_pieces};
 use crate::log::segment::{LOG_DIR, fill_with_zeros, parse_segment_name, segment_path};
 use crate::log::staged::{SNAP_DIR, STATE_DIR, StagedSnapshot, TAKE_DIR, left_over, read_manifest};
 use crate::plant::{self, Bug};
@@ -28,9 +28,9 @@ use crate::types::LogPos;
 /// Disk space that must remain free after the whole snapshot is downloaded.
 pub(super) const FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// Bytes written to a file of the snapshot between two syncs. The syncs of other groups' logs wait
-/// behind each such sync, and would wait for seconds behind a single one at the end.
-const SYNC_BYTES: u64 = 2 << 20;
+/// Bytes of the snapshot in one synced write, and in one read that verifies its log. A sync of
+/// another group's log waits for one such piece, which takes less than a millisecond on an SSD.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// Why a snapshot download cannot continue.
 #[derive(Debug, thiserror::Error)]
@@ -301,10 +301,14 @@ impl Files {
                 Some(file) => file.clone(),
                 None => open_or_create(&self.fs, path)?,
             };
-            file.write_at(&[now], range.offset).map_err(io_error(path))?;
-            self.offset = range.offset + now.len() as u64;
-            if self.offset / SYNC_BYTES > range.offset / SYNC_BYTES {
-                file.sync_data().map_err(io_error(path))?;
+            self.offset = range.offset;
+            for piece in now.chunks(PIECE_BYTES) {
+                file.write_at(&[piece], self.offset).map_err(io_error(path))?;
+                let start = self.offset;
+                self.offset += piece.len() as u64;
+                if self.offset / PIECE_BYTES as u64 > start / PIECE_BYTES as u64 {
+                    file.sync_data().map_err(io_error(path))?;
+                }
             }
             self.open = Some(file);
             self.missing -= now.len() as u64;
@@ -388,8 +392,7 @@ impl Files {
                 None => {
                     let segment_size = self.manifest.format.segment_size;
                     if !plant::on(Bug::SnapshotLeavesHole) {
-                        let sync = |at: u64| if at.is_multiple_of(SYNC_BYTES) { file.sync_data() } else { Ok(()) };
-                        fill_with_zeros(&*file, *size..segment_size, sync).map_err(io_error(path))?;
+                        fill_with_zeros(&*file, *size..segment_size, |_| file.sync_data()).map_err(io_error(path))?;
                     }
                     file.set_len(segment_size).map_err(io_error(path))?;
                     if synced {
@@ -407,7 +410,7 @@ impl Files {
             clean_shutdown: false,
             ..self.meta.clone()
         };
-        let recovered = match recover(&self.fs, &self.dir, &proven) {
+        let recovered = match recover_in_pieces(&self.fs, &self.dir, &proven, PIECE_BYTES) {
             Ok(found)
                 if found.tail != self.manifest.tail
                     || found.tail_state != TailState::Clean

@@ -25,6 +25,9 @@ const MOVED_MIB: u64 = 2_048;
 /// The default of `admin balance set --copy-rate`.
 const COPY_MIB_PER_SECOND: u64 = 100;
 
+/// The receiver of a snapshot syncs this often.
+const SYNCS_PER_MIB: usize = 4;
+
 /// Length of a turn without a move. The copy takes about as long.
 const CALM_TIME: Duration = Duration::from_secs(25);
 
@@ -89,10 +92,12 @@ fn watch(site: &Site, is_reached: impl Fn(Duration, &[u16]) -> bool) -> Result<(
 /// a move must slow the sends at least as much as these writes do.
 fn write_plainly(site: &Site) -> Result<()> {
     let (mut file, began) = (std::fs::File::create(site.path(1, "plain"))?, Instant::now());
-    let chunk = vec![b'p'; 1 << 20];
+    let piece = vec![b'p'; (1 << 20) / SYNCS_PER_MIB];
     for written_mib in 1..=MOVED_MIB {
-        file.write_all(&chunk)?;
-        file.sync_data()?;
+        for _ in 0..SYNCS_PER_MIB {
+            file.write_all(&piece)?;
+            file.sync_data()?;
+        }
         thread::sleep(Duration::from_millis(written_mib * 1_000 / COPY_MIB_PER_SECOND).saturating_sub(began.elapsed()));
     }
     Ok(())
