@@ -18,9 +18,9 @@ use ledgermq_dledger::group::{GroupTuning, MemberChange};
 use ledgermq_dledger::log::meta::{GroupFormat, Identity, Member};
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::{
-    AppliedState, ApplyError, Completions, Frame, FrameKind, FramePos, GroupHandle, GroupId, GroupSetup, LogPos,
-    MemberAddress, MemberInfo, Membership, Node, NodeConfig, Outcome, Proposal, Scrub, Stamper, Standing, StateMachine,
-    Verdict, inspect, replica, salvage,
+    AppliedState, ApplyError, CheckpointFile, Completions, Frame, FrameKind, FramePos, GroupHandle, GroupId,
+    GroupSetup, LogPos, MemberAddress, MemberInfo, Membership, Node, NodeConfig, Outcome, Proposal, Scrub, Stamper,
+    Standing, StateMachine, Verdict, inspect, replica, salvage,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -61,6 +61,10 @@ impl Stamper for Plain {
 struct Kept {
     applied: FramePos,
     payloads: Vec<Bytes>,
+    /// Where a site keeps its latest checkpoint. Without it, no checkpoint can be made.
+    shelf: Option<Arc<Mutex<AppliedState>>>,
+    /// The membership for checkpoints.
+    membership: Option<Membership>,
 }
 
 /// A state machine that keeps everything in memory, so that each start applies the whole log again.
@@ -68,7 +72,8 @@ struct Memory(Arc<Mutex<Kept>>);
 
 impl StateMachine for Memory {
     fn applied(&self) -> AppliedState {
-        AppliedState { at: self.0.lock().applied, membership: None }
+        let kept = self.0.lock();
+        AppliedState { at: kept.applied, membership: kept.membership.clone().filter(|_| kept.shelf.is_some()) }
     }
     fn replay_from(&self) -> u64 {
         self.0.lock().applied.index
@@ -77,9 +82,20 @@ impl StateMachine for Memory {
         self.0.lock().payloads.push(frame.payload.clone());
         Ok(())
     }
-    fn commit_round(&mut self, applied: FramePos, _membership: Option<&Membership>) -> Result<(), ApplyError> {
-        self.0.lock().applied = applied;
+    fn commit_round(&mut self, applied: FramePos, membership: Option<&Membership>) -> Result<(), ApplyError> {
+        let mut kept = self.0.lock();
+        (kept.applied, kept.membership) = (applied, membership.cloned().or(kept.membership.take()));
         Ok(())
+    }
+    fn checkpoint(&mut self, _dir: &Path) -> Result<Option<Vec<CheckpointFile>>, ApplyError> {
+        let Some(shelf) = self.0.lock().shelf.clone() else { return Ok(None) };
+        *shelf.lock() = self.applied();
+        Ok(Some(Vec::new()))
+    }
+    fn restore(&mut self, _dir: &Path) -> Result<(), ApplyError> {
+        let shelf = self.0.lock().shelf.clone().unwrap();
+        let AppliedState { at, membership } = shelf.lock().clone();
+        self.commit_round(at, membership.as_ref())
     }
     fn flush(&mut self) -> Result<(), ApplyError> {
         Ok(())

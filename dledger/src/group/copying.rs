@@ -6,6 +6,9 @@
 //!
 //! The node's rate limit covers only the backlog. Bytes that the log gains meanwhile are free, so a
 //! learner catches up under any load.
+//!
+//! A learner that lacks nearly all of a long log gets a snapshot first. A snapshot has threads of
+//! its own, is not applied entry by entry, and needs no segments filled with zeros.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,8 +49,12 @@ struct LogCopy {
     log_end: LogPos,
     /// End of the prefetched part of the log.
     fetched: LogPos,
-    /// Time before which nothing is tried, after the log could not be read.
+    /// Time before which nothing is tried, while the log or a checkpoint is not to be had.
     retry_at: Duration,
+    /// Time for which the leader has neither had nor made a checkpoint for this learner.
+    without_checkpoint: Duration,
+    /// Last index of the snapshot that was last sent to the learner.
+    snapshot_index: Option<u64>,
 }
 
 impl<S: Stamper> GroupCore<S> {
@@ -66,7 +73,8 @@ impl<S: Stamper> GroupCore<S> {
             if self.copy_due_at(*id, copy).is_none_or(|at| at > now) {
                 continue;
             }
-            match self.send_piece(*id, copy) {
+            let sent = if self.try_snapshot(*id, copy) { None } else { self.send_piece(*id, copy) };
+            match sent {
                 None => copy.retry_at = now + TICK,
                 Some(bytes) => {
                     let free_bytes = if copy.free_bytes >= PIECE_BYTES { copy.free_bytes.min(bytes) } else { 0 };
@@ -120,6 +128,36 @@ impl<S: Stamper> GroupCore<S> {
             false => (copy.due, PIECES_IN_FLIGHT_MAX.min(self.tuning.inflight_max)),
         };
         (progress.ins.count() < window).then_some(due.max(copy.retry_at))
+    }
+
+    /// Sends the learner a snapshot, or asks for a checkpoint. Returns false if the log serves the
+    /// learner better, or if no checkpoint can be made.
+    fn try_snapshot(&mut self, id: RaftId, copy: &mut LogCopy) -> bool {
+        let Some(next) = self.next_index_if_far_behind(id) else { return false };
+        let (store, lag_bytes) = (self.raft.store(), self.lag_bytes(next));
+        let is_long = lag_bytes > self.tuning.snapshot_from_bytes.max(store.view().layout().segment_size);
+        let lacks_nearly_all = lag_bytes >= store.tail().end().0.saturating_sub(store.first().pos.0) / 10 * 9;
+        // A second snapshot would never end the copy of a log that grows faster than the rate.
+        let has_snapshot = copy.snapshot_index.is_some_and(|index| index < next);
+        if !is_long || !lacks_nearly_all || has_snapshot || copy.without_checkpoint > self.tuning.snapshot_patience {
+            return false;
+        }
+        // raft-rs sends a snapshot in place of entries only to a member that has requested one.
+        let raft = &mut self.raft.raft;
+        let progress = raft.mut_prs().get_mut(id).expect("a learner that is behind has a progress");
+        let requested = progress.pending_request_snapshot;
+        progress.pending_request_snapshot = requested.max(next);
+        raft.adjust_max_inflight_msgs(id, self.tuning.inflight_max);
+        raft.send_append(id);
+        raft.adjust_max_inflight_msgs(id, 0);
+        let progress = raft.mut_prs().get_mut(id).expect("sending removes no member");
+        progress.pending_request_snapshot = requested;
+        if progress.state == ProgressState::Snapshot {
+            (copy.snapshot_index, copy.without_checkpoint) = (Some(progress.pending_snapshot), Duration::ZERO);
+        } else if !self.snapshots.makes_checkpoint() {
+            copy.without_checkpoint += TICK;
+        }
+        true
     }
 
     /// Sends one append and returns its bytes, or `None` if no entry could be read.

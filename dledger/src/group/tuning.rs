@@ -99,6 +99,9 @@ pub struct GroupTuning {
     /// Time after which an unused checkpoint is dropped. Also the usual minimum interval between
     /// two checkpoints.
     pub snapshot_linger: Duration,
+    /// Length of the log, in bytes, above which a new learner gets a snapshot although the log
+    /// would do. A segment is the least length.
+    pub snapshot_from_bytes: u64,
     /// Maximum number of proposals queued on the leader.
     pub queue_max: usize,
     /// Maximum bytes of queued proposals, by their size hints. A single larger proposal is accepted
@@ -138,6 +141,7 @@ impl Default for GroupTuning {
             lag_hold_when_short: Duration::from_secs(3),
             snapshot_patience: Duration::from_secs(10),
             snapshot_linger: Duration::from_secs(30),
+            snapshot_from_bytes: 64 << 20,
             queue_max: 65_536,
             queue_bytes_max: 64 << 20,
         }

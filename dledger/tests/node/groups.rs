@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
 use ledgermq_dledger::fs::Fs;
+use ledgermq_dledger::group::TICK;
 use ledgermq_dledger::{COPY_RATE_DEFAULT, COPY_RATE_MIN, NodeError};
 
 use super::*;
@@ -17,6 +18,8 @@ struct Site {
     cluster_id: Uuid,
     nodes: Vec<(Node<Plain, Memory>, String)>,
     dir: tempfile::TempDir,
+    tuning: GroupTuning,
+    shelf: Option<Arc<Mutex<AppliedState>>>,
 }
 
 /// A group's founders, and the node of each Raft id.
@@ -47,6 +50,8 @@ impl Site {
             cluster_id,
             nodes: free_addresses(size).into_iter().map(start).collect(),
             dir: tempfile::tempdir().unwrap(),
+            tuning: GroupTuning { cache_bytes_max: 64 << 10, ..patient() },
+            shelf: None,
         }
     }
 
@@ -69,13 +74,14 @@ impl Site {
             peer: self.nodes[*node].1.clone(),
             client: "127.0.0.1:1".to_owned(),
         };
+        let kept = Arc::new(Mutex::new(Kept { shelf: self.shelf.clone(), ..Kept::default() }));
         self.nodes[group.places[&raft_id]].0.groups().open(GroupSetup {
             group: group.id,
             dir: self.folder(group, raft_id),
             members: group.places.iter().map(address).collect(),
-            tuning: GroupTuning { cache_bytes_max: 64 << 10, ..patient() },
+            tuning: self.tuning.clone(),
             completions: Box::new(Answers),
-            layer: Box::new(|_, _| Ok((Plain, Memory(Arc::default())))),
+            layer: Box::new(move |_, _| Ok((Plain, Memory(Arc::clone(&kept))))),
         })
     }
 
@@ -282,5 +288,44 @@ fn a_learner_overtakes_a_log_that_grows_faster_than_the_rate() {
     under_load(leader, 100_000, || {
         wait("the learner", || leader.commit_index() <= learner.applied_index() + 3);
     });
+    site.stop();
+}
+
+/// A long log must reach a new learner as a snapshot, and a short one as entries. The entries must
+/// also do if the state machine makes no checkpoint.
+#[test]
+fn a_new_learner_of_a_long_log_gets_a_snapshot_if_there_is_one() {
+    for (entries, has_checkpoints, snapshots) in [(150, true, 1), (40, true, 0), (150, false, 0)] {
+        let mut site = Site::start(2);
+        site.tuning.snapshot_from_bytes = 10 << 20;
+        match has_checkpoints {
+            true => (site.shelf, site.tuning.snapshot_patience) = (Some(Arc::default()), PATIENCE),
+            false => (site.tuning.snapshot_patience, site.tuning.snapshot_linger) = (5 * TICK, 2 * TICK),
+        }
+        let (mut group, handles) = site.found(&[0]);
+        (0..entries).for_each(|_| commit(&handles[0], 200_000));
+        let learner = site.add_learner(&mut group, &handles[0], 1);
+        (0..5).for_each(|_| commit(&handles[0], 200_000));
+        wait("the whole log", || learner.applied_index() == handles[0].commit_index());
+        assert_eq!((learner.snapshots().taken, log_bytes(&learner)), (snapshots, log_bytes(&handles[0])), "{entries}");
+        site.stop();
+    }
+}
+
+/// The log may grow tenfold while a snapshot is copied. A further snapshot would take even longer.
+#[test]
+fn a_learner_gets_the_log_after_its_snapshot() {
+    let mut site = Site::start(2);
+    (site.shelf, site.tuning.snapshot_patience, site.tuning.snapshot_from_bytes) = (Some(Arc::default()), PATIENCE, 0);
+    let (mut group, handles) = site.found(&[0]);
+    let leader = &handles[0];
+    (0..100).for_each(|_| commit(leader, 200_000));
+    site.nodes[0].0.groups().set_copy_rate(COPY_RATE_MIN);
+    let learner = site.add_learner(&mut group, leader, 1);
+    wait("the download", || learner.snapshots().missing > 0);
+    (0..1_100).for_each(|_| commit(leader, 200_000));
+    site.nodes[0].0.groups().set_copy_rate(COPY_RATE_DEFAULT);
+    wait("the whole log", || learner.applied_index() == leader.commit_index());
+    assert_eq!(learner.snapshots().taken, 1);
     site.stop();
 }
