@@ -123,15 +123,18 @@ pub fn has_message_after(replica: &Replica, item: &Item, time_ms: u64) -> bool {
         Item::Setting(_) | Item::Mode { .. } => return false,
     };
     let Some(topic) = replica.tables().topic(&name) else { return false };
-    (0..topic.queue_count()).any(|queue| is_sent_to_after(replica, &topic, queue, time_ms).unwrap_or(true))
+    // The delayed messages come first, or a message that falls due meanwhile would be missed.
+    replica.applied.waiting.has_delayed_since(&name, time_ms).unwrap_or(true)
+        || (0..topic.queue_count()).any(|queue| is_sent_to_after(replica, &topic, queue, time_ms).unwrap_or(true))
 }
 
 /// Searches the end of a queue. The broker itself stores a delayed message when it falls due, so
-/// such a message counts from its birth.
+/// such a message counts from its birth. A retry has the birth of its original, which says nothing.
 fn is_sent_to_after(replica: &Replica, topic: &Topic, queue: u32, time_ms: u64) -> Result<bool, Refusal> {
     let is_later = |ms: i64| ms.unsigned_abs() > time_ms;
     let judge = |record: RecordRef<'_>| {
-        let has_waited = properties::get(record.properties(), name::REAL_TOPIC).is_some();
+        let has_waited =
+            properties::get(record.properties(), name::REAL_TOPIC).is_some() && !names::is_group_topic(topic.name());
         is_later(record.store_timestamp_ms()).then(|| !has_waited || is_later(record.born_timestamp_ms()))
     };
     for offset in (topic.min_offset(queue)..topic.next_offset(queue)).rev() {

@@ -273,6 +273,35 @@ async fn a_late_deletion_takes_no_later_message() {
     groups.stop().await;
 }
 
+/// An acknowledged message is in no queue of its topic while it is delayed. Only a later message
+/// for the deleted topic may stop the deletion.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_deletion_takes_no_later_delayed_message() {
+    for (later_topic, is_kept) in [("T", true), ("Other", false)] {
+        let mut groups = Groups::start(LEVEL, false).await;
+        let delay = async |groups: &Groups, topic| {
+            let (mut client, request) = (groups.client("d").await, "TIMER_DELAY_MS\u{1}3600000\u{2}");
+            for _ in 0..5 {
+                client.change(send_request(topic, 0, b"delayed", request)).await;
+            }
+        };
+        for topic in ["T", "Other"] {
+            groups.order(put_topic(topic, 2, &["d"])).await;
+            delay(&groups, topic).await;
+        }
+        let incarnation = |groups: &Groups| groups.replica("d").tables().topic("T").unwrap().incarnation();
+        let before = incarnation(&groups);
+        groups.recreate_topic_unseen().await;
+        for topic in [later_topic, "Other"] {
+            delay(&groups, topic).await;
+        }
+        ["b", "c"].into_iter().for_each(|name| groups.replica(name).faults.end());
+        await_that("the group has followed", || groups.queues("d", "T") == Some(3)).await;
+        assert_eq!(incarnation(&groups) == before, is_kept, "after messages for {later_topic}");
+        groups.stop().await;
+    }
+}
+
 /// The broker's own delivery of a delayed message is no use of a deleted topic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_due_message_stops_no_late_deletion() {

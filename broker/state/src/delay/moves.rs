@@ -192,14 +192,56 @@ impl WaitingMessages {
     pub fn count_for(&self, topic: &str) -> Result<u64, KvError> {
         let (pending, mut for_others, mut bytes) = (self.tables.waiting(), 0, 0);
         self.each_before(u64::MAX, |timer, place| {
-            let record = self.record(if timer.is_half() { names::HALF_TOPIC } else { names::TIMER_TOPIC }, place);
-            let record = record.as_ref().and_then(|bytes| RecordRef::decode(bytes).ok());
             let is_for_other = |it: RecordRef<'_>| properties::get(it.properties(), name::REAL_TOPIC) != Some(topic);
-            for_others += u64::from(record.is_some_and(is_for_other));
+            for_others += u64::from(self.inspect(timer, place, is_for_other).unwrap_or(false));
             bytes += u64::from(place.size);
             if bytes < COUNTED_BYTES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         Ok((pending.timers + pending.halves).saturating_sub(for_others))
+    }
+
+    /// Whether a delayed message for `topic` is pending that was sent after `time_ms`. A message
+    /// counts if its record is unreadable.
+    ///
+    /// # Errors
+    /// [`KvError`] when the store fails.
+    pub fn has_delayed_since(&self, topic: &str, time_ms: u64) -> Result<bool, KvError> {
+        let (from, mut is_found) = (self.first_pos_after(time_ms)?, false);
+        self.rows.each_place(from, &mut |place, timer| {
+            // A copy at the log's end has a new store time, but keeps its first position. Only the
+            // producer's clock tells the age of a position that retention has deleted.
+            let is_meant = |it: RecordRef<'_>| {
+                properties::get(it.properties(), name::REAL_TOPIC) == Some(topic)
+                    && (timer.first_pos >= from || it.born_timestamp_ms().unsigned_abs() > time_ms)
+            };
+            is_found = !timer.is_half() && self.inspect(timer, place, is_meant).unwrap_or(true);
+            if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok(is_found)
+    }
+
+    /// Bisects the log for a position before which no pending message was stored after `time_ms`.
+    fn first_pos_after(&self, time_ms: u64) -> Result<u64, KvError> {
+        let is_old = |it: RecordRef<'_>| it.store_timestamp_ms().unsigned_abs() <= time_ms;
+        let (mut low, mut high) = (self.tables.kept().pos, self.log.published().0);
+        while low < high {
+            let (middle, mut old_pos) = (low.midpoint(high), None);
+            self.rows.each_place(middle, &mut |place, timer| {
+                old_pos = self.inspect(timer, place, is_old).unwrap_or(false).then_some(place.pos);
+                ControlFlow::Break(())
+            })?;
+            match old_pos {
+                Some(pos) => low = pos + 1,
+                None => high = middle,
+            }
+        }
+        Ok(low)
+    }
+
+    /// Applies `look` to the record of a pending message, or returns `None` if it is unreadable.
+    fn inspect<T>(&self, timer: TimerRef, place: TimerPlace, look: impl FnOnce(RecordRef<'_>) -> T) -> Option<T> {
+        let bytes = self.record(if timer.is_half() { names::HALF_TOPIC } else { names::TIMER_TOPIC }, place)?;
+        RecordRef::decode(&bytes).ok().map(look)
     }
 
     fn each_before(
