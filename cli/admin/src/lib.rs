@@ -97,7 +97,7 @@ mod tests {
             members::hand_over(admin, "", None).await?;
             upgrade::Raise::plan(admin).await?.execute(admin, |_, _| {}).await?;
             transactions::decide(admin, &[], OperatorDecision::Resume, |_, _| {}).await?;
-            topics::Deletion::plan(cluster, &[]).await?.execute(cluster, |_| {}).await?;
+            topics::Deletion::plan(cluster, &[]).await?.execute(cluster, |_, _| {}).await?;
             topics::Plan::save(cluster, "", &topics::Change::default()).await?.execute(cluster).await?;
             topics::Plan::spread_all(cluster, &[]).await?;
             topics::Leave::plan(cluster, "", "").await?.execute(cluster, None, |_| {}).await?;

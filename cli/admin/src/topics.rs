@@ -17,7 +17,7 @@ use ledgermq_protocol::route::BrokerData;
 use ledgermq_protocol::stats::TopicOffset;
 use serde::Serialize;
 
-pub use self::change::{Change, Plan, Saved};
+pub use self::change::{Change, Plan, Saved, Unreached};
 pub use self::key_moves::{KeyMoves, key_moves};
 pub use self::leave::{Leave, Unread};
 pub use self::withdrawal::Withdrawal;
@@ -132,10 +132,10 @@ impl Deletion {
 
     /// Deletes the topics that exist, and passes each to `on_deleted`. Then fails if any did not
     /// exist.
-    pub async fn execute(&self, cluster: &Cluster, mut on_deleted: impl FnMut(&str)) -> Result<()> {
+    pub async fn execute(&self, cluster: &Cluster, mut on_deleted: impl FnMut(&str, &Unreached)) -> Result<()> {
+        let missed = copies::Groups::read(cluster).await?.missed;
         for name in &self.topics.known {
-            copies::delete_all(cluster, name).await?;
-            on_deleted(name);
+            on_deleted(name, &Unreached { down: copies::delete_all(cluster, name).await?, missed: missed.clone() });
         }
         self.topics.check()
     }

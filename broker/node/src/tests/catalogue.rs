@@ -333,6 +333,23 @@ async fn the_readers_of_a_topic_are_incomplete_while_one_of_its_groups_is_down()
     groups.stop().await;
 }
 
+/// Only a Raft group that is down may know the consumer group that reads the topic in order.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_tell_what_a_down_group_hides_and_lacks() {
+    let mut groups = Groups::start(LEVEL, true).await;
+    groups.order(put_topic("T", 1, &["c", "d"])).await;
+    let more_queues = topics::Change { queues: Some(2), ..topics::Change::default() };
+    assert!(topics::Plan::save(&groups.cluster, "T", &more_queues).await.unwrap().key_moves.is_none());
+    groups.down("d").await;
+    let moves = topics::Plan::save(&groups.cluster, "T", &more_queues).await.unwrap().key_moves.unwrap().to_string();
+    assert!(moves.starts_with("T may be ordered") && moves.ends_with("in d are unknown."), "{moves}");
+
+    let (deletion, mut down) = (topics::Deletion::plan(&groups.cluster, &["T".to_owned()]).await.unwrap(), Vec::new());
+    deletion.execute(&groups.cluster, |_, unreached| down.clone_from(&unreached.down)).await.unwrap();
+    assert_eq!(down, ["d"]);
+    groups.stop().await;
+}
+
 /// A group of the earlier level takes changes only directly. Raising it must replay no old order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_raised_group_replays_no_order() {

@@ -79,12 +79,19 @@ pub struct Saved {
     pub brokers: Vec<String>,
     /// The attributes that were set.
     pub attributes: BTreeMap<String, String>,
+    /// The broker names that do not have the change yet.
+    pub unreached: Unreached,
+    /// The broker names whose added queues lack the consumer groups' offsets, each with the reason.
+    pub without_offsets: Vec<(String, String)>,
+}
+
+/// The Raft groups that a change of a topic has not reached.
+#[derive(Debug, Clone, Default)]
+pub struct Unreached {
     /// The broker names that are down, and get the change when they return.
     pub down: Vec<String>,
     /// The broker names that are down while the ordering group is, and so do not get the change.
     pub missed: Vec<String>,
-    /// The broker names whose added queues lack the consumer groups' offsets, each with the reason.
-    pub without_offsets: Vec<(String, String)>,
 }
 
 impl Plan {
@@ -153,7 +160,8 @@ impl Plan {
         after.retain(|broker, _| reached.contains(broker));
         let missed = if change.brokers.is_empty() { groups.missed.clone() } else { Vec::new() };
         let brokers = if is_everywhere && groups.closed.is_empty() && missed.is_empty() { Vec::new() } else { reached };
-        let saved = Saved { queues, brokers, attributes, missed, ..Saved::default() };
+        let unreached = Unreached { down: Vec::new(), missed };
+        let saved = Saved { queues, brokers, attributes, unreached, without_offsets: Vec::new() };
         Ok(Plan { topic: name.to_owned(), added, key_moves, before, written: after, saved })
     }
 
@@ -166,11 +174,12 @@ impl Plan {
                 return Err(Error::TopicChangedMeanwhile(self.topic.clone()));
             }
         }
-        let mut saved = Saved { down: copies::write(cluster, &self.topic, &self.written).await?, ..self.saved.clone() };
+        let mut saved = self.saved.clone();
+        saved.unreached.down = copies::write(cluster, &self.topic, &self.written).await?;
         for (broker, copy) in self.written.iter().filter(|_| !self.before.is_empty()) {
             let has_grown = self.before.get(broker).is_none_or(|old| old.read_queue_nums < copy.read_queue_nums);
             if has_grown
-                && !saved.down.contains(broker)
+                && !saved.unreached.down.contains(broker)
                 && let Err(error) = cluster.admin.start_topic_readers(broker, &self.topic).await
             {
                 let is_old = error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED);

@@ -136,12 +136,12 @@ pub(super) async fn delete(cluster: &Cluster, name: &str, broker: &str) -> Resul
     Ok(())
 }
 
-/// Deletes a topic in all Raft groups.
-pub(super) async fn delete_all(cluster: &Cluster, name: &str) -> Result<()> {
+/// Deletes a topic in all Raft groups. Returns those that are down, and delete it when they return.
+pub(super) async fn delete_all(cluster: &Cluster, name: &str) -> Result<Vec<String>> {
     let outcome = catalogue::order(cluster, &Order::DeleteTopic { topic: name.to_owned(), groups: Vec::new() }).await?;
     for broker in cluster.broker_names().await?.iter().filter(|broker| !outcome.covers(broker)) {
         cluster.admin.delete_topic_on(broker, name).await?;
     }
     cluster.admin.delete_topic_route(name).await;
-    Ok(())
+    Ok(outcome.down)
 }

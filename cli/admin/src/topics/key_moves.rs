@@ -37,6 +37,9 @@ pub struct KeyMoves {
     /// Whether the topic's settings say that it is ordered. All its consumer groups count then.
     #[serde(skip)]
     is_declared: bool,
+    /// Whether the topic is known to be ordered. If not, a silent Raft group may know better.
+    #[serde(skip)]
+    is_ordered: bool,
     #[serde(skip)]
     brokers: Vec<String>,
 }
@@ -51,7 +54,7 @@ pub async fn key_moves(cluster: &Cluster, topic: &str, broker: &str) -> Result<O
 }
 
 impl KeyMoves {
-    /// Returns `None` if the topic is not ordered, or no key moves.
+    /// Returns `None` if no key moves, or the topic is known not to be ordered.
     pub(super) async fn of(
         cluster: &Cluster,
         topic: &str,
@@ -77,10 +80,11 @@ impl KeyMoves {
             silent: Vec::new(),
             deferred_until: groups.missing_orderer.clone().filter(|_| grpc_percent.is_some_and(|percent| percent > 0)),
             is_declared: before.values().any(|copy| copy.order || message_type(copy) == "FIFO"),
+            is_ordered: false,
             brokers: before.keys().cloned().collect(),
         };
-        let has_ordered_reader = moves.look(cluster).await;
-        (moves.is_declared || has_ordered_reader).then_some(moves)
+        moves.is_ordered = moves.look(cluster).await || moves.is_declared;
+        (moves.is_ordered || !moves.silent.is_empty()).then_some(moves)
     }
 
     /// Updates the lagging consumer groups. Returns whether any consumer group reads in order.
@@ -125,7 +129,8 @@ impl KeyMoves {
 
 impl fmt::Display for KeyMoves {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is ordered, and the change moves {} % of its keys", self.topic, self.remoting_percent)?;
+        let verb = if self.is_ordered { "is" } else { "may be" };
+        write!(f, "{} {verb} ordered, and the change moves {} % of its keys", self.topic, self.remoting_percent)?;
         if let Some(percent) = self.grpc_percent {
             write!(f, " ({percent} % for gRPC producers)")?;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use ledgermq_admin::topics::{self, Change, Deletion, KeyMoves, Leave, Placement, Plan, Saved};
+use ledgermq_admin::topics::{self, Change, Deletion, KeyMoves, Leave, Placement, Plan, Saved, Unreached};
 use serde_json::{Value, json};
 
 use super::health::parse_time;
@@ -160,7 +160,8 @@ async fn delete(session: &Session, names: &[String]) -> Result<()> {
     if !deletion.topics.known.is_empty() {
         confirm(format_args!("delete topic {} and all its messages", deletion.topics.known.join(", ")), session.yes)?;
     }
-    let report = |name: &str| {
+    let report = |name: &str, unreached: &Unreached| {
+        warn_of(unreached, name);
         if session.json {
             say(json!({"topic": name, "deleted": true}));
         } else {
@@ -249,7 +250,7 @@ async fn spread(session: &Session, args: SpreadArgs) -> Result<()> {
         say("no topic needs to be spread");
     }
     for plan in &mut plans {
-        let down = if args.dry_run { Vec::new() } else { execute(session, plan, args.wait).await?.down };
+        let down = if args.dry_run { Vec::new() } else { execute(session, plan, args.wait).await?.unreached.down };
         let Plan { topic, added, key_moves, .. } = plan;
         if session.json {
             say(json!({"topic": topic, "added": added, "down": down, "key_moves": key_moves, "dry_run": args.dry_run}));
@@ -267,15 +268,7 @@ async fn spread(session: &Session, args: SpreadArgs) -> Result<()> {
 async fn execute(session: &Session, plan: &mut Plan, wait: Option<Duration>) -> Result<Saved> {
     await_readers(session, plan.key_moves.as_mut(), wait).await?;
     let (saved, topic) = (plan.execute(&session.cluster).await?, &plan.topic);
-    for broker in &saved.down {
-        note(format_args!("warning: {broker} is down, and gets the change of {topic} when it returns"));
-    }
-    for broker in &saved.missed {
-        note(format_args!(
-            "warning: {broker} does not get the change of {topic}, because it is down and no ordering group keeps \
-             the change for it: run this command again when it has returned"
-        ));
-    }
+    warn_of(&saved.unreached, topic);
     for (broker, why) in &saved.without_offsets {
         note(format_args!(
             "warning: the consumer groups of {topic} have no offsets in the added queues of {broker}, so a consumer \
@@ -283,6 +276,18 @@ async fn execute(session: &Session, plan: &mut Plan, wait: Option<Duration>) -> 
         ));
     }
     Ok(saved)
+}
+
+fn warn_of(unreached: &Unreached, topic: &str) {
+    for broker in &unreached.down {
+        note(format_args!("warning: {broker} is down, and gets the change of {topic} when it returns"));
+    }
+    for broker in &unreached.missed {
+        note(format_args!(
+            "warning: {broker} does not get the change of {topic}, because it is down and no ordering group keeps \
+             the change for it: run this command again when it has returned"
+        ));
+    }
 }
 
 async fn await_readers(session: &Session, moves: Option<&mut KeyMoves>, wait: Option<Duration>) -> Result<()> {
