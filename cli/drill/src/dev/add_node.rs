@@ -8,8 +8,10 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_admin::{Cluster, placement};
 use ledgermq_bootstrap::config::GrpcConfig;
 use ledgermq_client::Client;
 use ledgermq_tools::admin::join::{invitation, write_config};
@@ -20,6 +22,12 @@ use super::cluster_file::ClusterFile;
 use super::configs;
 use super::control::{self, Reply, Request};
 use super::plan::{Plan, config_path, data_dir};
+
+/// Longest wait for the balancer to list a node that runs.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Pause between two looks at the layout.
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Adds a node with a replica of each of `groups`, or of all groups if that is empty. Returns its
 /// id, its pid, and each replica's broker name, Raft id and client address.
@@ -57,7 +65,9 @@ async fn start(
     let plan = Plan::of_cluster(dir)?;
     if plan.balances() {
         configs::write_joining(dir, &plan, id)?;
-        return Ok((super::restart_node(dir, id).await?, Vec::new()));
+        let pid = super::restart_node(dir, id).await?;
+        Box::pin(await_layout(&plan, id)).await?;
+        return Ok((pid, Vec::new()));
     }
     let namesrvs: Vec<String> = file.namesrv.split(';').map(str::to_owned).collect();
     let admin = Client::new(identity::client_config(namesrvs))?.admin();
@@ -84,4 +94,18 @@ async fn start(
     write_config(&config_path(dir, id), &config)?;
     let pid = super::restart_node(dir, id).await?;
     Ok((pid, joined))
+}
+
+/// Waits until the balancer counts the node, so that the next command can rely on it.
+async fn await_layout(plan: &Plan, id: u64) -> Result<()> {
+    let cluster = Cluster::new(&identity::client_config([plan.namesrv_list()]))?;
+    let (address, began) = (plan.raft(id).to_string(), Instant::now());
+    while !placement::overview(&cluster).await.is_ok_and(|overview| overview.layout.nodes.contains_key(&address)) {
+        ensure!(
+            began.elapsed() < JOIN_TIMEOUT,
+            "node {id} runs, but the balancer does not list it yet: see `ledgermq admin health`"
+        );
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+    Ok(())
 }
