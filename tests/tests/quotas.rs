@@ -22,6 +22,9 @@ const TURN: Duration = Duration::from_secs(30);
 /// Pause of the calm tenant after each send.
 const CALM_PAUSE: Duration = Duration::from_millis(5);
 
+/// Interval between two batches of a tenant that keeps to its quota.
+const BATCH_INTERVAL: Duration = Duration::from_millis(25);
+
 const SYSTEM_BUSY: i32 = 2;
 const BODY: [u8; 256] = [b'm'; 256];
 
@@ -42,6 +45,21 @@ fn flood(leader: &str, user: &User, is_over: &AtomicBool) -> (u64, u64) {
     (stored, refused)
 }
 
+/// Sends a little less than the quota to one leader, in the batches in which a node releases
+/// waiting sends. No limit could make the same messages cost much less.
+fn keep_to_quota(leader: &str, user: &User, is_over: &AtomicBool) -> (u64, u64) {
+    let mut connection = Connection::open(leader).unwrap();
+    let send = frame(code::SEND_V2, 1, &user.sign(&send_fields("p", "Clicks", 0, ""), &BODY), &BODY);
+    let (batch, started, mut batches) = (QUOTA * BATCH_INTERVAL.as_millis() as u64 / 1_000, Instant::now(), 0);
+    while !is_over.load(Ordering::Relaxed) {
+        connection.write(&send.repeat(batch as usize)).unwrap();
+        (0..batch).for_each(|_| assert_eq!(connection.read().unwrap().unwrap().code, 0));
+        batches += 1;
+        thread::sleep((BATCH_INTERVAL * batches).saturating_sub(started.elapsed()));
+    }
+    (batch * u64::from(batches), 0)
+}
+
 /// Sends to the leaders in turn, and returns the 99th percentile of the latencies.
 fn calm_p99(leaders: &[String], user: &User) -> Duration {
     let open = |leader: &String| Connection::open(leader).unwrap().signed_by(Some(user.clone()));
@@ -59,15 +77,18 @@ fn calm_p99(leaders: &[String], user: &User) -> Duration {
     latencies[latencies.len() * 99 / 100]
 }
 
-/// Returns the calm tenant's p99 beside the flood, and the flood's stored and refused sends per
+/// The other tenant's way to send to one leader.
+type Load = fn(&str, &User, &AtomicBool) -> (u64, u64);
+
+/// Returns the calm tenant's p99 beside the load, and the load's stored and refused sends per
 /// second and node.
-fn beside_flood(leaders: &[String], calm: &User, greedy: &User) -> (Duration, f64, f64) {
+fn measure(load: Load, leaders: &[String], calm: &User, greedy: &User) -> (Duration, f64, f64) {
     let (is_over, started) = (&AtomicBool::new(false), Instant::now());
     thread::scope(|scope| {
-        let floods = Vec::from_iter(leaders.iter().map(|leader| scope.spawn(move || flood(leader, greedy, is_over))));
+        let loads = Vec::from_iter(leaders.iter().map(|leader| scope.spawn(move || load(leader, greedy, is_over))));
         let p99 = calm_p99(leaders, calm);
         is_over.store(true, Ordering::Relaxed);
-        let counts = Vec::from_iter(floods.into_iter().map(|flood| flood.join().unwrap()));
+        let counts = Vec::from_iter(loads.into_iter().map(|load| load.join().unwrap()));
         let rate = |count: u64| count as f64 / started.elapsed().as_secs_f64() / leaders.len() as f64;
         (p99, rate(counts.iter().map(|it| it.0).sum()), rate(counts.iter().map(|it| it.1).sum()))
     })
@@ -90,10 +111,12 @@ fn a_greedy_tenant_gets_its_quota_beside_a_calm_one() {
     let leaders = Vec::from_iter(cluster.brokers().unwrap().iter().map(|name| cluster.await_leading(name).unwrap()));
     for turn in 1..=3 {
         let alone = calm_p99(&leaders, &calm);
-        let (beside, stored, refused) = beside_flood(&leaders, &calm, &greedy);
+        let (bound, ..) = measure(keep_to_quota, &leaders, &calm, &greedy);
+        let (beside, stored, refused) = measure(flood, &leaders, &calm, &greedy);
         report(&format!(
             "drill: turn {turn}: under a quota of {QUOTA}/s a node stored {stored:.0}/s and refused {refused:.0}/s; \
-             the calm p99 was {alone:.1?} alone and {beside:.1?} beside it"
+             the calm p99 was {alone:.1?} alone, {beside:.1?} beside it, and {bound:.1?} beside a tenant that keeps \
+             to the quota"
         ));
         // A slow machine can only lower the rate.
         assert!(stored <= QUOTA as f64 * 1.1);
@@ -103,6 +126,6 @@ fn a_greedy_tenant_gets_its_quota_beside_a_calm_one() {
         assert!(cluster.total(&series).unwrap() > 0, "{series}");
     }
     admin("quota remove User:greedy");
-    let (beside, stored, _) = beside_flood(&leaders, &calm, &greedy);
+    let (beside, stored, _) = measure(flood, &leaders, &calm, &greedy);
     report(&format!("drill: without the quota a node stored {stored:.0}/s, and the calm p99 was {beside:.1?}"));
 }
