@@ -144,7 +144,7 @@ impl SeededConfig {
         Ok(config)
     }
 
-    /// Returns the [unused slots](Self::unused_slots) that a new replica may take at `now_ms`.
+    /// Returns the unused slots that a new replica may take at `now_ms`.
     pub fn free_slots(&self, identity: &NodeIdentity, now_ms: u64) -> Vec<usize> {
         let mut free = self.unused_slots(identity);
         free.retain(|slot| !identity.history.is_resting(*slot, now_ms));
