@@ -77,7 +77,7 @@ fn calm_p99(leaders: &[String], user: &User) -> Duration {
     latencies[latencies.len() * 99 / 100]
 }
 
-/// The other tenant's way to send to one leader.
+/// A function that sends the greedy tenant's messages to one leader, such as [`flood`].
 type Load = fn(&str, &User, &AtomicBool) -> (u64, u64);
 
 /// Returns the calm tenant's p99 beside the load, and the load's stored and refused sends per

@@ -28,8 +28,8 @@ use crate::types::LogPos;
 /// Disk space that must remain free after the whole snapshot is downloaded.
 pub(super) const FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// Bytes of the snapshot in one synced write, and in one read that verifies its log. A sync of
-/// another group's log waits for one such piece, which takes less than a millisecond on an SSD.
+/// The receiver writes, syncs and verifies a snapshot in pieces of this size. A sync of another
+/// group's log then waits for only one piece, which takes less than a millisecond on an SSD.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Why a snapshot download cannot continue.

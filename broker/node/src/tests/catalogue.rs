@@ -158,8 +158,8 @@ impl Groups {
         eventually("the order is carried out", is_done).await;
     }
 
-    /// Deletes the topic T while `d` is down, and creates it there with three queues. `d` then
-    /// returns, but the muted other groups cannot tell it.
+    /// Deletes the topic T while `d` is down, and creates it there with three queues. Then mutes
+    /// the other groups and starts `d`, so that `d` serves without knowing of either change.
     async fn recreate_topic_unseen(&mut self) {
         self.down("d").await;
         for order in [delete_topic("T"), put_topic("T", 3, &["d"])] {

@@ -136,7 +136,8 @@ pub(super) async fn delete(cluster: &Cluster, name: &str, broker: &str) -> Resul
     Ok(())
 }
 
-/// Deletes a topic in all Raft groups. Returns those that are down, and delete it when they return.
+/// Deletes a topic in all Raft groups, and returns the groups that are down. Such a group deletes
+/// the topic when it runs again.
 pub(super) async fn delete_all(cluster: &Cluster, name: &str) -> Result<Vec<String>> {
     let outcome = catalogue::order(cluster, &Order::DeleteTopic { topic: name.to_owned(), groups: Vec::new() }).await?;
     for broker in cluster.broker_names().await?.iter().filter(|broker| !outcome.covers(broker)) {
