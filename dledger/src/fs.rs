@@ -9,6 +9,7 @@
 mod direct;
 mod mmap;
 mod os;
+pub(crate) mod pace;
 #[cfg(feature = "testing")]
 pub mod sim;
 

@@ -154,36 +154,40 @@ pub enum RecoveryError {
 /// Finds the last valid frame in the group folder `dir`. First syncs the segments beyond the
 /// durable frame, because a killed process may have left frames only in the page cache.
 pub fn recover(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<RecoveredLog, RecoveryError> {
-    recover_in_pieces(fs, dir, meta, READ_CHUNK)
+    recover_with(fs, dir, meta, Purpose::Start)
 }
 
-/// Like [`recover`], but reads the frames after the durable one in pieces of `piece_bytes`.
-pub(crate) fn recover_in_pieces(
+/// Like [`recover`], for downloaded segments that should end with `expected`. Reads intact segments
+/// only once, and leaves half of the disk's time to the node's running logs.
+pub(crate) fn recover_download(
     fs: &Arc<dyn Fs>,
     dir: &Path,
     meta: &Meta,
-    piece_bytes: usize,
+    expected: FramePos,
 ) -> Result<RecoveredLog, RecoveryError> {
-    recover_with(fs, dir, meta, OpenMode::ReadWrite, piece_bytes)
+    recover_with(fs, dir, meta, Purpose::Download { expected })
 }
 
 /// Like [`recover`], but opens the files read-only and syncs nothing. Used by the offline tools.
 pub(crate) fn recover_offline(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<RecoveredLog, RecoveryError> {
-    recover_with(fs, dir, meta, OpenMode::Read, READ_CHUNK)
+    recover_with(fs, dir, meta, Purpose::Offline)
 }
 
-fn recover_with(
-    fs: &Arc<dyn Fs>,
-    dir: &Path,
-    meta: &Meta,
-    mode: OpenMode,
-    piece_bytes: usize,
-) -> Result<RecoveredLog, RecoveryError> {
+/// Why a log is recovered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Start,
+    Download { expected: FramePos },
+    Offline,
+}
+
+fn recover_with(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta, purpose: Purpose) -> Result<RecoveredLog, RecoveryError> {
     let layout = meta.format.layout();
     if meta.durable.index + 1 < meta.first.index {
         return Err(RecoveryError::Meta { dir: dir.to_owned(), durable: meta.durable.index, first: meta.first.index });
     }
-    let place = Place { dir, layout, read_bytes: AtomicU64::new(0) };
+    let place = Place { dir, layout, purpose, read_bytes: AtomicU64::new(0) };
+    let mode = if purpose == Purpose::Offline { OpenMode::Read } else { OpenMode::ReadWrite };
     let files = open_segments(fs, &place, meta, mode)?;
     if mode == OpenMode::ReadWrite {
         sync_unproven(fs, &place, &files, meta)?;
@@ -193,9 +197,15 @@ fn recover_with(
     let durable = walk::to_durable(fs, &place, &files, meta, &mut index, &mut damage)?;
 
     let from_disk = !plant::on(Bug::CacheTakenForDisk);
-    let is_start = mode == OpenMode::ReadWrite && from_disk;
-    let in_cache = is_start.then(|| cache::give_up(&place, &files, durable, meta.clean_shutdown)).transpose()?;
-    let mut scanner = place.scanner(&files, from_disk, piece_bytes);
+    let in_cache = match purpose {
+        Purpose::Start if from_disk => Some(cache::tail(&place, &files, durable)?),
+        Purpose::Download { expected } if from_disk => Some(expected),
+        _ => None,
+    };
+    if let Some(in_cache) = in_cache.filter(|in_cache| !meta.clean_shutdown || *in_cache != durable) {
+        cache::give_up(&place, &files, durable, in_cache)?;
+    }
+    let mut scanner = place.scanner(&files, from_disk, READ_CHUNK);
     let mut tail_repair = TailRepair::default();
     let mut tail = durable;
     let reason = loop {
@@ -243,12 +253,14 @@ fn recover_with(
 struct Place<'a> {
     dir: &'a Path,
     layout: Layout,
+    purpose: Purpose,
     read_bytes: AtomicU64,
 }
 
 impl Place<'_> {
     fn scanner<'s>(&'s self, files: &'s SegmentFiles, uncached: bool, chunk_len: usize) -> Scanner<'s> {
         let scanner = Scanner::new(self.layout, files, uncached, chunk_len);
+        let scanner = if matches!(self.purpose, Purpose::Download { .. }) { scanner.paced() } else { scanner };
         scanner.settled_until(LogPos(u64::MAX)).counted_in(Some(&self.read_bytes))
     }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::frame::{Blank, FrameError, HEADER_LEN, Header, Layout, blank_header};
 use crate::fs::File;
+use crate::fs::pace::{PIECE_BYTES, with_rest};
 use crate::types::{FrameKind, FramePos, LogPos};
 
 /// Segment files by start position.
@@ -100,6 +101,7 @@ pub(super) struct Scanner<'a> {
     layout: Layout,
     files: &'a dyn SegmentSource,
     uncached: bool,
+    is_paced: bool,
     chunk_len: usize,
     chunk: Vec<u8>,
     /// Log position of the first byte in the read buffer.
@@ -117,6 +119,7 @@ impl<'a> Scanner<'a> {
             layout,
             files,
             uncached,
+            is_paced: false,
             chunk_len,
             chunk: Vec::new(),
             chunk_at: LogPos(0),
@@ -129,6 +132,11 @@ impl<'a> Scanner<'a> {
     /// twice, and reads ahead only up to `end`.
     pub(super) fn settled_until(self, end: LogPos) -> Scanner<'a> {
         Scanner { settled_until: Some(end), ..self }
+    }
+
+    /// Reads in small pieces with rests between them, so that running logs can use the disk.
+    pub(super) fn paced(self) -> Scanner<'a> {
+        Scanner { is_paced: true, chunk_len: self.chunk_len.min(PIECE_BYTES), ..self }
     }
 
     /// Adds the bytes of each read to a counter.
@@ -177,7 +185,8 @@ impl<'a> Scanner<'a> {
         self.chunk.resize(want, 0);
         self.chunk_at = pos;
         let (rest, at) = (&mut self.chunk[kept..], pos.0 - base.0 + kept as u64);
-        let read = if self.uncached { file.read_uncached_at(rest, at) } else { file.read_at(rest, at) };
+        let mut read = || if self.uncached { file.read_uncached_at(rest, at) } else { file.read_at(rest, at) };
+        let read = if self.is_paced { with_rest(read) } else { read() };
         let read = read.map_err(|source| {
             self.chunk = Vec::new();
             ScanError { base, at, source }

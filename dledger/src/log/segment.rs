@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::frame::Layout;
+use crate::fs::pace::PIECE_BYTES;
 use crate::fs::{File, Fs, Mapping, OpenMode};
 use crate::plant::{self, Bug};
 use crate::types::LogPos;
@@ -38,11 +39,8 @@ const SPARE_PREFIX: &str = "spare-";
 /// Suffix of files that are being created. Leftovers are removed at start.
 pub(super) const NEW_SUFFIX: &str = ".new";
 
-/// Bytes of zeros per write while a spare segment file is filled.
-const FILL_CHUNK: usize = 1024 * 1024;
-
-/// Bytes between two syncs while a spare segment file is filled with zeros, so that a sync of the
-/// log never waits for a whole segment to be written.
+/// Maximum bytes between two syncs while a spare segment file is filled with zeros, so that a sync
+/// of the log never waits for a whole segment to be written.
 const FILL_SYNC: u64 = 2 * 1024 * 1024;
 
 /// Minimum free disk space in bytes that must remain after a spare segment is created, mainly for
@@ -355,24 +353,31 @@ struct Pace {
 }
 
 impl Pace {
-    /// Waits until having written `written` bytes since `start` is within the rate limit.
+    /// Returns the time until having written `written` bytes since `start` is within the rate limit.
+    fn time_to_spare(&self, start: Instant, written: u64) -> Duration {
+        let behind = written < self.taken.load(Ordering::Relaxed).saturating_mul(FILL_AHEAD);
+        // After the disk was full, fill the spare file without the rate limit. The group may accept
+        // no entry until that file is ready, so no write would reach the log writer and make it ask
+        // for the file urgently.
+        let is_overdue = self.spares.no_room.load(Ordering::Relaxed);
+        if behind || is_overdue || self.hurry.load(Ordering::Relaxed) {
+            return Duration::ZERO;
+        }
+        Duration::from_secs_f64(written as f64 / self.bytes_per_second as f64).saturating_sub(start.elapsed())
+    }
+
+    /// Waits until there is no [time to spare](Self::time_to_spare).
     fn wait(&self, start: Instant, written: u64) -> io::Result<()> {
-        let due = Duration::from_secs_f64(written as f64 / self.bytes_per_second as f64);
         loop {
             if self.stop.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            let elapsed = start.elapsed();
-            let behind = written < self.taken.load(Ordering::Relaxed).saturating_mul(FILL_AHEAD);
-            // After the disk was full, fill the spare file without the rate limit. The group may
-            // accept no entry until that file is ready, so no write would reach the log writer and
-            // make it ask for the file urgently.
-            let is_overdue = self.spares.no_room.load(Ordering::Relaxed);
-            if elapsed >= due || behind || is_overdue || self.hurry.load(Ordering::Relaxed) {
+            let left = self.time_to_spare(start, written);
+            if left.is_zero() {
                 return Ok(());
             }
             // Sleep briefly, so that a waiting writer or a shutdown is noticed soon.
-            std::thread::sleep((due - elapsed).min(Duration::from_millis(5)));
+            std::thread::sleep(left.min(Duration::from_millis(5)));
         }
     }
 
@@ -443,7 +448,8 @@ impl Filler {
         let start = Instant::now();
         fill_with_zeros(&*file, 0..self.layout.segment_size, |at| {
             let Some(pace) = &self.pace else { return Ok(()) };
-            if at.is_multiple_of(FILL_SYNC) {
+            // Small syncs delay the log least. Large ones keep up with a log that grows fast.
+            if at.is_multiple_of(FILL_SYNC) || !pace.time_to_spare(start, at).is_zero() {
                 file.sync_data()?;
                 // Check the free space again, because other groups fill their spare segment files
                 // on the same disk.
@@ -462,10 +468,10 @@ pub(crate) fn fill_with_zeros(
     range: Range<u64>,
     mut reached: impl FnMut(u64) -> io::Result<()>,
 ) -> io::Result<()> {
-    let zeros = vec![0u8; FILL_CHUNK];
+    let zeros = vec![0u8; PIECE_BYTES];
     let mut at = range.start;
     while at < range.end {
-        let end = (at + 1).next_multiple_of(FILL_CHUNK as u64).min(range.end);
+        let end = (at + 1).next_multiple_of(PIECE_BYTES as u64).min(range.end);
         file.write_at(&[&zeros[..(end - at) as usize]], at)?;
         at = end;
         reached(at)?;

@@ -16,10 +16,11 @@ use std::sync::Arc;
 
 use super::source::crc_of;
 use super::{FileRange, MANIFEST_FILE, REQUEST_BYTES_MAX, REQUEST_RANGES_MAX};
+use crate::fs::pace::{PIECE_BYTES, with_rest};
 use crate::fs::{File, Fs, OpenMode, make_provable};
 use crate::log::manifest::{MANIFEST_LEN_MAX, MANIFEST_NAME, Manifest, SnapshotId};
 use crate::log::meta::Meta;
-use crate::log::recovery::{RecoveryError, TailState, recover_in_pieces};
+use crate::log::recovery::{RecoveryError, TailState, recover_download};
 use crate::log::segment::{LOG_DIR, fill_with_zeros, parse_segment_name, segment_path};
 use crate::log::staged::{SNAP_DIR, STATE_DIR, StagedSnapshot, TAKE_DIR, left_over, read_manifest};
 use crate::plant::{self, Bug};
@@ -27,10 +28,6 @@ use crate::types::LogPos;
 
 /// Disk space that must remain free after the whole snapshot is downloaded.
 pub(super) const FREE_BYTES_MIN: u64 = 64 << 20;
-
-/// The receiver writes, syncs and verifies a snapshot in pieces of this size. A sync of another
-/// group's log then waits for only one piece, which takes less than a millisecond on an SSD.
-const PIECE_BYTES: usize = 256 << 10;
 
 /// Why a snapshot download cannot continue.
 #[derive(Debug, thiserror::Error)]
@@ -307,7 +304,8 @@ impl Files {
                 let start = self.offset;
                 self.offset += piece.len() as u64;
                 if self.offset / PIECE_BYTES as u64 > start / PIECE_BYTES as u64 {
-                    file.sync_data().map_err(io_error(path))?;
+                    // The copy must not push the running logs out of the page cache.
+                    file.sync_data().and_then(|()| file.drop_cache()).map_err(io_error(path))?;
                 }
             }
             self.open = Some(file);
@@ -392,7 +390,8 @@ impl Files {
                 None => {
                     let segment_size = self.manifest.format.segment_size;
                     if !plant::on(Bug::SnapshotLeavesHole) {
-                        fill_with_zeros(&*file, *size..segment_size, |_| file.sync_data()).map_err(io_error(path))?;
+                        fill_with_zeros(&*file, *size..segment_size, |_| with_rest(|| file.sync_data()))
+                            .map_err(io_error(path))?;
                     }
                     file.set_len(segment_size).map_err(io_error(path))?;
                     if synced {
@@ -410,7 +409,7 @@ impl Files {
             clean_shutdown: false,
             ..self.meta.clone()
         };
-        let recovered = match recover_in_pieces(&self.fs, &self.dir, &proven, PIECE_BYTES) {
+        let recovered = match recover_download(&self.fs, &self.dir, &proven, self.manifest.tail) {
             Ok(found)
                 if found.tail != self.manifest.tail
                     || found.tail_state != TailState::Clean

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::{FileRange, MANIFEST_FILE, REQUEST_BYTES_MAX, REQUEST_RANGES_MAX};
+use crate::fs::pace::{PIECE_BYTES, with_rest};
 use crate::fs::{File, Fs, OpenMode};
 use crate::log::manifest::{MANIFEST_LEN_MAX, Manifest, ManifestFile, SnapshotId};
 use crate::log::meta::{FirstFrame, GroupFormat};
@@ -20,9 +21,6 @@ use crate::log::view::{LogView, ViewError};
 use crate::plant::{self, Bug};
 use crate::seam::{CheckpointFile, Membership};
 use crate::types::{FramePos, GroupId};
-
-/// Bytes read at a time for checksums.
-const CHUNK: usize = 1 << 20;
 
 /// Why a snapshot cannot be offered or read.
 #[derive(Debug, thiserror::Error)]
@@ -205,11 +203,11 @@ fn read_exact(file: &dyn File, buf: &mut [u8], offset: u64) -> io::Result<()> {
 /// file.
 pub(super) fn crc_of(read: &dyn Fn(&mut [u8], u64) -> io::Result<usize>, from: u64, size: u64) -> io::Result<u32> {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-    let mut buf = vec![0; CHUNK.min((size - from) as usize)];
+    let mut buf = vec![0; PIECE_BYTES.min((size - from) as usize)];
     let mut at = from;
     while at < size {
-        let len = (size - at).min(CHUNK as u64) as usize;
-        if read(&mut buf[..len], at)? != len {
+        let len = (size - at).min(PIECE_BYTES as u64) as usize;
+        if with_rest(|| read(&mut buf[..len], at))? != len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         digest.update(&buf[..len]);

@@ -17,22 +17,18 @@ pub(super) fn tail(place: &Place<'_>, files: &SegmentFiles, durable: FramePos) -
 }
 
 /// Drops the segments after `durable` from the page cache, so that later reads see the disk.
-/// Returns the last frame that could be read from the cache before that. The segments must be
-/// synced, and not mapped yet.
+/// `in_cache` is the last frame that the cache may show. The segments must be synced, and not
+/// mapped yet.
 pub(super) fn give_up(
     place: &Place<'_>,
     files: &SegmentFiles,
     durable: FramePos,
-    clean_shutdown: bool,
-) -> Result<FramePos, RecoveryError> {
-    let in_cache = tail(place, files, durable)?;
-    if clean_shutdown && in_cache == durable {
-        return Ok(in_cache);
-    }
+    in_cache: FramePos,
+) -> Result<(), RecoveryError> {
     for (base, file) in files.range(place.layout.base_of(durable.end())..) {
         let [from, to] = [durable, in_cache].map(|at| at.end().0.saturating_sub(base.0).min(place.layout.segment_size));
         let dropped = make_provable(&**file, from..to).and_then(|()| file.drop_cache());
         dropped.map_err(|source| RecoveryError::Io { path: place.path(*base), at: from, source })?;
     }
-    Ok(in_cache)
+    Ok(())
 }

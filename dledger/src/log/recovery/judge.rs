@@ -140,7 +140,7 @@ fn dirty_range(
     let mut at = from;
     while at < to {
         // From the second iteration on, `at` is page-aligned.
-        let len = place.layout.room(at).min(to.0 - at.0).min(READ_CHUNK as u64 - at.0 % PAGE);
+        let len = place.layout.room(at).min(to.0 - at.0).min(scanner.chunk_len() as u64 - at.0 % PAGE);
         let Some(bytes) = scanner.bytes(at, len as usize).map_err(|error| place.io_error(error))? else { break };
         let mut done = 0;
         while done < bytes.len() {
