@@ -17,6 +17,7 @@ use raft::{ProgressState, StateRole};
 
 use super::{GroupCore, TICK};
 use crate::seam::Stamper;
+use crate::snapshot::throttle::Allowance;
 use crate::storage::log_len;
 use crate::types::{LogPos, RaftId};
 
@@ -31,9 +32,6 @@ const PIECES_IN_FLIGHT_MAX: usize = 8;
 /// Bytes that the kernel reads ahead of the copy, so that the raft loop does not wait for the disk.
 const FETCH_AHEAD_BYTES: u64 = 4 << 20;
 
-/// Maximum free bytes that a learner saves up while it accepts nothing.
-const FREE_BYTES_MAX: u64 = 16 << 20;
-
 /// The learners that a leader serves at a limited rate.
 #[derive(Debug, Default)]
 pub(crate) struct Copies(BTreeMap<RaftId, LogCopy>);
@@ -43,10 +41,7 @@ pub(crate) struct Copies(BTreeMap<RaftId, LogCopy>);
 struct LogCopy {
     /// Time at which the rate limit allows the next append.
     due: Duration,
-    /// Bytes that may be sent outside the rate limit, because the log has grown.
-    free_bytes: u64,
-    /// The log's end when `free_bytes` was last raised.
-    log_end: LogPos,
+    allowance: Allowance,
     /// End of the prefetched part of the log.
     fetched: LogPos,
     /// Time before which nothing is tried, while the log or a checkpoint is not to be had.
@@ -67,9 +62,7 @@ impl<S: Stamper> GroupCore<S> {
         self.choose_copies(copies);
         let (now, log_end) = (self.clock.mono, self.raft.store().tail().end());
         for (id, copy) in copies {
-            // The extra quarter lets the learner gain even if the free appends fill the window.
-            let grown_bytes = log_end.0.saturating_sub(std::mem::replace(&mut copy.log_end, log_end).0);
-            copy.free_bytes = (copy.free_bytes + grown_bytes + grown_bytes / 4).min(FREE_BYTES_MAX);
+            copy.allowance.grow_to(log_end);
             if self.copy_due_at(*id, copy).is_none_or(|at| at > now) {
                 continue;
             }
@@ -77,10 +70,9 @@ impl<S: Stamper> GroupCore<S> {
             match sent {
                 None => copy.retry_at = now + TICK,
                 Some(bytes) => {
-                    let free_bytes = if copy.free_bytes >= PIECE_BYTES { copy.free_bytes.min(bytes) } else { 0 };
-                    copy.free_bytes -= free_bytes;
-                    if bytes > free_bytes {
-                        copy.due = now + charge(bytes - free_bytes);
+                    let unpaid = if copy.allowance.covers(PIECE_BYTES) { copy.allowance.spend(bytes) } else { bytes };
+                    if unpaid > 0 {
+                        copy.due = now + charge(unpaid);
                     }
                 }
             }
@@ -105,7 +97,7 @@ impl<S: Stamper> GroupCore<S> {
         for &id in &self.membership.learners {
             let store = self.raft.store();
             if !copies.contains_key(&id) && self.next_index_if_far_behind(id).is_some_and(|next| store.is_cold(next)) {
-                copies.insert(id, LogCopy { log_end: store.tail().end(), ..LogCopy::default() });
+                copies.insert(id, LogCopy::default());
                 self.raft.raft.adjust_max_inflight_msgs(id, 0);
             }
         }
@@ -123,7 +115,7 @@ impl<S: Stamper> GroupCore<S> {
     /// Returns when the learner may get its next append, or `None` while it must answer first.
     fn copy_due_at(&self, id: RaftId, copy: &LogCopy) -> Option<Duration> {
         let progress = self.raft.raft.prs().get(id).filter(|it| it.state == ProgressState::Replicate)?;
-        let (due, window) = match copy.free_bytes >= PIECE_BYTES {
+        let (due, window) = match copy.allowance.covers(PIECE_BYTES) {
             true => (Duration::ZERO, self.tuning.inflight_max),
             false => (copy.due, PIECES_IN_FLIGHT_MAX.min(self.tuning.inflight_max)),
         };

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::throttle::Throttle;
+use super::throttle::{Allowance, Throttle};
 use super::wire::{Answer, Request};
 use super::{SnapshotSource, SourceError};
 use crate::peer::{LocalNode, PeerStream, TLS_REQUIRED};
@@ -77,6 +77,7 @@ impl SnapshotServer {
         stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
         // The handshake has not checked the peer against a group that opens later.
         let checked: Vec<Slot> = self.sources.lock().values().map(|(slot, _)| *slot).collect();
+        let mut allowance = Allowance::default();
         while let Some(request) = Request::read(&mut stream)? {
             if stream.is_plain() && local.requires_tls() {
                 return Err(io::Error::other(TLS_REQUIRED));
@@ -88,9 +89,12 @@ impl SnapshotServer {
                 ));
             }
             let source = self.sources.lock().get(&request.group).filter(|(slot, _)| checked.contains(slot)).cloned();
+            if let Some((_, source)) = &source {
+                allowance.grow_to(source.log_end());
+            }
             let answer = match source.map(|(slot, source)| (slot, source.read(request.id, &request.ranges))) {
                 Some((slot, Ok(bytes))) => {
-                    self.pause(bytes.len() as u64, || (self.gives)(slot, request.taker));
+                    self.pause(allowance.spend(bytes.len() as u64), || (self.gives)(slot, request.taker));
                     Answer::Bytes(bytes)
                 }
                 Some((_, Err(error @ SourceError::Gone(_)))) => Answer::Gone(error.to_string()),
@@ -105,7 +109,7 @@ impl SnapshotServer {
     /// Waits until the rate limit allows `bytes`. Calls `still_gives` meanwhile and at the end, or
     /// the leader would consider a slow snapshot lost.
     fn pause(&self, bytes: u64, still_gives: impl Fn()) {
-        let mut left = self.throttle.take(bytes, Instant::now());
+        let mut left = if bytes == 0 { Duration::ZERO } else { self.throttle.take(bytes, Instant::now()) };
         loop {
             std::thread::sleep(left.min(PAUSE_MAX));
             left = left.saturating_sub(PAUSE_MAX);

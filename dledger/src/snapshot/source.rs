@@ -20,7 +20,7 @@ use crate::log::staged::{GIVE_DIR, SNAP_DIR};
 use crate::log::view::{LogView, ViewError};
 use crate::plant::{self, Bug};
 use crate::seam::{CheckpointFile, Membership};
-use crate::types::{FramePos, GroupId};
+use crate::types::{FramePos, GroupId, LogPos};
 
 /// Why a snapshot cannot be offered or read.
 #[derive(Debug, thiserror::Error)]
@@ -102,6 +102,11 @@ impl SnapshotSource {
     /// Returns the folder of the checkpoint.
     pub fn folder(&self) -> &Path {
         &self.dir
+    }
+
+    /// Returns the present end of the log, which may lie far beyond the checkpoint.
+    pub(super) fn log_end(&self) -> LogPos {
+        self.view.published()
     }
 
     /// Withdraws the old checkpoint and creates an empty folder for the next one.

@@ -5,6 +5,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::types::LogPos;
+
+/// Maximum free bytes that a copy saves up while its receiver accepts nothing.
+const FREE_BYTES_MAX: u64 = 16 << 20;
+
 /// Maximum burst after a pause, expressed as time at the full rate.
 const BURST: Duration = Duration::from_millis(100);
 
@@ -33,6 +38,34 @@ impl Throttle {
         let from = bucket.paid.max(now.checked_sub(BURST).unwrap_or(now));
         bucket.paid = from + Duration::from_secs_f64(bytes as f64 / bucket.bytes_per_second as f64);
         bucket.paid.saturating_duration_since(now)
+    }
+}
+
+/// The bytes that a copy may send outside the rate limit, because its log has grown. The limit thus
+/// covers only the backlog, and a copy outruns retention under any load.
+#[derive(Debug, Default)]
+pub(crate) struct Allowance {
+    free_bytes: u64,
+    log_end: Option<LogPos>,
+}
+
+impl Allowance {
+    /// Adds the log's growth since the last call.
+    pub(crate) fn grow_to(&mut self, log_end: LogPos) {
+        let grown_bytes = self.log_end.replace(log_end).map_or(0, |before| log_end.0.saturating_sub(before.0));
+        // The extra quarter lets the copy gain even if it sends only free bytes.
+        self.free_bytes = (self.free_bytes + grown_bytes + grown_bytes / 4).min(FREE_BYTES_MAX);
+    }
+
+    pub(crate) fn covers(&self, bytes: u64) -> bool {
+        self.free_bytes >= bytes
+    }
+
+    /// Spends free bytes on `bytes`, and returns the rest, which the rate limit must cover.
+    pub(crate) fn spend(&mut self, bytes: u64) -> u64 {
+        let spent = self.free_bytes.min(bytes);
+        self.free_bytes -= spent;
+        bytes - spent
     }
 }
 

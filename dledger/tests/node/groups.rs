@@ -55,6 +55,13 @@ impl Site {
         }
     }
 
+    /// Starts nodes that send each new learner a snapshot.
+    fn with_snapshots(size: usize) -> Site {
+        let mut site = Site { shelf: Some(Arc::default()), ..Site::start(size) };
+        (site.tuning.snapshot_patience, site.tuning.snapshot_from_bytes) = (PATIENCE, 0);
+        site
+    }
+
     fn folder(&self, group: &Group, raft_id: u64) -> PathBuf {
         self.dir.path().canonicalize().unwrap().join(format!("{}-{raft_id}", group.id))
     }
@@ -276,19 +283,22 @@ fn a_learner_copies_at_the_rate_that_is_set() {
     site.stop();
 }
 
-/// A learner must catch up with a log that grows faster than the rate for copies.
+/// A learner must catch up with a log that grows faster than the rate for copies, with or without a
+/// snapshot. At that rate alone, the snapshot would take longer than the test waits.
 #[test]
 fn a_learner_overtakes_a_log_that_grows_faster_than_the_rate() {
-    let site = Site::start(2);
-    let (mut group, handles) = site.found(&[0]);
-    let leader = &handles[0];
-    (0..30).for_each(|_| commit(leader, 200_000));
-    site.nodes[0].0.groups().set_copy_rate(COPY_RATE_MIN);
-    let learner = site.add_learner(&mut group, leader, 1);
-    under_load(leader, 100_000, || {
-        wait("the learner", || leader.commit_index() <= learner.applied_index() + 3);
-    });
-    site.stop();
+    for (site, entries, snapshots) in [(Site::start(2), 30, 0), (Site::with_snapshots(2), 200, 1)] {
+        let (mut group, handles) = site.found(&[0]);
+        let leader = &handles[0];
+        (0..entries).for_each(|_| commit(leader, 200_000));
+        site.nodes[0].0.groups().set_copy_rate(COPY_RATE_MIN);
+        let learner = site.add_learner(&mut group, leader, 1);
+        under_load(leader, 100_000, || {
+            wait("the learner", || leader.commit_index() <= learner.applied_index() + 3);
+        });
+        assert_eq!(learner.snapshots().taken, snapshots);
+        site.stop();
+    }
 }
 
 /// A long log must reach a new learner as a snapshot, and a short one as entries. The entries must
@@ -312,18 +322,26 @@ fn a_new_learner_of_a_long_log_gets_a_snapshot_if_there_is_one() {
     }
 }
 
+/// Founds a group, and lets a learner ask for its snapshot. Returns the leader and the learner.
+fn begin_slow_download(site: &Site) -> (Group, Handle, Handle) {
+    let (mut group, mut handles) = site.found(&[0]);
+    let leader = handles.remove(0);
+    (0..100).for_each(|_| commit(&leader, 200_000));
+    site.nodes[0].0.groups().set_copy_rate(COPY_RATE_MIN);
+    let learner = site.add_learner(&mut group, &leader, 1);
+    wait("the download", || learner.snapshots().index > 0);
+    (group, leader, learner)
+}
+
 /// The log may grow tenfold while a snapshot is copied. A further snapshot would take even longer.
 #[test]
 fn a_learner_gets_the_log_after_its_snapshot() {
-    let mut site = Site::start(2);
-    (site.shelf, site.tuning.snapshot_patience, site.tuning.snapshot_from_bytes) = (Some(Arc::default()), PATIENCE, 0);
-    let (mut group, handles) = site.found(&[0]);
-    let leader = &handles[0];
-    (0..100).for_each(|_| commit(leader, 200_000));
-    site.nodes[0].0.groups().set_copy_rate(COPY_RATE_MIN);
-    let learner = site.add_learner(&mut group, leader, 1);
-    wait("the download", || learner.snapshots().missing > 0);
-    (0..1_100).for_each(|_| commit(leader, 200_000));
+    let mut site = Site::with_snapshots(2);
+    // The second download waits for the first one, so its log's growth cannot speed it up.
+    let _first = begin_slow_download(&site);
+    site.shelf = Some(Arc::default());
+    let (_, leader, learner) = begin_slow_download(&site);
+    (0..1_100).for_each(|_| commit(&leader, 200_000));
     site.nodes[0].0.groups().set_copy_rate(COPY_RATE_DEFAULT);
     wait("the whole log", || learner.applied_index() == leader.commit_index());
     assert_eq!(learner.snapshots().taken, 1);
