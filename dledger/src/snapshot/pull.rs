@@ -86,6 +86,8 @@ impl From<&PullError> for PullFailure {
 
 /// One file to download.
 struct Item {
+    /// The file's number in requests ([`FileRange::file`]).
+    number: u32,
     path: PathBuf,
     /// Offset of the first byte to download.
     from: u64,
@@ -219,12 +221,20 @@ impl Files {
         let mut items = Vec::new();
         for file in &manifest.files {
             let path = state.join(&file.name);
-            items.push(Item { path, from: file.from, size: file.size, crc: Some(file.crc) });
+            items.push(Item {
+                number: items.len() as u32,
+                path,
+                from: file.from,
+                size: file.size,
+                crc: Some(file.crc),
+            });
         }
         for base in manifest.segments() {
             let path = segment_path(&take, base);
-            items.push(Item { path, from: 0, size: manifest.segment_len(base), crc: None });
+            items.push(Item { number: items.len() as u32, path, from: 0, size: manifest.segment_len(base), crc: None });
         }
+        // The segments come first, because a sender that is short of room deletes the oldest ones.
+        items.rotate_left(manifest.files.len());
         let folders: BTreeSet<&Path> = items.iter().filter_map(|item| item.path.parent()).collect();
         for folder in folders.into_iter().chain([state.as_path()]) {
             fs.create_dir_all(folder).map_err(io_error(folder))?;
@@ -267,7 +277,7 @@ impl Files {
             }
             if offset < item.size {
                 let len = (item.size - offset).min(room);
-                ranges.push(FileRange { file: n as u32, offset, len: len as u32 });
+                ranges.push(FileRange { file: item.number, offset, len: len as u32 });
                 room -= len;
             }
             if room == 0 || ranges.len() == REQUEST_RANGES_MAX || !self.is_fresh(n + 1) {
@@ -277,8 +287,7 @@ impl Files {
         (!ranges.is_empty()).then_some(ranges)
     }
 
-    /// Whether nothing of the snapshot's file number `n` is on disk yet, so that its length need
-    /// not be checked.
+    /// Whether nothing of item `n` is on disk yet, so that its length need not be checked.
     fn is_fresh(&self, n: usize) -> bool {
         self.items.get(n).is_some_and(|item| matches!(self.fs.try_exists(&item.path), Ok(false)))
     }
@@ -286,7 +295,8 @@ impl Files {
     fn take(&mut self, ranges: &[FileRange], bytes: &[u8]) -> Result<(), PullError> {
         let mut rest = bytes;
         for range in ranges {
-            let n = range.file as usize;
+            let ahead = self.items[self.at..].iter().position(|item| item.number == range.file);
+            let n = self.at + ahead.expect("the ranges come from `next`");
             if n != self.at {
                 self.open = None;
                 self.at = n;
@@ -339,7 +349,7 @@ impl Files {
         Ok(())
     }
 
-    /// Returns the offset up to which the snapshot's file number `n` is downloaded.
+    /// Returns the offset up to which item `n` is downloaded.
     fn there(&self, n: usize) -> Result<u64, PullError> {
         let item = &self.items[n];
         Ok(self.len_of(item)?.clamp(item.from, item.size))
@@ -347,7 +357,7 @@ impl Files {
 
     /// Returns the bytes of zeros that the last segment still needs after the end of the log.
     fn missing_zeros(&self) -> Result<u64, PullError> {
-        let Some(last) = self.items.last().filter(|item| item.crc.is_none()) else { return Ok(0) };
+        let Some(last) = self.items.iter().rfind(|item| item.crc.is_none()) else { return Ok(0) };
         Ok(self.manifest.format.segment_size.saturating_sub(self.len_of(last)?.max(last.size)))
     }
 
@@ -363,7 +373,7 @@ impl Files {
         assert!(self.at == self.items.len(), "finish is called only when nothing is missing");
         let synced = !plant::on(Bug::SnapshotNotSynced);
         for n in 0..self.items.len() {
-            let Item { path, from, size, crc } = &self.items[n];
+            let Item { path, from, size, crc, .. } = &self.items[n];
             let file = open_or_create(&self.fs, path)?;
             match crc {
                 Some(crc) => {

@@ -369,6 +369,23 @@ fn who_waits_for_its_turn_says_so() {
     assert!(matches!(snapshot_source.read(manifest.id(), &[]), Err(SourceError::Gone(_))));
 }
 
+/// A sender that is short of room deletes old segments during a download. The state files must not
+/// use up the download's lead.
+#[test]
+fn a_download_stays_ahead_of_the_senders_deletions() {
+    let mut from = bed(1, 200);
+    let (snapshot_source, manifest) = snapshot_source(&mut from);
+    let to = bed(2, 20);
+    let mut taking = begin(&to, &manifest);
+    assert!(!pull(&mut taking, &snapshot_source, 1), "only the manifest is here");
+    while taking.progress().0 - taking.progress().1 < FORMAT.segment_size {
+        pull(&mut taking, &snapshot_source, 1);
+    }
+    from.writer.remove_before(from.writer.view().segment_starts()[1]).unwrap();
+    assert!(pull(&mut taking, &snapshot_source, usize::MAX));
+    taking.finish().unwrap();
+}
+
 /// A newer snapshot must reuse the segments downloaded for an older one.
 #[test]
 fn segments_are_of_use_for_the_next_snapshot() {
