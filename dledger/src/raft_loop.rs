@@ -533,6 +533,7 @@ impl<S: Stamper> RaftLoop<S> {
                 let address = self.links.place_of(group.core.group(), order.from).unwrap_or_default();
                 group.snapshots.pull(slot, order, address);
             }
+            group.snapshots.discard_overtaken(group.core.applied_index());
             group.published.commit.store(group.core.commit_index(), Ordering::Release);
             group.published.set_catch_up_index(group.core.catch_up_index());
             group.answer(out, &mut self.reads);

@@ -23,6 +23,7 @@ use crate::fs::pace::PIECE_BYTES;
 use crate::group::{CheckpointOrder, PullOrder};
 use crate::inbox::{ApplyRequest, LoopEvent};
 use crate::log::meta::Meta;
+use crate::log::staged::{discard, left_over};
 use crate::peer::PeerStream;
 use crate::snapshot::progress::Progress;
 use crate::snapshot::pull::PullFailure;
@@ -93,6 +94,8 @@ pub(crate) struct SnapshotWork {
     pub(crate) progress: Arc<Progress>,
     /// Ends the most recently started download.
     pub(crate) running: Option<Arc<Cancel>>,
+    /// Last index of the snapshot whose download may have left files behind.
+    pub(crate) download_index: Option<u64>,
     pub(crate) threads: Threads,
 }
 
@@ -177,11 +180,36 @@ impl SnapshotWork {
         self.snapshot_source.take_back()
     }
 
+    /// Cancels the running work in the download's folder, and returns the means to cancel the next.
+    fn replace_running(&mut self) -> Arc<Cancel> {
+        self.cancel_pull();
+        Arc::clone(self.running.insert(Arc::default()))
+    }
+
+    /// Deletes an unfinished download once the replica has applied all its entries from the log.
+    pub(crate) fn discard_overtaken(&mut self, applied_index: u64) {
+        if self.download_index.take_if(|index| *index <= applied_index).is_none() {
+            return;
+        }
+        let (fs, dir, turn) = (Arc::clone(&self.fs), self.dir.clone(), Arc::clone(&self.turn));
+        let (cancel, alive) = (self.replace_running(), self.threads.0.clone());
+        // After any failure, the next start deletes the files.
+        let _ = std::thread::Builder::new().name("snapshot-take".into()).spawn(move || {
+            if turn.take(&cancel, || ()) {
+                // A newer download may have had its turn first.
+                if left_over(&fs, &dir).is_some_and(|manifest| manifest.tail.index <= applied_index) {
+                    let _ = discard(&fs, &dir);
+                }
+                turn.give_back();
+            }
+            drop(alive);
+        });
+    }
+
     /// Starts a download from the node at `address`, cancelling any running one.
     pub(crate) fn pull(&mut self, slot: Slot, order: PullOrder, address: String) {
-        self.cancel_pull();
-        let cancel = Arc::new(Cancel::default());
-        self.running = Some(Arc::clone(&cancel));
+        let cancel = self.replace_running();
+        self.download_index = Some(order.manifest.tail.index);
         self.progress.index.store(order.manifest.tail.index, Ordering::Relaxed);
         let task = Task {
             fs: Arc::clone(&self.fs),

@@ -26,6 +26,7 @@ use crate::group::copying::Copies;
 use crate::handle::GroupHandle;
 use crate::inbox::{ApplyRequest, LoopEvent, LoopInput, QueuedBytes};
 use crate::log::meta::Meta;
+use crate::log::staged::left_over;
 use crate::log::writer::LogWriter;
 use crate::log_io::IoRequest;
 use crate::peer::handshake::GROUPS_MAX;
@@ -221,6 +222,7 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
             measures: core.measures(),
         };
         let snapshots = SnapshotWork {
+            download_index: left_over(&self.fs, &dir).map(|manifest| manifest.tail.index),
             fs: Arc::clone(&self.fs),
             dir,
             meta: replica.meta,

@@ -346,6 +346,7 @@ fn who_waits_for_its_turn_says_so() {
             turn: Arc::clone(&turn),
             progress: Arc::default(),
             running: None,
+            download_index: None,
             threads: Default::default(),
         };
         let order = PullOrder { from: 1, manifest: manifest.clone() };

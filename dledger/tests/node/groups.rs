@@ -347,3 +347,21 @@ fn a_learner_gets_the_log_after_its_snapshot() {
     assert_eq!(learner.snapshots().taken, 1);
     site.stop();
 }
+
+/// A later leader may send the log instead of a snapshot. The unfinished download must then not keep
+/// its disk space.
+#[test]
+fn a_download_that_the_log_overtakes_is_deleted() {
+    let mut site = Site::with_snapshots(2);
+    let (group, _, learner) = begin_slow_download(&site);
+    let download = site.folder(&group, 2).join("snap/take");
+    wait("the first segment", || std::fs::read_dir(download.join("log")).is_ok_and(|files| files.count() > 0));
+    site.close(&group, 1).unwrap();
+    site.tuning.snapshot_from_bytes = u64::MAX;
+    site.nodes[0].0.groups().set_copy_rate(COPY_RATE_DEFAULT);
+    let leader = site.open(&group, 1).unwrap();
+    wait("the whole log", || leader.role().serves() && learner.applied_index() == leader.commit_index());
+    wait("the deletion", || !download.try_exists().unwrap());
+    assert_eq!(learner.snapshots().taken, 0);
+    site.stop();
+}
