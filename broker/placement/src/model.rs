@@ -331,18 +331,11 @@ impl<'a> Model<'a> {
         host.free_slots = host.free_slots.saturating_sub(usize::from(takes_slot));
     }
 
-    /// Returns the bytes that the group's `replica` on `node` has yet to copy.
-    pub(crate) fn missing_bytes(&self, group: usize, node: &str, replica: Uuid) -> u64 {
-        let bytes = self.groups[group].bytes;
-        let open = self.reports.replica(node, replica);
-        open.map_or(bytes, |it| it.copying.map_or(bytes.saturating_sub(it.bytes), |copy| copy.missing_bytes))
-    }
-
     /// Returns the room that the group's `replica` will take beyond what the report of `node`
     /// shows.
     pub(crate) fn awaited_bytes(&self, group: usize, node: &str, replica: Uuid) -> u64 {
         match self.reports.replica(node, replica) {
-            Some(_) => self.missing_bytes(group, node, replica),
+            Some(it) => it.copying.map_or(self.groups[group].bytes.saturating_sub(it.bytes), |copy| copy.missing_bytes),
             None => self.groups[group].needed_bytes(),
         }
     }

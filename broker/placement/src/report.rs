@@ -152,6 +152,8 @@ pub struct ReplicaReport {
     pub replica: Uuid,
     /// Bytes of log that the replica holds, which a move must copy.
     pub bytes: u64,
+    /// Position of the first byte in the replica's log.
+    pub log_start: u64,
     /// While the replica copies a snapshot: how far it has come.
     pub copying: Option<Progress>,
     /// The group as its leader sees it. Only a serving leader reports this.

@@ -77,6 +77,7 @@ impl Reporter {
                 raft_id: status.raft_id,
                 replica: status.replica,
                 bytes: replica.bytes(),
+                log_start: replica.log.handle.reader().first().1.0,
                 copying: (snapshot.total > 0)
                     .then_some(Progress { bytes: snapshot.total, missing_bytes: snapshot.missing }),
                 leads,
