@@ -42,9 +42,11 @@ fn refusal(model: &Model<'_>, group: usize, newcomer: &Newcomer) -> Option<Strin
 
 fn is_wanted(model: &Model<'_>, shift: Shift) -> bool {
     let (placed, wanted) = (&model.groups[shift.group], model.layout.settings.voters);
+    let relieves_leaver = shift.from.is_some_and(|leaver| model.hosts[leaver.host].node.is_leaving);
     let is_ordered = match shift.reason {
-        Reason::LeavingNode => shift.from.is_some_and(|leaver| model.hosts[leaver.host].node.is_leaving),
-        _ => model.layout.balancing == Balancing::On,
+        Reason::LeavingNode => relieves_leaver,
+        // After a pause, the node's removal would begin the same copy again.
+        _ => model.layout.balancing == Balancing::On || (relieves_leaver && shift.to.is_some()),
     };
     let is_useful = match (shift.from, shift.to) {
         (None, _) => placed.voters.len() < wanted,

@@ -137,6 +137,20 @@ fn the_forecast_names_the_moves_that_follow() {
 }
 
 #[test]
+fn a_pause_keeps_a_move_off_a_node_that_is_removed() {
+    let mut world = cluster(&THREE_ZONES, &[], &[1_000; 3]);
+    world.join(Some("a"), LARGE_DISK_BYTES);
+    let under_way = |world: &World| world.layout().groups.values().filter(|it| !it.newcomers().is_empty()).count();
+    while under_way(&world) == 0 {
+        world.tick().unwrap();
+    }
+    [remove("n001"), Order::Pause].iter().for_each(|order| world.order(order).unwrap());
+    assert_eq!(under_way(&world), 1);
+    settle(&mut world);
+    assert_eq!(moves(&world), 3);
+}
+
+#[test]
 fn a_single_node_grows_to_three_voters_and_shrinks_again() {
     let mut world = cluster(&[None], &[], &[500; 2]);
     assert_eq!(kinds(&world), []);
