@@ -84,8 +84,8 @@ impl Dialer {
                 match timeout(HANDSHAKE_TIMEOUT, Box::pin(meet_node(keys, socket))).await? {
                     Ok(stream) => return Ok(stream),
                     Err(error) => format!(
-                        "mutual TLS with {address} failed ({error}): give all nodes the same cluster_secret, or \
-                         peer_tls files of one CA"
+                        "mutual TLS with {address} failed ({error}): if this repeats, give all nodes the same \
+                         cluster_secret, or peer_tls files of one CA"
                     ),
                 }
             }
