@@ -65,6 +65,8 @@ struct Kept {
     shelf: Option<Arc<Mutex<AppliedState>>>,
     /// The membership for checkpoints.
     membership: Option<Membership>,
+    /// The log's start, which a test chooses in place of retention.
+    keep_from: LogPos,
 }
 
 /// A state machine that keeps everything in memory, so that each start applies the whole log again.
@@ -102,6 +104,9 @@ impl StateMachine for Memory {
     }
     fn flush_due(&self) -> bool {
         false
+    }
+    fn keep_from(&self) -> LogPos {
+        self.0.lock().keep_from
     }
     fn digest(&self) -> Result<u64, ApplyError> {
         Ok(self.0.lock().payloads.len() as u64)

@@ -128,7 +128,8 @@ impl<S: Stamper> GroupCore<S> {
         let Some(next) = self.next_index_if_far_behind(id) else { return false };
         let (store, lag_bytes) = (self.raft.store(), self.lag_bytes(next));
         let is_long = lag_bytes > self.tuning.snapshot_from_bytes.max(store.view().layout().segment_size);
-        let lacks_nearly_all = lag_bytes >= store.tail().end().0.saturating_sub(store.first().pos.0) / 10 * 9;
+        // Deleted bytes count too. Retention may trim the log right up to a learner that copies it.
+        let lacks_nearly_all = lag_bytes >= store.tail().end().0 / 10 * 9;
         // A second snapshot would never end the copy of a log that grows faster than the rate.
         let has_snapshot = copy.snapshot_index.is_some_and(|index| index < next);
         if !is_long || !lacks_nearly_all || has_snapshot || copy.without_checkpoint > self.tuning.snapshot_patience {

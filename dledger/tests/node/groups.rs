@@ -20,6 +20,7 @@ struct Site {
     dir: tempfile::TempDir,
     tuning: GroupTuning,
     shelf: Option<Arc<Mutex<AppliedState>>>,
+    keep_from: LogPos,
 }
 
 /// A group's founders, and the node of each Raft id.
@@ -52,6 +53,7 @@ impl Site {
             dir: tempfile::tempdir().unwrap(),
             tuning: GroupTuning { cache_bytes_max: 64 << 10, ..patient() },
             shelf: None,
+            keep_from: LogPos(0),
         }
     }
 
@@ -81,7 +83,8 @@ impl Site {
             peer: self.nodes[*node].1.clone(),
             client: "127.0.0.1:1".to_owned(),
         };
-        let kept = Arc::new(Mutex::new(Kept { shelf: self.shelf.clone(), ..Kept::default() }));
+        let kept =
+            Arc::new(Mutex::new(Kept { shelf: self.shelf.clone(), keep_from: self.keep_from, ..Kept::default() }));
         self.nodes[group.places[&raft_id]].0.groups().open(GroupSetup {
             group: group.id,
             dir: self.folder(group, raft_id),
@@ -362,6 +365,30 @@ fn a_download_that_the_log_overtakes_is_deleted() {
     let leader = site.open(&group, 1).unwrap();
     wait("the whole log", || leader.role().serves() && learner.applied_index() == leader.commit_index());
     wait("the deletion", || !download.try_exists().unwrap());
+    assert_eq!(learner.snapshots().taken, 0);
+    site.stop();
+}
+
+/// Retention may trim the log right up to a learner. A new leader must still send it only the rest.
+#[test]
+fn a_learner_at_the_start_of_a_trimmed_log_gets_no_snapshot() {
+    let mut site = Site::with_snapshots(2);
+    let (mut group, handles) = site.found(&[0]);
+    let learner = site.add_learner(&mut group, &handles[0], 1);
+    for _ in 0..50 {
+        commit(&handles[0], 200_000);
+        wait("the entry", || learner.applied_index() == handles[0].commit_index());
+    }
+    let start = FORMAT.layout().base_of(LogPos(log_bytes(&learner)));
+    site.close(&group, 2).unwrap();
+    (0..150).for_each(|_| commit(&handles[0], 200_000));
+    site.close(&group, 1).unwrap();
+    site.keep_from = start;
+    let leader = site.open(&group, 1).unwrap();
+    wait("the trimming", || leader.reader().first().1 == start);
+    site.keep_from = LogPos(0);
+    let learner = site.open(&group, 2).unwrap();
+    wait("the whole log", || leader.role().serves() && learner.applied_index() == leader.commit_index());
     assert_eq!(learner.snapshots().taken, 0);
     site.stop();
 }
