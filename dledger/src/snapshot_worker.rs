@@ -19,7 +19,6 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::doorbell::Inbox;
 use crate::fs::Fs;
-use crate::fs::pace::PIECE_BYTES;
 use crate::group::{CheckpointOrder, PullOrder};
 use crate::inbox::{ApplyRequest, LoopEvent};
 use crate::log::meta::Meta;
@@ -28,7 +27,7 @@ use crate::peer::PeerStream;
 use crate::snapshot::progress::Progress;
 use crate::snapshot::pull::PullFailure;
 use crate::snapshot::wire::{Answer, Request};
-use crate::snapshot::{FileRange, Pull, PullError, SnapshotId, SnapshotSource, StagedSnapshot};
+use crate::snapshot::{FileRange, Pull, PullError, REQUEST_BYTES_MAX, SnapshotId, SnapshotSource, StagedSnapshot};
 use crate::types::Slot;
 
 /// The `tracing` target of the spans that are worth exporting to a tracing system.
@@ -372,7 +371,7 @@ impl Task {
             if self.cancel.is_set() {
                 return Err(End::GiveUp(PullFailure::Other, "it is not needed any more".into()));
             }
-            let Some(ranges) = pull.next(PIECE_BYTES as u64) else {
+            let Some(ranges) = pull.next(REQUEST_BYTES_MAX) else {
                 let still_here = self.request(pull.id(), Vec::new());
                 return finish(pull, &mut stream, &still_here).map_err(End::from);
             };
