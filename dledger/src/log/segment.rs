@@ -227,6 +227,17 @@ impl SegmentSupply {
         Ok(supply)
     }
 
+    /// Leaves one spare file in the group folder `dir` for a later supply. Writes at most `pace`
+    /// bytes per second, on the caller's thread.
+    pub(crate) fn stock(fs: &Arc<dyn Fs>, dir: &Path, layout: Layout, pace: u64) -> io::Result<()> {
+        let supply = SegmentSupply::inline(fs, dir, layout)?;
+        if supply.ready.is_empty() {
+            let pace = Some(Pace { bytes_per_second: pace.max(1), ..Pace::default() });
+            Filler { fs: fs.clone(), log_dir: supply.log_dir.clone(), layout, pace }.make(supply.next_serial)?;
+        }
+        Ok(())
+    }
+
     /// Returns the shared view of how many spare segment files are available.
     pub(super) fn spares(&self) -> Arc<Spares> {
         Arc::clone(&self.spares)
@@ -344,6 +355,7 @@ fn is_unused(segment: Arc<Segment>) -> bool {
 }
 
 /// Rate limit for filling spare segment files with zeros, which leaves disk bandwidth to the log.
+#[derive(Default)]
 struct Pace {
     bytes_per_second: u64,
     hurry: Arc<AtomicBool>,

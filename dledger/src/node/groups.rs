@@ -25,7 +25,8 @@ use crate::group::PublishedState;
 use crate::group::copying::Copies;
 use crate::handle::GroupHandle;
 use crate::inbox::{ApplyRequest, LoopEvent, LoopInput, QueuedBytes};
-use crate::log::meta::Meta;
+use crate::log::meta::{Meta, MetaFile};
+use crate::log::segment::SegmentSupply;
 use crate::log::staged::left_over;
 use crate::log::writer::LogWriter;
 use crate::log_io::IoRequest;
@@ -116,6 +117,12 @@ impl<S: Stamper, M: StateMachine> Groups<S, M> {
     /// # Errors
     /// [`NodeError`]: the node is as it was.
     pub fn open(&self, setup: GroupSetup<S, M>) -> Result<GroupHandle<S>, NodeError> {
+        // All groups of the node would wait while `log-io` fills a new replica's first segment.
+        if let Some(meta) = MetaFile::peek(&self.0.fs, &setup.dir).ok().filter(|meta| meta.run == 0)
+            && let Err(error) = SegmentSupply::stock(&self.0.fs, &setup.dir, meta.format.layout(), COPY_RATE_DEFAULT)
+        {
+            tracing::warn!(group = %setup.group, %error, "cannot prepare the first log segment of a new replica yet");
+        }
         Ok(self.open_together(vec![setup], |_| Ok(()))?.remove(0))
     }
 

@@ -262,6 +262,18 @@ fn a_failed_opening_leaves_the_node_as_it_was() {
     site.stop();
 }
 
+/// The node's running groups must not wait for the zeros of a new replica's first segment.
+#[test]
+fn a_new_replica_opens_with_a_spare_segment() {
+    let site = Site::start(2);
+    let (mut group, _handles) = site.found(&[0]);
+    group.places.insert(2, 1);
+    site.create(&group, Member { raft_id: 2, replica: Uuid::new_v4() });
+    site.open(&group, 2).unwrap();
+    assert_eq!(site.folder(&group, 2).join("log/spare-0").metadata().unwrap().len(), FORMAT.segment_size);
+    site.stop();
+}
+
 /// Returns the end of a replica's log.
 fn log_bytes(handle: &Handle) -> u64 {
     block_on(handle.status()).unwrap().last.end().0
