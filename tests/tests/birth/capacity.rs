@@ -19,7 +19,7 @@ pub(super) fn fill(site: &Site, topic: &str, mib: u64) -> Result<()> {
 }
 
 /// Returns the space that a machine's data folder takes on the disk.
-fn disk_mib(site: &Site, machine: u16) -> Result<u64> {
+pub(super) fn disk_mib(site: &Site, machine: u16) -> Result<u64> {
     // The node may delete a file while `du` runs, which only changes the exit status.
     let output = program::output(Command::new("du").arg("-sm").arg(site.path(machine, "data")))?;
     Ok(String::from_utf8(output.stdout)?.split_whitespace().next().unwrap_or_default().parse()?)

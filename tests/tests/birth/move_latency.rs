@@ -12,7 +12,7 @@ use ledgermq_tests::cluster::report;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use super::capacity::fill;
+use super::capacity::{disk_mib, fill};
 use super::growing::{found, join, machines};
 use super::site::{PASSWORD, Site};
 
@@ -21,6 +21,9 @@ const SEND_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The size of the large group.
 const MOVED_MIB: u64 = 2_048;
+
+/// The default of `segment_bytes`.
+const SEGMENT_MIB: u64 = 64;
 
 /// The default of `admin balance set --copy-rate`.
 const COPY_MIB_PER_SECOND: u64 = 100;
@@ -106,7 +109,7 @@ fn write_plainly(site: &Site) -> Result<()> {
 #[test]
 #[ignore = "drill: measures latencies, and needs a quiet machine"]
 fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
-    let mut site = found(Site::large()?, "segment_bytes = '64MiB'")?;
+    let mut site = found(Site::large()?, &format!("segment_bytes = '{SEGMENT_MIB}MiB'"))?;
     site.run(&["admin", "balance", "pause"])?;
     join(&mut site, 4)?;
     site.run(&["admin", "topic", "create", "Orders"])?;
@@ -128,7 +131,11 @@ fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
             watch(&site, |_, members| !members.contains(&leaver))
         })?;
         let took = began.elapsed();
-        let mut after = sender.during(|| site.run(&["admin", "node", "remove", &name, "--yes"]).map(drop))?;
+        let mut after = sender.during(|| {
+            site.run(&["admin", "node", "remove", &name, "--yes"])?;
+            // The deletion of the files goes on, and must not slow the next turn without a move.
+            watch(&site, |_, _| disk_mib(&site, leaver).is_ok_and(|mib| mib < SEGMENT_MIB))
+        })?;
         site.run(&["admin", "node", "keep", &name])?;
         report(&format!(
             "drill: turn {turn}: the p99 was {:.1?} without a move, {:.1?} during the {took:.0?} of the move, and {:.1?} \
