@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use ledgermq_bootstrap::config::LIVE_KEYS;
 use ledgermq_catalogue::{Item, Value};
-use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::topic::CreateTopic;
@@ -12,6 +11,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{Command, GroupSettings, PutSubscriptionGroup, SetRequestMode};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupTopic, Topic};
+use ledgermq_state::wait::sent_ms;
 
 use super::{subscription_group, topic};
 use crate::namesrv::topics::config_of;
@@ -129,13 +129,12 @@ pub fn has_message_after(replica: &Replica, item: &Item, time_ms: u64) -> bool {
 }
 
 /// Searches the end of a queue. The broker itself stores a delayed message when it falls due, so
-/// such a message counts from its birth. A retry has the birth of its original, which says nothing.
+/// such a message counts from its send, if that time is known. The producer's clock may be wrong.
 fn is_sent_to_after(replica: &Replica, topic: &Topic, queue: u32, time_ms: u64) -> Result<bool, Refusal> {
-    let is_later = |ms: i64| ms.unsigned_abs() > time_ms;
+    let is_later = |ms: u64| ms > time_ms;
     let judge = |record: RecordRef<'_>| {
-        let has_waited =
-            properties::get(record.properties(), name::REAL_TOPIC).is_some() && !names::is_group_topic(topic.name());
-        is_later(record.store_timestamp_ms()).then(|| !has_waited || is_later(record.born_timestamp_ms()))
+        is_later(record.store_timestamp_ms().unsigned_abs())
+            .then(|| sent_ms(topic.name(), record.properties()).is_none_or(is_later))
     };
     for offset in (topic.min_offset(queue)..topic.next_offset(queue)).rev() {
         let units = replica.applied.queues.read(topic, queue, offset, 1)?;

@@ -119,6 +119,20 @@ pub fn level_asked(given: &str) -> Result<Option<i64>, DelayError> {
     Ok(number(given, name::DELAY)?.filter(|level| *level > 0))
 }
 
+/// Returns when the broker took a delayed message for `topic`, by the broker's clock, if the stored
+/// properties tell. A delay level tells nothing, because its duration may have changed since.
+pub fn sent_ms(topic: &str, stored: &str) -> Option<u64> {
+    // A retry keeps the delay properties of its original.
+    if names::is_group_topic(topic) || level_asked(stored) != Ok(None) {
+        return None;
+    }
+    let due_ms: u64 = properties::get(stored, name::TIMER_OUT_MS)?.parse().ok()?;
+    match Delay::asked(stored, due_ms, u64::MAX, &DelayLevels::default()).ok()?? {
+        Delay::After(ms) => due_ms.checked_sub(ms),
+        Delay::At(_) => None,
+    }
+}
+
 fn number(given: &str, property: &'static str) -> Result<Option<i64>, DelayError> {
     let Some(value) = properties::get(given, property) else { return Ok(None) };
     let not_a_number = || DelayError::NotANumber { property, value: value.chars().take(64).collect() };
@@ -154,6 +168,17 @@ mod tests {
 
     const NOW: u64 = 1_700_000_000_000;
     const MAX: u64 = 3_600_000;
+
+    /// A send time that is too early lets a late deletion take an acknowledged message.
+    #[test]
+    fn only_a_duration_tells_the_time_of_a_send() {
+        let sent = |topic, delay: &str| sent_ms(topic, &format!("{delay}\u{2}TIMER_OUT_MS\u{1}9000\u{2}"));
+        assert_eq!(sent("T", "TIMER_DELAY_SEC\u{1}2"), Some(7_000));
+        assert_eq!(sent("%RETRY%g", "TIMER_DELAY_SEC\u{1}2"), None);
+        for delay in ["DELAY\u{1}1", "TIMER_DELIVER_MS\u{1}9000", "TIMER_DELAY_MS\u{1}0", "REAL_TOPIC\u{1}T"] {
+            assert_eq!(sent("T", delay), None, "{delay:?}");
+        }
+    }
 
     fn asked(property: &str, value: &str) -> Result<Option<Delay>, DelayError> {
         Delay::asked(&format!("A\u{1}b\u{2}{property}\u{1}{value}\u{2}"), NOW, MAX, &DelayLevels::default())

@@ -316,6 +316,25 @@ async fn a_due_message_stops_no_late_deletion() {
     groups.stop().await;
 }
 
+/// A producer whose clock is behind must not lose its message to a late deletion.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_deletion_trusts_no_producers_clock() {
+    for properties in ["TIMER_DELAY_MS\u{1}1\u{2}", "REAL_TOPIC\u{1}T\u{2}"] {
+        let mut groups = Groups::start(LEVEL, false).await;
+        groups.order(put_topic("T", 2, &["d"])).await;
+        groups.recreate_topic_unseen().await;
+        let mut header = send_header("T", 0, properties);
+        header.born_timestamp_ms = 1;
+        groups.client("d").await.change(request_with(RequestCode::SEND_MESSAGE_V2, &header, b"kept")).await;
+        let messages = || groups.replica("d").tables().topic("T").unwrap().messages();
+        await_that("the message is in its queue", || messages() == 1).await;
+        ["b", "c"].into_iter().for_each(|name| groups.replica(name).faults.end());
+        await_that("the group has followed", || groups.queues("d", "T") == Some(3)).await;
+        assert_eq!(messages(), 1, "{properties:?}");
+        groups.stop().await;
+    }
+}
+
 /// The name servers forget a group that is down, but its consumer groups still read the topic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_readers_of_a_topic_are_incomplete_while_one_of_its_groups_is_down() {

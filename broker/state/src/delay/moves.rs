@@ -23,7 +23,7 @@ use crate::stamp::{Purpose, TimerItem, TimerMove};
 use crate::store::KvError;
 use crate::store_host::StoreHost;
 use crate::tables::{Tables, TimerPlace};
-use crate::wait::TIMER_QUEUE;
+use crate::wait::{TIMER_QUEUE, sent_ms};
 
 /// Maximum number of delayed or half messages that one log entry delivers, or copies to the log's
 /// end.
@@ -201,18 +201,18 @@ impl WaitingMessages {
     }
 
     /// Whether a delayed message for `topic` is pending that was sent after `time_ms`. A message
-    /// counts if its record is unreadable.
+    /// counts if its record is unreadable, or the time of its send is unknown.
     ///
     /// # Errors
     /// [`KvError`] when the store fails.
     pub fn has_delayed_since(&self, topic: &str, time_ms: u64) -> Result<bool, KvError> {
         let (from, mut is_found) = (self.first_pos_after(time_ms)?, false);
         self.rows.each_place(from, &mut |place, timer| {
-            // A copy at the log's end has a new store time, but keeps its first position. Only the
-            // producer's clock tells the age of a position that retention has deleted.
+            // A copy at the log's end has a new store time, but keeps its first position. A
+            // position that retention has deleted tells no age.
             let is_meant = |it: RecordRef<'_>| {
                 properties::get(it.properties(), name::REAL_TOPIC) == Some(topic)
-                    && (timer.first_pos >= from || it.born_timestamp_ms().unsigned_abs() > time_ms)
+                    && (timer.first_pos >= from || sent_ms(topic, it.properties()).is_none_or(|ms| ms > time_ms))
             };
             is_found = !timer.is_half() && self.inspect(timer, place, is_meant).unwrap_or(true);
             if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
