@@ -192,9 +192,14 @@ impl<'a> Draft<'a> {
     pub fn forget(&mut self, group: &str) {
         self.groups.remove(group);
         for item in self.keys_under("").iter().filter_map(|key| Item::of_key(key)) {
-            let mut entry = self.entry(&item);
-            if entry.deletions.remove(group).is_some() || entry.variant_of(group).is_some() {
-                entry.set(group, entry.common.clone(), false);
+            let (before, mut holders) = (self.entry(&item), self.holders(&item));
+            let mut entry = before.clone();
+            entry.deletions.remove(group);
+            entry.set(group, entry.common.clone(), false);
+            // The remaining groups may agree now, and a new group must get their value.
+            holders.remove(group);
+            entry.agree(&holders, self.now_ms);
+            if entry != before {
                 self.store(&item, entry);
             }
         }
@@ -312,6 +317,17 @@ mod tests {
         assert_eq!(stored.values(), "3222");
         stored.report("b", 7, &setting(), asked("3", 7, 99, true));
         assert_eq!(stored.values(), "3333");
+    }
+
+    /// A new group must get the value that only a retired group has lacked.
+    #[test]
+    fn a_change_becomes_the_clusters_once_the_differing_group_is_retired() {
+        let mut stored = Stored::default();
+        for group in ["a", "b"] {
+            stored.report(group, 5, &setting(), asked("1", 5, 1, false));
+        }
+        stored.edit(|draft| draft.forget("c"));
+        assert_eq!(stored.values(), "1111");
     }
 
     /// `topic spread` writes all copies, and must not hide that one of them lacks the type.
