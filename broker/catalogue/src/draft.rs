@@ -104,6 +104,9 @@ impl<'a> Draft<'a> {
                 }
                 entry.last_order_ms = ordered_ms;
             }),
+            Order::WithdrawTopic { topic, group } => {
+                self.edit(&Item::Topic(topic.clone()), |entry| entry.set(group, None, false));
+            }
             Order::DeleteTopic { topic, groups } => {
                 let groups = if groups.is_empty() { Vec::from_iter(self.groups.clone()) } else { groups.clone() };
                 self.edit(&Item::Topic(topic.clone()), |entry| {

@@ -34,6 +34,14 @@ pub enum Order {
         /// The topic's complete settings, by broker name.
         groups: BTreeMap<String, TopicConfig>,
     },
+    /// Takes back the creation of a topic that a Raft group has refused. It deletes nothing: a
+    /// group that has the topic reports it again.
+    WithdrawTopic {
+        /// The topic.
+        topic: String,
+        /// The broker name that has refused the topic.
+        group: String,
+    },
     /// Deletes a topic with its messages.
     DeleteTopic {
         /// The topic.

@@ -119,6 +119,11 @@ fn checked(replica: &Replica, draft: &Draft<'_>, order: &Order) -> Result<(Item,
             check_not_group_name(draft, topic)?;
             Item::Topic(topic::prepare_delete(replica, topic)?.topic)
         }
+        Order::WithdrawTopic { topic, group } => {
+            check_group(group)?;
+            names::check_topic(topic).map_err(|error| illegal(error.to_string()))?;
+            Item::Topic(topic.clone())
+        }
         Order::PutTopic { topic, groups } => {
             groups.keys().try_for_each(check_group)?;
             check_not_group_name(draft, topic)?;
@@ -177,7 +182,10 @@ async fn order_here(replica: &Replica, order: &Order) -> Handled {
             carry_out_all(replica, commands).await?;
         }
         // A late deletion could hit what has been created since, and a topic's order names groups.
-        Order::DeleteConsumerGroup { .. } | Order::PutTopic { .. } | Order::DeleteTopic { .. } => {
+        Order::DeleteConsumerGroup { .. }
+        | Order::PutTopic { .. }
+        | Order::WithdrawTopic { .. }
+        | Order::DeleteTopic { .. } => {
             return Ok(answer(&Outcome::default()));
         }
     }

@@ -351,7 +351,7 @@ pub(super) fn catalogue_order(request: &RemotingCommand, needs: &mut Needs<'_>) 
         Order::Settings { .. } => needs.cluster(&[Update]),
         Order::PutConsumerGroup { group, .. } => needs.group(&group, &[Create]),
         Order::DeleteConsumerGroup { group } => needs.group(&group, &[Delete]),
-        Order::PutTopic { topic, .. } => needs.topic(&topic, &[Create]),
+        Order::PutTopic { topic, .. } | Order::WithdrawTopic { topic, .. } => needs.topic(&topic, &[Create]),
         Order::DeleteTopic { topic, .. } => needs.topic(&topic, &[Delete]),
     }
 }

@@ -369,6 +369,28 @@ async fn commands_tell_what_a_down_group_hides_and_lacks() {
     groups.stop().await;
 }
 
+/// A refused creation or change must not wait in the catalogue until the group has room.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_topic_leaves_the_catalogue() {
+    let groups = Groups::start(LEVEL, true).await;
+    let (cluster, brokers) = (&groups.cluster, vec!["c".to_owned()]);
+    let dedup = topics::Change { brokers, dedup: true, dedup_window_bytes: Some(256 << 20), ..Default::default() };
+    let save = async |topic| topics::Plan::save(cluster, topic, &dedup).await.unwrap().execute(cluster).await;
+    for topic in ["Full", "Full2", "Full3", "Full4"] {
+        save(topic).await.unwrap();
+    }
+    groups.order(put_topic("Old", 1, &["c"])).await;
+    for topic in ["New", "Old"] {
+        let before = catalogue::topic(cluster, topic).await.unwrap();
+        save(topic).await.unwrap_err();
+        assert_eq!(catalogue::topic(cluster, topic).await.unwrap(), before);
+    }
+    groups.order(delete_topic("Full")).await;
+    groups.await_warnings(&[]).await;
+    assert_eq!((groups.queues("c", "New"), groups.queues("c", "Old")), (None, Some(1)));
+    groups.stop().await;
+}
+
 /// A group of the earlier level takes changes only directly. Raising it must replay no old order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_raised_group_replays_no_order() {

@@ -119,12 +119,35 @@ pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Re
 pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies) -> Result<Vec<String>> {
     let outcome =
         catalogue::order(cluster, &Order::PutTopic { topic: name.to_owned(), groups: copies.clone() }).await?;
+    let mut refusal = None;
     for (broker, copy) in copies.iter().filter(|(broker, _)| !outcome.covers(broker)) {
         if cluster.admin.topic_config(broker, name).await?.as_ref() != Some(copy) {
-            cluster.admin.put_topic(broker, copy).await?;
+            match cluster.admin.put_topic(broker, copy).await {
+                // The loop goes on, because the catalogue also has the other groups' copies.
+                Err(error) if error.code().is_some() => {
+                    // If this fails too, `admin health` reports that the group has not converged.
+                    let _ = take_back(cluster, name, broker).await;
+                    refusal.get_or_insert(error);
+                }
+                result => result?,
+            }
         }
     }
-    Ok(outcome.down.into_iter().filter(|broker| copies.contains_key(broker)).collect())
+    match refusal {
+        Some(error) => Err(error.into()),
+        None => Ok(outcome.down.into_iter().filter(|broker| copies.contains_key(broker)).collect()),
+    }
+}
+
+/// Resets the catalogue to the copy that a Raft group has. A refused change would otherwise take
+/// effect once the group has room, and move keys without a warning.
+async fn take_back(cluster: &Cluster, name: &str, broker: &str) -> Result<()> {
+    let (topic, group) = (name.to_owned(), broker.to_owned());
+    let order = match cluster.admin.topic_config(broker, name).await? {
+        Some(copy) => Order::PutTopic { topic, groups: [(group, copy)].into() },
+        None => Order::WithdrawTopic { topic, group },
+    };
+    catalogue::order(cluster, &order).await.map(drop)
 }
 
 /// Deletes a topic in one Raft group.
