@@ -391,6 +391,29 @@ async fn a_refused_topic_leaves_the_catalogue() {
     groups.stop().await;
 }
 
+/// A consumer group that is ordered in one Raft group must not lose its order in silence.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_spread_names_the_consumer_groups_that_lose_their_order() {
+    let groups = Groups::start(LEVEL, false).await;
+    groups.order(put_topic("T", 1, &["c"])).await;
+    let config = SubscriptionGroupConfig { consume_message_orderly: true, ..SubscriptionGroupConfig::new("shipping") };
+    groups.cluster.admin.put_subscription_group("c", &config).await.unwrap();
+    let commit = RemotingCommand::request(RequestCode::UPDATE_CONSUMER_OFFSET, 0)
+        .with_ext("consumerGroup", "shipping")
+        .with_ext("topic", "T")
+        .with_ext("queueId", "0")
+        .with_ext("commitOffset", "0");
+    groups.client("c").await.change(commit).await;
+    let warning = async || {
+        let plans = topics::Plan::spread(&groups.cluster, &["T".to_owned()], &[]).await.unwrap();
+        plans[0].key_moves.as_ref().map(ToString::to_string).unwrap_or_default()
+    };
+    eventually("the plan warns", async || warning().await.contains("shipping is not known as ordered in b, d")).await;
+    groups.order_consumer_group("shipping").await;
+    assert!(!warning().await.contains("shipping"));
+    groups.stop().await;
+}
+
 /// A group of the earlier level takes changes only directly. Raising it must replay no old order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_raised_group_replays_no_order() {

@@ -34,6 +34,9 @@ pub struct KeyMoves {
     /// The ordering group, if it is out of reach. The keys of gRPC producers move when it returns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deferred_until: Option<String>,
+    /// The ordered consumer groups, each with the added Raft groups that do not confirm its order.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unordered: BTreeMap<String, Vec<String>>,
     /// Whether the topic's settings say that it is ordered. All its consumer groups count then.
     #[serde(skip)]
     is_declared: bool,
@@ -78,23 +81,44 @@ impl KeyMoves {
             grpc_percent,
             lagging: BTreeMap::new(),
             silent: Vec::new(),
+            unordered: BTreeMap::new(),
             deferred_until: groups.missing_orderer.clone().filter(|_| grpc_percent.is_some_and(|percent| percent > 0)),
             is_declared: before.values().any(|copy| copy.order || message_type(copy) == "FIFO"),
             is_ordered: false,
             brokers: before.keys().cloned().collect(),
         };
-        moves.is_ordered = moves.look(cluster).await || moves.is_declared;
+        let readers = moves.look(cluster).await;
+        moves.is_ordered = !readers.is_empty() || moves.is_declared;
+        let added: Vec<_> = after.keys().filter(|broker| !before.contains_key(*broker)).collect();
+        if !added.is_empty() {
+            moves.find_unordered(cluster, &readers, &added).await;
+        }
         (moves.is_ordered || !moves.silent.is_empty()).then_some(moves)
     }
 
-    /// Updates the lagging consumer groups. Returns whether any consumer group reads in order.
-    async fn look(&mut self, cluster: &Cluster) -> bool {
+    /// Finds the `readers` that lose their order in the `added` Raft groups. A consumer group that
+    /// only locks queues needs no setting.
+    async fn find_unordered(&mut self, cluster: &Cluster, readers: &BTreeSet<String>, added: &[&String]) {
+        let mut ordered = BTreeSet::new();
+        for broker in &self.brokers {
+            ordered.extend(ordered_in(cluster, broker, readers).await);
+        }
+        for &broker in added {
+            let confirmed = ordered_in(cluster, broker, &ordered).await;
+            for group in ordered.difference(&confirmed) {
+                self.unordered.entry(group.clone()).or_default().push(broker.clone());
+            }
+        }
+    }
+
+    /// Updates the lagging consumer groups. Returns the consumer groups that read in order.
+    async fn look(&mut self, cluster: &Cluster) -> BTreeSet<String> {
         let readers = Readers::ask(cluster, &self.topic, &self.brokers).await;
         let sums = readers.summed(|_| true);
         let lagging = sums.iter().filter(|(_, it)| it.unread > 0 && (it.is_ordered || self.is_declared));
         self.lagging = lagging.map(|(group, reader)| (group.clone(), reader.unread)).collect();
         self.silent = readers.silent;
-        sums.values().any(|reader| reader.is_ordered)
+        sums.into_iter().filter(|(_, reader)| reader.is_ordered).map(|(group, _)| group).collect()
     }
 
     /// Waits until no consumer group lags. Fails if that has not happened within `time`.
@@ -135,11 +159,28 @@ impl fmt::Display for KeyMoves {
             write!(f, " ({percent} % for gRPC producers)")?;
         }
         write!(f, " to other queues. A new message can overtake the unread ones of its key. {}", self.lag())?;
+        for (group, brokers) in &self.unordered {
+            write!(
+                f,
+                " Consumer group {group} is not known as ordered in {}, so its order can break permanently: run \
+                 `ledgermq admin subscription set {group} --ordered true`.",
+                brokers.join(", ")
+            )?;
+        }
         match &self.deferred_until {
             Some(group) => write!(f, " The keys of gRPC producers move only when the ordering group {group} returns."),
             None => Ok(()),
         }
     }
+}
+
+/// Returns those consumer `groups` that a Raft group's settings order, or none if it is silent.
+async fn ordered_in(cluster: &Cluster, broker: &str, groups: &BTreeSet<String>) -> BTreeSet<String> {
+    if groups.is_empty() {
+        return BTreeSet::new();
+    }
+    let settings = copies::if_prompt(cluster.admin.subscription_groups(broker)).await.unwrap_or_default();
+    groups.iter().filter(|group| settings.get(*group).is_some_and(|it| it.consume_message_orderly)).cloned().collect()
 }
 
 /// A broker name and a queue id.
