@@ -350,6 +350,8 @@ pub mod field {
     /// In [`super::code::LEDGER_TOPIC_READERS`]: "true" to count the topic's delayed and half
     /// messages, which reads them from the disk.
     pub const WITH_WAITING: &str = "ledgermq_with_waiting";
+    /// In UPDATE_AND_CREATE_TOPIC: the change is meant for all Raft groups that have the topic.
+    pub const FOR_ALL_GROUPS: &str = "ledgermq_for_all_groups";
     /// In a change of the invisible time: when the receipt expires, in ms since 1970. The leader
     /// refuses the change from then on.
     pub const RECEIPT_EXPIRY: &str = "ledgermq_receipt_expiry";

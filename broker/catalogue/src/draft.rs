@@ -164,7 +164,12 @@ impl<'a> Draft<'a> {
                 }
                 Change::Asked { value, index, for_all_ms, .. } if *index > heard_index => {
                     entry.deletions.remove(group);
-                    if *for_all_ms > entry.ordered_ms
+                    entry.missed.remove(group);
+                    if matches!(item, Item::Topic(_)) {
+                        if let (Some(Value::Topic(new)), true) = (value, *for_all_ms > 0) {
+                            entry.mark_missed(group, new);
+                        }
+                    } else if *for_all_ms > entry.ordered_ms
                         && (entry.variant_of(group).is_none() || matches!(item, Item::Setting(_)))
                     {
                         entry.set_common(value.clone());
@@ -225,6 +230,7 @@ impl<'a> Draft<'a> {
     }
 
     fn store(&mut self, item: &Item, mut entry: Entry) {
+        entry.settle_missed();
         let has_value = entry.common.is_some() || !entry.variants.is_empty();
         // A setting keeps its row, which tells a group that was down to restore its file's value.
         if !has_value && !matches!(item, Item::Setting(_)) {

@@ -43,6 +43,9 @@ pub struct Entry {
     pub(crate) variants: Vec<Variant>,
     /// The groups that have yet to confirm a deletion of the item, each with the order's time.
     pub(crate) deletions: BTreeMap<String, u64>,
+    /// The groups whose copy of a topic lacks a change that was meant for all groups.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) missed: BTreeSet<String>,
 }
 
 /// The Raft groups that share a value other than the cluster's.
@@ -108,8 +111,11 @@ impl Entry {
     }
 
     /// Whether a group differs from the others although nobody has asked for it. Topics may differ
-    /// in their queues.
+    /// in their queues, unless the group has missed a change.
     pub fn differs_unasked(&self, group: &str) -> bool {
+        if self.missed.contains(group) {
+            return true;
+        }
         let Some(own) = self.variant_of(group).filter(|own| !own.is_asked) else { return false };
         let Some(Value::Topic(own)) = &own.value else { return true };
         self.topics().values().any(|other| kind(other) != kind(own))
@@ -119,8 +125,38 @@ impl Entry {
         self.variants.iter().find(|variant| variant.groups.contains(group))
     }
 
+    /// Marks the copies of a topic that lack what `new` changes in the copy of `group`.
+    pub(crate) fn mark_missed(&mut self, group: &str, new: &TopicConfig) {
+        let mut others = self.topics();
+        let old = others.remove(group);
+        let lacks_change = |other: &TopicConfig| {
+            let Some(old) = &old else { return kind(other).0 != kind(new).0 };
+            let both = [old, other];
+            both.iter().all(|copy| copy.write_queue_nums != new.write_queue_nums)
+                || new
+                    .attributes
+                    .iter()
+                    .any(|(key, value)| both.iter().all(|copy| copy.attributes.get(key) != Some(value)))
+        };
+        self.missed.extend(others.into_iter().filter(|(_, other)| lacks_change(other)).map(|(name, _)| name));
+    }
+
+    /// Clears the marks once all copies of a topic are alike, as after a change is undone.
+    pub(crate) fn settle_missed(&mut self) {
+        let Some(own) = self.missed.first().and_then(|group| self.topics().remove(group)) else { return };
+        let is_alike =
+            |it: &TopicConfig| it.write_queue_nums == own.write_queue_nums && it.attributes == own.attributes;
+        if self.topics().values().all(is_alike) {
+            self.missed.clear();
+        }
+    }
+
     /// Sets the value of one group.
     pub(crate) fn set(&mut self, group: &str, value: Option<Value>, is_asked: bool) {
+        // `topic spread` repeats each copy, and must not hide a missed change.
+        if self.value_in(group) != value.as_ref() {
+            self.missed.remove(group);
+        }
         self.variants.iter_mut().for_each(|variant| _ = variant.groups.remove(group));
         if value != self.common {
             match self.variants.iter_mut().find(|variant| (&variant.value, variant.is_asked) == (&value, is_asked)) {

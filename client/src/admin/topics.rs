@@ -35,8 +35,23 @@ impl Admin {
     /// # Errors
     /// [`CallError::Refused`] with the reason if the settings are invalid.
     pub async fn put_topic(&self, broker_name: &str, config: &TopicConfig) -> Result<(), CallError> {
+        self.put_topic_as(broker_name, config, false).await
+    }
+
+    /// Like [`Self::put_topic`]. `is_for_all` says that all broker names with the topic should get
+    /// the change. LedgerMQ's health check then reports those that have missed it.
+    ///
+    /// # Errors
+    /// As [`Self::put_topic`].
+    pub async fn put_topic_as(
+        &self,
+        broker_name: &str,
+        config: &TopicConfig,
+        is_for_all: bool,
+    ) -> Result<(), CallError> {
         let request =
             RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC, 0).with_header(&CreateTopic::from(config));
+        let request = if is_for_all { request.with_ext(field::FOR_ALL_GROUPS, "true") } else { request };
         self.change_at_leader(broker_name, &request).await?;
         let is_routed = |route: &TopicRoute| {
             route.data().queue_datas.iter().any(|queues| {

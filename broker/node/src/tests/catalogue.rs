@@ -625,6 +625,37 @@ async fn changes_go_on_without_the_ordering_group() {
     groups.stop().await;
 }
 
+/// `admin health` must name a group that has missed a topic's change, unless the operator has
+/// chosen the groups.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_reports_a_missed_change_of_a_topic() {
+    let mut groups = Groups::start(LEVEL, true).await;
+    let save = async |groups: &Groups, topic: &str, change: &topics::Change| {
+        topics::Plan::save(&groups.cluster, topic, change).await.unwrap().execute(&groups.cluster).await.unwrap();
+    };
+    let queues = |count| topics::Change { queues: Some(count), ..Default::default() };
+    let fifo = topics::Change { message_type: Some("fifo".to_owned()), ..Default::default() };
+    for topic in ["Typed", "Grown", "Chosen"] {
+        groups.order(put_topic(topic, 1, &["b", "c", "d"])).await;
+    }
+    groups.down("b").await;
+    save(&groups, "Typed", &fifo).await;
+    save(&groups, "Grown", &queues(2)).await;
+    save(&groups, "Chosen", &topics::Change { brokers: vec!["c".to_owned()], ..fifo.clone() }).await;
+    groups.up("b").await;
+    groups.await_rest().await;
+    save(&groups, "Grown", &topics::Change::default()).await;
+    let differs =
+        ["b: differs from other Raft groups in topic Typed", "b: differs from other Raft groups in topic Grown"];
+    groups.await_warnings(&differs).await;
+
+    // The operator repeats one change, and undoes the other.
+    save(&groups, "Typed", &fifo).await;
+    save(&groups, "Grown", &queues(1)).await;
+    groups.await_warnings(&[]).await;
+    groups.stop().await;
+}
+
 /// `acl move` must move the catalogue with the users, and also in a cluster without a secret. The
 /// replaced group must give way when it returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -67,6 +67,8 @@ pub struct Plan {
     before: Copies,
     /// The copies in the Raft groups that the command reaches.
     written: Copies,
+    /// Whether the command names no Raft group.
+    is_for_all: bool,
     saved: Saved,
 }
 
@@ -162,7 +164,15 @@ impl Plan {
         let brokers = if is_everywhere && groups.closed.is_empty() && missed.is_empty() { Vec::new() } else { reached };
         let unreached = Unreached { down: Vec::new(), missed };
         let saved = Saved { queues, brokers, attributes, unreached, without_offsets: Vec::new() };
-        Ok(Plan { topic: name.to_owned(), added, key_moves, before, written: after, saved })
+        Ok(Plan {
+            topic: name.to_owned(),
+            added,
+            key_moves,
+            before,
+            written: after,
+            is_for_all: change.brokers.is_empty(),
+            saved,
+        })
     }
 
     /// Makes the change, and gives the topic's consumer groups their offsets in the added queues.
@@ -175,7 +185,7 @@ impl Plan {
             }
         }
         let mut saved = self.saved.clone();
-        saved.unreached.down = copies::write(cluster, &self.topic, &self.written).await?;
+        saved.unreached.down = copies::write(cluster, &self.topic, &self.written, self.is_for_all).await?;
         for (broker, copy) in self.written.iter().filter(|_| !self.before.is_empty()) {
             let has_grown = self.before.get(broker).is_none_or(|old| old.read_queue_nums < copy.read_queue_nums);
             if has_grown

@@ -115,14 +115,14 @@ pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Re
 }
 
 /// Stores copies of a topic. Returns the Raft groups that are down, and get their copy when they
-/// return.
-pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies) -> Result<Vec<String>> {
+/// return. `is_for_all` says that the operator has named no group.
+pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for_all: bool) -> Result<Vec<String>> {
     let outcome =
         catalogue::order(cluster, &Order::PutTopic { topic: name.to_owned(), groups: copies.clone() }).await?;
     let mut refusal = None;
     for (broker, copy) in copies.iter().filter(|(broker, _)| !outcome.covers(broker)) {
         if cluster.admin.topic_config(broker, name).await?.as_ref() != Some(copy) {
-            match cluster.admin.put_topic(broker, copy).await {
+            match cluster.admin.put_topic_as(broker, copy, is_for_all).await {
                 // The loop goes on, because the catalogue also has the other groups' copies.
                 Err(error) if error.code().is_some() => {
                     // If this fails too, `admin health` reports that the group has not converged.
