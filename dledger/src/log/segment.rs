@@ -365,7 +365,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// Returns the time until having written `written` bytes since `start` is within the rate limit.
+    /// Returns how far `written` bytes since `start` are ahead of the rate limit.
     fn time_to_spare(&self, start: Instant, written: u64) -> Duration {
         let behind = written < self.taken.load(Ordering::Relaxed).saturating_mul(FILL_AHEAD);
         // After the disk was full, fill the spare file without the rate limit. The group may accept

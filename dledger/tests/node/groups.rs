@@ -363,7 +363,7 @@ fn a_learner_gets_the_log_after_its_snapshot() {
     site.stop();
 }
 
-/// A later leader may send the log instead of a snapshot. The unfinished download must then not keep
+/// A later leader may send the log instead of a snapshot. The unfinished download must then free
 /// its disk space.
 #[test]
 fn a_download_that_the_log_overtakes_is_deleted() {
