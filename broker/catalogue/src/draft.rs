@@ -164,10 +164,10 @@ impl<'a> Draft<'a> {
                 }
                 Change::Asked { value, index, for_all_ms, .. } if *index > heard_index => {
                     entry.deletions.remove(group);
-                    entry.missed.remove(group);
                     if matches!(item, Item::Topic(_)) {
-                        if let (Some(Value::Topic(new)), true) = (value, *for_all_ms > 0) {
-                            entry.mark_missed(group, new);
+                        match value {
+                            Some(Value::Topic(new)) if *for_all_ms > 0 => entry.mark_missed(group, new),
+                            _ => _ = entry.missed.remove(group),
                         }
                     } else if *for_all_ms > entry.ordered_ms
                         && (entry.variant_of(group).is_none() || matches!(item, Item::Setting(_)))

@@ -151,10 +151,17 @@ impl Entry {
         }
     }
 
+    /// Whether a marked group lacks the change with the value `new` too. `topic spread` repeats
+    /// each copy, and a change of the queues repeats each copy's type.
+    fn still_misses(&self, group: &str, new: Option<&Value>) -> bool {
+        let (Some(Value::Topic(old)), Some(Value::Topic(new))) = (self.value_in(group), new) else { return false };
+        let is_odd = self.topics().iter().all(|(name, other)| self.missed.contains(name) || kind(other) != kind(new));
+        old == new || (kind(old) == kind(new) && is_odd)
+    }
+
     /// Sets the value of one group.
     pub(crate) fn set(&mut self, group: &str, value: Option<Value>, is_asked: bool) {
-        // `topic spread` repeats each copy, and must not hide a missed change.
-        if self.value_in(group) != value.as_ref() {
+        if self.missed.contains(group) && !self.still_misses(group, value.as_ref()) {
             self.missed.remove(group);
         }
         self.variants.iter_mut().for_each(|variant| _ = variant.groups.remove(group));

@@ -645,6 +645,7 @@ async fn health_reports_a_missed_change_of_a_topic() {
     groups.up("b").await;
     groups.await_rest().await;
     save(&groups, "Grown", &topics::Change::default()).await;
+    save(&groups, "Typed", &queues(3)).await;
     let differs =
         ["b: differs from other Raft groups in topic Typed", "b: differs from other Raft groups in topic Grown"];
     groups.await_warnings(&differs).await;
