@@ -119,21 +119,21 @@ pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Re
 pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for_all: bool) -> Result<Vec<String>> {
     let outcome =
         catalogue::order(cluster, &Order::PutTopic { topic: name.to_owned(), groups: copies.clone() }).await?;
-    let mut refusal = None;
+    let mut failure = None;
+    // A failure does not end the loop, because a later group's copy may have to be taken back too.
     for (broker, copy) in copies.iter().filter(|(broker, _)| !outcome.covers(broker)) {
-        if cluster.admin.topic_config(broker, name).await?.as_ref() != Some(copy) {
-            match cluster.admin.put_topic_as(broker, copy, is_for_all).await {
-                // The loop goes on, because the catalogue also has the other groups' copies.
-                Err(error) if error.code().is_some() => {
-                    // If this fails too, `admin health` reports that the group has not converged.
-                    let _ = take_back(cluster, name, broker).await;
-                    refusal.get_or_insert(error);
-                }
-                result => result?,
-            }
+        let put = match cluster.admin.topic_config(broker, name).await {
+            Ok(own) if own.as_ref() != Some(copy) => cluster.admin.put_topic_as(broker, copy, is_for_all).await,
+            read => read.map(drop),
+        };
+        // After any other error, the group may still carry out the catalogue's order.
+        if matches!(put, Err(CallError::Refused { .. })) {
+            // If this fails too, `admin health` reports that the group has not converged.
+            let _ = take_back(cluster, name, broker).await;
         }
+        failure = failure.or(put.err());
     }
-    match refusal {
+    match failure {
         Some(error) => Err(error.into()),
         None => Ok(outcome.down.into_iter().filter(|broker| copies.contains_key(broker)).collect()),
     }
