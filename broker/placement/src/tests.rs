@@ -141,7 +141,9 @@ fn a_pause_keeps_a_move_off_a_node_that_is_removed() {
     let mut world = cluster(&THREE_ZONES, &[], &[1_000; 3]);
     world.join(Some("a"), LARGE_DISK_BYTES);
     let under_way = |world: &World| world.layout().groups.values().filter(|it| !it.newcomers().is_empty()).count();
+    let deadline = world.now + 100;
     while under_way(&world) == 0 {
+        assert!(world.now < deadline, "no move begins");
         world.tick().unwrap();
     }
     [remove("n001"), Order::Pause].iter().for_each(|order| world.order(order).unwrap());
