@@ -63,7 +63,7 @@ fn commands() -> Vec<(&'static str, Command)> {
                 items: vec!["topic/orders".into()],
                 note: Some(ItemNote { asked_index: 7, for_all_ms: 300, deletion: 3, asked_ms: 0 }),
                 planned_index: Some(6),
-                planned_messages: None,
+                spares_messages: false,
             }),
         ),
         (

@@ -180,9 +180,6 @@ impl Agenda {
 /// it late may have acknowledged messages since, and then keeps the item. So does a group that is
 /// older than the catalogue, because the operator's command has changed it directly.
 fn deletion_step(replica: &Replica, item: &Item, deletion_ms: u64, is_recreated: bool, is_import: bool) -> NotedChange {
-    // The count is read first, so that a message during the search makes the leader refuse.
-    let topic = if let Item::Topic(name) = item { replica.tables().topic(name) } else { None };
-    let planned_messages = topic.filter(|_| is_recreated).map(|topic| topic.messages());
     let last_doomed_ms = deletion_ms.saturating_add(if is_recreated { 0 } else { DELETION_TIME_MS });
     let is_used = items::has_message_after(replica, item, last_doomed_ms);
     if is_used {
@@ -195,7 +192,8 @@ fn deletion_step(replica: &Replica, item: &Item, deletion_ms: u64, is_recreated:
         items: vec![item.key()],
         note: Some(ItemNote { deletion: deletion_ms, ..ItemNote::default() }),
         planned_index: None,
-        planned_messages,
+        // A message that arrives after the search must make the leader refuse, and plan again.
+        spares_messages: is_recreated || replica.log.time_ms() > last_doomed_ms,
     }
 }
 

@@ -134,8 +134,7 @@ pub struct NotedChange {
     /// in [`ItemNote::asked_index`].
     #[prost(uint64, optional, tag = "4")]
     pub planned_index: Option<u64>,
-    /// For the deletion of a topic: the number of messages that the topic had ever stored at the
-    /// plan. The leader refuses the deletion after any further message.
-    #[prost(uint64, optional, tag = "5")]
-    pub planned_messages: Option<u64>,
+    /// Whether the leader refuses the deletion of a topic that has got a message since the plan.
+    #[prost(bool, tag = "5")]
+    pub spares_messages: bool,
 }

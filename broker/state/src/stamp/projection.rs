@@ -52,6 +52,9 @@ pub(super) struct ProjectedTopic {
     /// Deduplication ids of the messages that are proposed but not yet applied; `None` if the topic
     /// does not deduplicate.
     pub(super) dedup: Option<InFlightCopies>,
+    /// Raft index of this leader's last entry with a message for the topic, or 0. A delayed or half
+    /// message counts at its send and at its delivery.
+    pub(super) last_message_index: u64,
     /// Counter for the round-robin choice of a queue.
     rotation: u32,
 }
@@ -75,6 +78,7 @@ impl Projection {
                 incarnation: topic.incarnation(),
                 next,
                 dedup: in_flight(topic.settings()),
+                last_message_index: 0,
                 rotation: 0,
             };
             projection.topics.insert(topic.name().clone(), projected);
@@ -101,7 +105,8 @@ impl Projection {
                 self.group_topics += usize::from(names::is_group_topic(&name));
                 let next = vec![0; queues];
                 let dedup = in_flight(&settings);
-                self.topics.insert(name, ProjectedTopic { settings, incarnation, next, dedup, rotation: 0 });
+                let topic = ProjectedTopic { settings, incarnation, next, dedup, last_message_index: 0, rotation: 0 };
+                self.topics.insert(name, topic);
             }
         }
     }

@@ -69,6 +69,7 @@ pub(super) fn admit_send(
     send.sent.queue_id = queue;
     send.sent.queue_offset = *next;
     *next += send.count as u64;
+    topic.last_message_index = index;
     projection.last_store_ms = store_ms;
     send.sent.store_timestamp_ms = store_ms;
     if let Some(dedup) = &mut topic.dedup {
@@ -115,6 +116,7 @@ fn admit_waiting(
         ..SendReceipt::default()
     };
     *next += 1;
+    projection.topics.get_mut(&send.topic).expect("the send was checked against it").last_message_index = index;
     if let Some(group) = names::topic_group(&send.topic) {
         projection.touch_group(group, index);
     }

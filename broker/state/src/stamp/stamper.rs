@@ -324,8 +324,9 @@ fn admit_noted(
         return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, "an operator has changed this group meanwhile"));
     }
     if let Some(mut change) = noted.change() {
-        if let (Command::DeleteTopic(delete), Some(planned)) = (&change, noted.planned_messages)
-            && projection.topics.get(delete.topic.as_str()).is_some_and(|it| it.next.iter().sum::<u64>() != planned)
+        if let (Command::DeleteTopic(delete), Some(planned)) = (&change, noted.planned_index)
+            && noted.spares_messages
+            && projection.topics.get(delete.topic.as_str()).is_some_and(|it| it.last_message_index > planned)
         {
             return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, "the topic has stored a message meanwhile"));
         }

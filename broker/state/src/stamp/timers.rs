@@ -242,10 +242,10 @@ pub(super) fn admit_timers(
                 let remark = format!("topic {} does not exist: create it, or roll the message back", homeless.topic);
                 return Err(Refusal::new(ResponseCode::TOPIC_NOT_EXIST, remark));
             }
-            retain_movable(projection, item, &mut command, payload_max, now_ms);
+            retain_movable(projection, item, &mut command, payload_max, index, now_ms);
         }
         Purpose::Deliver | Purpose::Carry => {
-            retain_movable(projection, item, &mut command, payload_max, now_ms);
+            retain_movable(projection, item, &mut command, payload_max, index, now_ms);
             if !command.dropped.is_empty() {
                 tracing::warn!(
                     count = command.dropped.len(),
@@ -293,6 +293,7 @@ fn retain_movable(
     item: &mut TimerItem,
     command: &mut MoveTimers,
     payload_max: usize,
+    index: u64,
     now_ms: u64,
 ) {
     let carries = item.purpose == Purpose::Carry;
@@ -307,8 +308,8 @@ fn retain_movable(
         }
         taken += 1;
         len += REF_LEN;
-        if let Some((topic, index)) = &one.sent_to
-            && projection.topics.get(topic).is_none_or(|topic| topic.incarnation > *index)
+        if let Some((topic, sent_index)) = &one.sent_to
+            && projection.topics.get(topic).is_none_or(|topic| topic.incarnation > *sent_index)
         {
             command.dropped.push(one.timer);
             return false;
@@ -329,6 +330,7 @@ fn retain_movable(
         let Some(next) = topic.next.get_mut(one.queue as usize) else { return false };
         one.queue_offset = *next;
         *next += 1;
+        topic.last_message_index = index;
         len += one.record.len();
         if carries {
             command.carried.push(one.timer)

@@ -4,8 +4,11 @@ use ledgermq_dledger::{FrameKind, Stamper, StateMachine};
 
 use super::super::BrokerMachine;
 use super::super::harness::*;
-use crate::command::{CATALOGUE_LEVEL, CatalogueHead, Command, NotedChange, PutTopic, SetCatalogue, TopicSettings};
+use crate::command::{
+    CATALOGUE_LEVEL, CatalogueHead, Command, DeleteTopic, NotedChange, PutTopic, SetCatalogue, TopicSettings,
+};
 use crate::stamp::{Answer, Item};
+use crate::wait::Delay;
 
 fn born_with_catalogue(machine: &mut BrokerMachine) -> Log {
     let mut log = Log::born(machine);
@@ -83,4 +86,32 @@ fn a_plan_from_before_an_operators_change_is_refused() {
     log.apply_all(&mut machine);
     assert_eq!(tables.topic("T").unwrap().settings().write_queues, 2);
     assert!(tables.with_notes(|notes| notes.is_empty()));
+}
+
+/// A late deletion must not take a message that was acknowledged between its plan and its commit.
+#[test]
+fn a_message_since_the_plan_stops_a_sparing_deletion() {
+    let plain = || send("T", 0, &["plain"], "", from_template(4));
+    let cases = [
+        (plain(), true, true),
+        (delayed("T", 0, "delayed", from_template(4), Delay::After(60_000)), true, true),
+        (send("Other", 0, &["elsewhere"], "", from_template(4)), true, false),
+        (plain(), false, false),
+    ];
+    for (case, (later, spares_messages, is_kept)) in cases.into_iter().enumerate() {
+        let mut machine = new_machine();
+        let mut log = born_with_catalogue(&mut machine);
+        log.propose(vec![put_topic(4, None), plain()]);
+        log.apply_all(&mut machine);
+        let deletion = NotedChange {
+            command: Command::DeleteTopic(DeleteTopic { topic: "T".into() }).encode(),
+            planned_index: Some(machine.tables().applied_index()),
+            spares_messages,
+            ..NotedChange::default()
+        };
+        log.propose(vec![later]);
+        log.propose(vec![Item::Command(Command::NotedChange(deletion))]);
+        log.apply_all(&mut machine);
+        assert_eq!(machine.tables().topic("T").is_some(), is_kept, "case {case}");
+    }
 }
