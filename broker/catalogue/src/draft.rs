@@ -104,8 +104,8 @@ impl<'a> Draft<'a> {
                 }
                 entry.last_order_ms = ordered_ms;
             }),
-            Order::WithdrawTopic { topic, group } => {
-                self.edit(&Item::Topic(topic.clone()), |entry| entry.set(group, None, false));
+            Order::WithdrawTopic { topic, group, copy } => {
+                self.edit(&Item::Topic(topic.clone()), |entry| entry.withdraw(group, copy.as_ref()));
             }
             Order::DeleteTopic { topic, groups } => {
                 let groups = if groups.is_empty() { Vec::from_iter(self.groups.clone()) } else { groups.clone() };
@@ -344,12 +344,61 @@ mod tests {
     fn a_repeated_difference_stays_unasked() {
         let (mut stored, topic) = (Stored::default(), Item::Topic("T".to_owned()));
         let plain = TopicConfig::new("T", 4, 6);
-        let fifo = TopicConfig { attributes: [("message.type".to_owned(), "FIFO".to_owned())].into(), ..plain.clone() };
+        let fifo = with_attribute(&plain, "message.type", "FIFO");
         stored.report("b", 5, &topic, Change::Found(Some(Value::Topic(plain.clone()))));
         for (in_b, differs) in [(plain, true), (fifo.clone(), false)] {
-            let groups = [("a".to_owned(), fifo.clone()), ("b".to_owned(), in_b)].into();
-            stored.edit(|draft| draft.order(&Order::PutTopic { topic: "T".to_owned(), groups }));
+            put(&mut stored, &[("a", &fifo), ("b", &in_b)]);
             assert_eq!(stored.entry(&topic).differs_unasked("b"), differs);
+        }
+    }
+
+    fn put(stored: &mut Stored, copies: &[(&str, &TopicConfig)]) {
+        let groups = copies.iter().map(|(group, copy)| ((*group).to_owned(), (*copy).clone())).collect();
+        stored.edit(|draft| draft.order(&Order::PutTopic { topic: "T".to_owned(), groups }));
+    }
+
+    fn with_attribute(copy: &TopicConfig, key: &str, value: &str) -> TopicConfig {
+        let mut changed = copy.clone();
+        changed.attributes.insert(key.to_owned(), value.to_owned());
+        changed
+    }
+
+    /// A mark must last until the missed part itself changes, whatever else differs or changes.
+    #[test]
+    fn a_missed_change_is_reported_until_it_is_repeated() {
+        let (topic, narrow, wide) =
+            (Item::Topic("T".to_owned()), TopicConfig::new("T", 1, 6), TopicConfig::new("T", 2, 6));
+        let fifo = |copy: &TopicConfig| with_attribute(copy, "message.type", "FIFO");
+        let tagged = |copy: &TopicConfig| with_attribute(copy, "tag", "x");
+        // The copy of b before the outage, the change in a, another change in b, and the repeat.
+        let cases = [
+            (fifo(&narrow), wide.clone(), tagged(&fifo(&narrow)), fifo(&wide)),
+            (narrow.clone(), fifo(&narrow), tagged(&wide), fifo(&wide)),
+        ];
+        for (before, missed, other_change, repeated) in cases {
+            let mut stored = Stored::default();
+            put(&mut stored, &[("a", &narrow), ("b", &before)]);
+            let change = Change::Asked { value: Some(Value::Topic(missed)), index: 5, for_all_ms: 9, asked_ms: 9 };
+            stored.report("a", 5, &topic, change);
+            for (copy, differs) in [(before, true), (other_change, true), (repeated, false)] {
+                put(&mut stored, &[("b", &copy)]);
+                assert_eq!(stored.entry(&topic).differs_unasked("b"), differs, "{copy:?}");
+            }
+        }
+    }
+
+    /// A group that has refused a change differs unasked, unless no other group has that change.
+    #[test]
+    fn a_refused_change_is_reported_as_missed() {
+        let (topic, plain) = (Item::Topic("T".to_owned()), TopicConfig::new("T", 4, 6));
+        let fifo = with_attribute(&plain, "message.type", "FIFO");
+        for (in_a, differs) in [(&fifo, true), (&plain, false)] {
+            let mut stored = Stored::default();
+            put(&mut stored, &[("a", in_a), ("b", &fifo)]);
+            let (name, group, copy) = ("T".to_owned(), "b".to_owned(), Some(plain.clone()));
+            stored.edit(|draft| draft.order(&Order::WithdrawTopic { topic: name, group, copy }));
+            let entry = stored.entry(&topic);
+            assert_eq!((&entry.topics()["b"], entry.differs_unasked("b")), (&plain, differs));
         }
     }
 

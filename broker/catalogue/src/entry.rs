@@ -7,6 +7,9 @@ use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_protocol::topic::TopicConfig;
 use serde::{Deserialize, Serialize};
 
+/// The attribute with the type of a topic's messages.
+const MESSAGE_TYPE: &str = "message.type";
+
 /// The value of an item in one Raft group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -43,9 +46,32 @@ pub struct Entry {
     pub(crate) variants: Vec<Variant>,
     /// The groups that have yet to confirm a deletion of the item, each with the order's time.
     pub(crate) deletions: BTreeMap<String, u64>,
-    /// The groups whose copy of a topic lacks a change that was meant for all groups.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) missed: BTreeSet<String>,
+    /// The parts in which a group's copy of a topic lacks a change that the other copies have.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) missed: BTreeMap<String, BTreeSet<Part>>,
+}
+
+/// A setting of a topic that a group can miss the change of.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Part {
+    Queues,
+    Attribute(String),
+}
+
+impl Part {
+    /// Returns the parts that `copy` sets.
+    fn all_of(copy: &TopicConfig) -> impl Iterator<Item = Part> {
+        copy.attributes.keys().cloned().map(Part::Attribute).chain([Part::Queues])
+    }
+
+    fn differs(&self, a: &TopicConfig, b: &TopicConfig) -> bool {
+        match self {
+            Part::Queues => a.write_queue_nums != b.write_queue_nums,
+            Part::Attribute(key) if key == MESSAGE_TYPE => kind(a).0 != kind(b).0,
+            Part::Attribute(key) => a.attributes.get(key) != b.attributes.get(key),
+        }
+    }
 }
 
 /// The Raft groups that share a value other than the cluster's.
@@ -61,7 +87,7 @@ pub(crate) struct Variant {
 /// Returns the settings in which the copies of a topic should agree.
 pub(crate) fn kind(topic: &TopicConfig) -> (Option<&String>, i32, bool) {
     // A topic without a type accepts what a normal topic accepts.
-    let kind = topic.attributes.get("message.type").filter(|kind| !["NORMAL", "UNSPECIFIED"].contains(&kind.as_str()));
+    let kind = topic.attributes.get(MESSAGE_TYPE).filter(|kind| !["NORMAL", "UNSPECIFIED"].contains(&kind.as_str()));
     (kind, topic.perm, topic.order)
 }
 
@@ -113,7 +139,7 @@ impl Entry {
     /// Whether a group differs from the others although nobody has asked for it. Topics may differ
     /// in their queues, unless the group has missed a change.
     pub fn differs_unasked(&self, group: &str) -> bool {
-        if self.missed.contains(group) {
+        if self.missed.contains_key(group) {
             return true;
         }
         let Some(own) = self.variant_of(group).filter(|own| !own.is_asked) else { return false };
@@ -125,44 +151,49 @@ impl Entry {
         self.variants.iter().find(|variant| variant.groups.contains(group))
     }
 
-    /// Marks the copies of a topic that lack what `new` changes in the copy of `group`.
+    /// Marks the copies of a topic that lack what `new` changes in the copy of `group`. A new copy
+    /// counts as a change of the type alone.
     pub(crate) fn mark_missed(&mut self, group: &str, new: &TopicConfig) {
         let mut others = self.topics();
-        let old = others.remove(group);
-        let lacks_change = |other: &TopicConfig| {
-            let Some(old) = &old else { return kind(other).0 != kind(new).0 };
-            let both = [old, other];
-            both.iter().all(|copy| copy.write_queue_nums != new.write_queue_nums)
-                || new
-                    .attributes
-                    .iter()
-                    .any(|(key, value)| both.iter().all(|copy| copy.attributes.get(key) != Some(value)))
+        let changed = match others.remove(group) {
+            Some(old) => Vec::from_iter(Part::all_of(new).filter(|part| part.differs(&old, new))),
+            None => vec![Part::Attribute(MESSAGE_TYPE.to_owned())],
         };
-        self.missed.extend(others.into_iter().filter(|(_, other)| lacks_change(other)).map(|(name, _)| name));
-    }
-
-    /// Clears the marks once all copies of a topic are alike, as after a change is undone.
-    pub(crate) fn settle_missed(&mut self) {
-        let Some(own) = self.missed.first().and_then(|group| self.topics().remove(group)) else { return };
-        let is_alike =
-            |it: &TopicConfig| it.write_queue_nums == own.write_queue_nums && it.attributes == own.attributes;
-        if self.topics().values().all(is_alike) {
-            self.missed.clear();
+        for (name, other) in others {
+            self.missed.entry(name).or_default().extend(changed.iter().filter(|it| it.differs(&other, new)).cloned());
         }
     }
 
-    /// Whether a marked group lacks the change with the value `new` too. `topic spread` repeats
-    /// each copy, and a change of the queues repeats each copy's type.
-    fn still_misses(&self, group: &str, new: Option<&Value>) -> bool {
-        let (Some(Value::Topic(old)), Some(Value::Topic(new))) = (self.value_in(group), new) else { return false };
-        let is_odd = self.topics().iter().all(|(name, other)| self.missed.contains(name) || kind(other) != kind(new));
-        old == new || (kind(old) == kind(new) && is_odd)
+    /// Resets a topic's entry to the `copy` of a group that has refused a change. Marks the parts
+    /// of the change that another group has taken.
+    pub(crate) fn withdraw(&mut self, group: &str, copy: Option<&TopicConfig>) {
+        let mut others = self.topics();
+        let refused = others.remove(group);
+        let is_asked = copy.is_some() && self.variant_of(group).is_some_and(|variant| variant.is_asked);
+        self.set(group, copy.cloned().map(Value::Topic), is_asked);
+        let (Some(refused), Some(copy)) = (refused, copy) else { return };
+        let is_missed =
+            |part: &Part| part.differs(copy, &refused) && others.values().any(|other| !part.differs(other, &refused));
+        self.missed.entry(group.to_owned()).or_default().extend(Part::all_of(&refused).filter(is_missed));
     }
 
-    /// Sets the value of one group.
+    /// Clears the marks of the parts in which all copies are alike, as after a change is undone.
+    pub(crate) fn settle_missed(&mut self) {
+        let copies = if self.missed.is_empty() { BTreeMap::new() } else { self.topics() };
+        self.missed.retain(|group, parts| {
+            let Some(own) = copies.get(group) else { return false };
+            parts.retain(|part| copies.values().any(|other| part.differs(own, other)));
+            !parts.is_empty()
+        });
+    }
+
+    /// Sets the value of one group. A missed part stays marked until that very part changes.
     pub(crate) fn set(&mut self, group: &str, value: Option<Value>, is_asked: bool) {
-        if self.missed.contains(group) && !self.still_misses(group, value.as_ref()) {
-            self.missed.remove(group);
+        if let Some(mut parts) = self.missed.remove(group)
+            && let (Some(Value::Topic(old)), Some(Value::Topic(new))) = (self.value_in(group), &value)
+        {
+            parts.retain(|part| !part.differs(old, new));
+            self.missed.insert(group.to_owned(), parts);
         }
         self.variants.iter_mut().for_each(|variant| _ = variant.groups.remove(group));
         if value != self.common {

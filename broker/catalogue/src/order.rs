@@ -34,13 +34,15 @@ pub enum Order {
         /// The topic's complete settings, by broker name.
         groups: BTreeMap<String, TopicConfig>,
     },
-    /// Takes back the creation of a topic that a Raft group has refused. It deletes nothing: a
-    /// group that has the topic reports it again.
+    /// Takes back a topic's creation or change that a Raft group has refused. It deletes nothing:
+    /// a group that has the topic reports it again.
     WithdrawTopic {
         /// The topic.
         topic: String,
         /// The broker name that has refused the topic.
         group: String,
+        /// The settings that the topic has in that group, if it exists there.
+        copy: Option<TopicConfig>,
     },
     /// Deletes a topic with its messages.
     DeleteTopic {

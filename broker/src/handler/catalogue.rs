@@ -119,10 +119,14 @@ fn checked(replica: &Replica, draft: &Draft<'_>, order: &Order) -> Result<(Item,
             check_not_group_name(draft, topic)?;
             Item::Topic(topic::prepare_delete(replica, topic)?.topic)
         }
-        Order::WithdrawTopic { topic, group } => {
+        Order::WithdrawTopic { topic, group, copy } => {
             check_group(group)?;
+            check_not_group_name(draft, topic)?;
             names::check_topic(topic).map_err(|error| illegal(error.to_string()))?;
-            Item::Topic(topic.clone())
+            let copies = copy.iter().map(|copy| (group.clone(), copy.clone())).collect();
+            let copy = checked_topic(replica, draft, topic, &copies)?.remove(group);
+            let order = Order::WithdrawTopic { topic: topic.clone(), group: group.clone(), copy };
+            return Ok((Item::Topic(topic.clone()), order));
         }
         Order::PutTopic { topic, groups } => {
             groups.keys().try_for_each(check_group)?;

@@ -26,7 +26,9 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_protocol::topic::{CreateTopicList, TopicConfig};
+use ledgermq_state::command::QUEUES_PER_TOPIC_MAX;
 use ledgermq_state::retention::LOOK_INTERVAL;
+use ledgermq_state::stamp::QUEUES_MAX;
 use serde_json::json;
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -146,6 +148,21 @@ impl Groups {
     async fn order_consumer_group(&self, group: &str) {
         let change = Change { ordered: Some(true), tries: Some(3), ..Change::default() };
         consumer_groups::save(&self.cluster, group, &change).await.unwrap();
+    }
+
+    async fn create_topics(&self, name: &str, topic_config_list: Vec<TopicConfig>) {
+        let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST, 0);
+        self.client(name).await.change(request.with_body(CreateTopicList { topic_config_list }.to_json())).await;
+    }
+
+    /// Commits a consumer group's first offset in a topic.
+    async fn start_reading(&self, name: &str, group: &str, topic: &str) {
+        let commit = RemotingCommand::request(RequestCode::UPDATE_CONSUMER_OFFSET, 0)
+            .with_ext("consumerGroup", group)
+            .with_ext("topic", topic)
+            .with_ext("queueId", "0")
+            .with_ext("commitOffset", "0");
+        self.client(name).await.change(commit).await;
     }
 
     fn is_ordered(&self, name: &str, group: &str) -> Option<bool> {
@@ -391,6 +408,28 @@ async fn a_refused_topic_leaves_the_catalogue() {
     groups.stop().await;
 }
 
+/// One group's refusal must not leave the added queues of the others without their offsets.
+/// `admin health` must name the group that has refused.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refusal_spares_the_change_in_other_groups() {
+    let (groups, widest) = (Groups::start(LEVEL, true).await, QUEUES_PER_TOPIC_MAX.cast_signed());
+    groups.order(put_topic("T", 1, &["b", "c"])).await;
+    groups.order_consumer_group("shipping").await;
+    groups.start_reading("c", "shipping", "T").await;
+    // These topics leave `b` no room for another one of their size.
+    let fillers = (1..QUEUES_MAX / QUEUES_PER_TOPIC_MAX as usize).map(|n| TopicConfig::new(format!("F{n}"), widest, 6));
+    groups.create_topics("b", fillers.collect()).await;
+
+    let change = topics::Change { queues: Some(widest), ..Default::default() };
+    topics::Plan::save(&groups.cluster, "T", &change).await.unwrap().execute(&groups.cluster).await.unwrap_err();
+    let replica = groups.replica("c");
+    let offset = || replica.tables().offset("shipping", replica.tables().topic("T").unwrap().key(), 1);
+    await_that("the added queue has its offset", || offset() == Some(0)).await;
+    groups.await_warnings(&["b: differs from other Raft groups in topic T"]).await;
+    drop(replica);
+    groups.stop().await;
+}
+
 /// A consumer group that is ordered in one Raft group must not lose its order in silence.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_spread_names_the_consumer_groups_that_lose_their_order() {
@@ -398,12 +437,7 @@ async fn a_spread_names_the_consumer_groups_that_lose_their_order() {
     groups.order(put_topic("T", 1, &["c"])).await;
     let config = SubscriptionGroupConfig { consume_message_orderly: true, ..SubscriptionGroupConfig::new("shipping") };
     groups.cluster.admin.put_subscription_group("c", &config).await.unwrap();
-    let commit = RemotingCommand::request(RequestCode::UPDATE_CONSUMER_OFFSET, 0)
-        .with_ext("consumerGroup", "shipping")
-        .with_ext("topic", "T")
-        .with_ext("queueId", "0")
-        .with_ext("commitOffset", "0");
-    groups.client("c").await.change(commit).await;
+    groups.start_reading("c", "shipping", "T").await;
     let warning = async || {
         let plans = topics::Plan::spread(&groups.cluster, &["T".to_owned()], &[]).await.unwrap();
         plans[0].key_moves.as_ref().map(ToString::to_string).unwrap_or_default()
@@ -743,13 +777,9 @@ async fn a_topics_change_costs_the_same_among_30_000_topics() {
     let (groups, mut bytes) = (Groups::start(LEVEL, true).await, Vec::new());
     for topics in [0..3_000, 3_000..30_000] {
         for first in topics.clone().step_by(AT_A_TIME) {
-            let topic_config_list =
-                (first..first + AT_A_TIME).map(|n| TopicConfig::new(format!("T{n}"), 1, 6)).collect();
-            let body = CreateTopicList { topic_config_list }.to_json();
+            let list = Vec::from_iter((first..first + AT_A_TIME).map(|n| TopicConfig::new(format!("T{n}"), 1, 6)));
             for name in groups.nodes.keys() {
-                let request =
-                    RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST, 0).with_body(body.clone());
-                groups.client(name).await.change(request).await;
+                groups.create_topics(name, list.clone()).await;
             }
             groups.await_rest().await;
         }

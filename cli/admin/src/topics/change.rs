@@ -185,11 +185,12 @@ impl Plan {
             }
         }
         let mut saved = self.saved.clone();
-        saved.unreached.down = copies::write(cluster, &self.topic, &self.written, self.is_for_all).await?;
+        let unwritten = copies::write(cluster, &self.topic, &self.written, self.is_for_all).await?;
+        // A failed group must not stop this: a second run would find the others' queues unchanged.
         for (broker, copy) in self.written.iter().filter(|_| !self.before.is_empty()) {
             let has_grown = self.before.get(broker).is_none_or(|old| old.read_queue_nums < copy.read_queue_nums);
             if has_grown
-                && !saved.unreached.down.contains(broker)
+                && !unwritten.contains(broker)
                 && let Err(error) = cluster.admin.start_topic_readers(broker, &self.topic).await
             {
                 let is_old = error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
@@ -197,6 +198,7 @@ impl Plan {
                 saved.without_offsets.push((broker.clone(), why));
             }
         }
+        saved.unreached.down = unwritten.check()?;
         Ok(saved)
     }
 }

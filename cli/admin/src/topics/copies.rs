@@ -114,12 +114,30 @@ pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Re
     Ok(copies)
 }
 
-/// Stores copies of a topic. Returns the Raft groups that are down, and get their copy when they
-/// return. `is_for_all` says that the operator has named no group.
-pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for_all: bool) -> Result<Vec<String>> {
+/// The Raft groups that have not stored their copy of a topic.
+pub(super) struct Unwritten {
+    /// The groups that are down, and get their copy when they return.
+    down: Vec<String>,
+    /// The groups that have failed, each with its error.
+    failed: BTreeMap<String, CallError>,
+}
+
+impl Unwritten {
+    pub(super) fn contains(&self, broker: &String) -> bool {
+        self.down.contains(broker) || self.failed.contains_key(broker)
+    }
+
+    /// Returns the groups that are down, or the error of the first group that has failed.
+    pub(super) fn check(self) -> Result<Vec<String>> {
+        self.failed.into_values().next().map_or(Ok(self.down), |error| Err(error.into()))
+    }
+}
+
+/// Stores copies of a topic. `is_for_all` says that the operator has named no group.
+pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for_all: bool) -> Result<Unwritten> {
     let outcome =
         catalogue::order(cluster, &Order::PutTopic { topic: name.to_owned(), groups: copies.clone() }).await?;
-    let mut failure = None;
+    let mut failed = BTreeMap::new();
     // A failure does not end the loop, because a later group's copy may have to be taken back too.
     for (broker, copy) in copies.iter().filter(|(broker, _)| !outcome.covers(broker)) {
         let put = match cluster.admin.topic_config(broker, name).await {
@@ -131,22 +149,16 @@ pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for
             // If this fails too, `admin health` reports that the group has not converged.
             let _ = take_back(cluster, name, broker).await;
         }
-        failure = failure.or(put.err());
+        failed.extend(put.err().map(|error| (broker.clone(), error)));
     }
-    match failure {
-        Some(error) => Err(error.into()),
-        None => Ok(outcome.down.into_iter().filter(|broker| copies.contains_key(broker)).collect()),
-    }
+    Ok(Unwritten { down: outcome.down.into_iter().filter(|broker| copies.contains_key(broker)).collect(), failed })
 }
 
 /// Resets the catalogue to the copy that a Raft group has. A refused change would otherwise take
 /// effect once the group has room, and move keys without a warning.
 async fn take_back(cluster: &Cluster, name: &str, broker: &str) -> Result<()> {
-    let (topic, group) = (name.to_owned(), broker.to_owned());
-    let order = match cluster.admin.topic_config(broker, name).await? {
-        Some(copy) => Order::PutTopic { topic, groups: [(group, copy)].into() },
-        None => Order::WithdrawTopic { topic, group },
-    };
+    let copy = cluster.admin.topic_config(broker, name).await?;
+    let order = Order::WithdrawTopic { topic: name.to_owned(), group: broker.to_owned(), copy };
     catalogue::order(cluster, &order).await.map(drop)
 }
 
