@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ledgermq_tests::cluster::{PATIENCE, await_that};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::site::{MACHINES_MAX, NAMESRV, Site};
 
@@ -97,6 +97,25 @@ fn a_spare_node_takes_the_place_of_a_silent_one() -> Result<()> {
     site.run(&["admin", "balance", "resume"])?;
     await_placed(&site, 3, |machine, count| count == if [1, 3, 5].contains(&machine) { 3 } else { 0 })?;
     site.kill(3)?;
+    site.await_stored(&["acknowledged"])
+}
+
+/// The leader must hand over before it leaves, and only the new node has the room to lead.
+#[test]
+fn a_leader_moves_away_from_voters_with_full_disks() -> Result<()> {
+    let lines = "group_count = 1\nretention_forced = false";
+    let mut site = found(Site::new()?, lines)?;
+    site.send("acknowledged")?;
+    site.run(&["admin", "balance", "pause"])?;
+    for machine in [2, 3] {
+        site.kill(machine)?;
+        start(&mut site, machine, &format!("{lines}\ndisk_keep_bytes = '1000TiB'"))?;
+    }
+    site.await_leaders("raftId", json!([1]))?;
+    join(&mut site, 4)?;
+    let is_accepted = || Ok(site.run(&["admin", "node", "remove", "mq-1", "--no-wait", "--yes"]).is_ok());
+    await_that("the balancer hears all nodes", PATIENCE, is_accepted)?;
+    await_placed(&site, 1, |machine, count| count == usize::from((2..=4).contains(&machine)))?;
     site.await_stored(&["acknowledged"])
 }
 

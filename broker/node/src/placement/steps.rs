@@ -42,7 +42,7 @@ pub(crate) async fn follow_layout(replica: Arc<Replica>, links: Arc<MemberLinks>
             .is_some_and(|(id, view)| view.lag_bytes.get(&id).is_some_and(|lag| *lag < PROMOTE_LAG_MAX));
         caught_up = if is_near { (caught_up + 1).min(CAUGHT_UP_LOOKS) } else { caught_up.saturating_sub(1) };
         let Some(step) = step.filter(|_| learner.is_none() || caught_up == CAUGHT_UP_LOOKS) else { continue };
-        let (group, steps) = (&replica.identity().broker_name, changes(&replica, step));
+        let (group, steps) = (&replica.identity().broker_name, changes(&replica, &links, step).await);
         match take_steps(&replica, &links, steps.clone()).await {
             Ok(()) => {
                 tracing::info!(group, ?steps, "the members have changed as the layout says");
@@ -57,18 +57,31 @@ pub(crate) async fn follow_layout(replica: Arc<Replica>, links: Arc<MemberLinks>
     }
 }
 
-fn changes(replica: &Replica, step: Step) -> Vec<MemberChange> {
+async fn changes(replica: &Replica, links: &MemberLinks, step: Step) -> Vec<MemberChange> {
     match step {
         Step::AddLearner(Newcomer { node, replica: id, client, .. }) => {
             let raft_id = replica.log.handle.membership().highest.saturating_add(1);
             vec![MemberChange::AddLearner(raft_id, MemberInfo { replica: id, peer: node, client })]
         }
-        // A sole voter has nobody to hand over to. The next plan removes it as a surplus voter.
-        Step::Change { promote: Some(id), .. } if replica.log.handle.membership().voters.len() == 1 => {
+        // Only the new voter can take the leadership over. The next plan removes the surplus voter.
+        Step::Change { promote: Some(id), remove: Some(leaver) }
+            if leaver == replica.identity().raft_id && !has_successor(replica, links).await =>
+        {
             vec![MemberChange::Promote(id)]
         }
         Step::Change { promote, remove } => {
             promote.map(MemberChange::Promote).into_iter().chain(remove.map(MemberChange::Remove)).collect()
         }
     }
+}
+
+/// Whether another voter would accept the leadership. A voter with a full disk would not.
+async fn has_successor(replica: &Replica, links: &MemberLinks) -> bool {
+    let voters = replica.log.handle.membership().voters.clone();
+    for voter in voters.into_iter().filter(|voter| *voter != replica.identity().raft_id) {
+        if links.may_lead(voter).await {
+            return true;
+        }
+    }
+    false
 }
