@@ -1,6 +1,7 @@
 //! Empty nodes beside a running cluster: they wait, and join only by the operator's word.
 
 use anyhow::{Context, Result};
+use ledgermq_tests::cluster::{PATIENCE, await_that};
 use serde_json::json;
 
 use super::ONE_GROUP;
@@ -100,5 +101,9 @@ fn nodes_that_join_at_once_get_their_own_raft_ids() -> Result<()> {
     site.await_leaders("learners", json!([[]]))?;
     let birth = std::fs::read_to_string(site.path(6, "data/birth"))?;
     assert!(birth.contains(r#""founded_by_seeds":true"#), "the node would not claim its cluster's names: {birth}");
+    // No surplus voter can leave at present, but all would later.
+    site.kill(6)?;
+    let asks = || Ok(site.fail(&["admin", "balance", "resume"])?.contains("keep 3 voters"));
+    await_that("resuming asks before it costs voters", PATIENCE, asks)?;
     site.await_stored(&["acknowledged"])
 }

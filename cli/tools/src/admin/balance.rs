@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use ledgermq_admin::placement::{self, Balancing, Goal, Order, Overview, Reason};
+use ledgermq_admin::placement::{self, Balancing, Goal, Order, Overview};
 use serde_json::json;
 
 use super::moves::{self, size};
@@ -90,9 +90,11 @@ pub(super) async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
     Ok(())
 }
 
-/// Asks before groups lose voters, because they then survive fewer failures.
-fn confirm_fewer_voters(session: &Session, Overview { layout, reports, .. }: &Overview) -> Result<()> {
-    match placement::forecast(layout, reports).iter().filter(|it| it.reason == Reason::TooManyVoters).count() {
+/// Asks before groups lose voters, because they then survive fewer failures. The forecast cannot
+/// tell: it lacks such a move while a node is down, and the move would follow later.
+fn confirm_fewer_voters(session: &Session, Overview { layout, .. }: &Overview) -> Result<()> {
+    let voters = layout.groups.values().map(|group| group.members.iter().filter(|member| member.votes).count());
+    match voters.map(|count| count.saturating_sub(layout.settings.voters)).sum::<usize>() {
         0 => Ok(()),
         count => confirm(
             format_args!(
