@@ -148,6 +148,13 @@ mv "$work/own-ca.crt" "$work/public-ca.crt"
 kubectl create secret tls public --cert "$work/tls.crt" --key "$work/tls.key" >/dev/null
 says secrets.externalTls helm install ledgermq "$chart" --set secrets.tls=public || fail "a Secret without ca.crt is accepted"
 
+# These pods get no volumes and never start, so nothing shows which replicas they hold.
+helm install idle "$chart" --set replicas=4,storage.data.className=none,storage.mark.className=none \
+    --set image.repository=misspelt,image.pullPolicy=Never >/dev/null
+says "no node is ready" helm upgrade idle "$chart" --reset-then-reuse-values --set replicas=3 ||
+    fail "a cluster without a ready node may shrink"
+helm uninstall idle >/dev/null
+
 from=$SECONDS
 helm install ledgermq "$chart" --set image.repository=misspelt,image.pullPolicy=Never,image.tag=first \
     --set secrets.externalTls=public,spread.machines=preferred,resources.requests.cpu=50m \

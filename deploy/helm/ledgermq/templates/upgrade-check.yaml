@@ -1,5 +1,8 @@
 {{- $name := include "ledgermq.name" . }}
 {{- $configs := dict "ledgermq/ledgermq.toml" (include "ledgermq.nodeConfig" .) "ledgermq/namesrv.toml" (include "ledgermq.namesrvConfig" .) }}
+{{- if and (include "ledgermq.isRepair" .) (include "ledgermq.isShrinking" .) }}
+{{- fail "no node is ready, so nothing shows that the last pods hold no replicas: repair the cluster first, and lower replicas afterwards" }}
+{{- end }}
 # This Job fails an upgrade before anything has changed. It checks the new settings with the new
 # image. It also checks the members, because a StatefulSet with parallel starts deletes the first pod
 # of a rollout even if another pod is down. A lower `replicas` must stop no pod that holds a replica.
