@@ -16,6 +16,9 @@ use crate::plant::{Bug, PLANTED};
 /// Number of histories in the suite.
 const HISTORIES: u64 = 150;
 
+/// Number of histories in the drill.
+const DRILL_HISTORIES: u64 = 5_000;
+
 /// Maximum number of seeds in which a planted bug must show.
 const SEARCHED: u64 = 2_000;
 
@@ -50,8 +53,19 @@ fn number_from_env(name: &str, default: u64) -> u64 {
 /// Each history must end balanced and quiet, and no step may weaken a group.
 #[test]
 fn every_placement_holds() {
-    let (first, count) =
-        (number_from_env("LEDGERMQ_SIM_FIRST_SEED", 1), number_from_env("LEDGERMQ_SIM_SEEDS", HISTORIES));
+    hold(number_from_env("LEDGERMQ_SIM_SEEDS", HISTORIES));
+}
+
+/// Some faults show in only one history of thousands.
+#[test]
+#[ignore = "drill: a long series of seeds"]
+fn thousands_of_placements_hold() {
+    hold(DRILL_HISTORIES);
+    println!("drill: {DRILL_HISTORIES} histories ended balanced");
+}
+
+fn hold(count: u64) {
+    let first = number_from_env("LEDGERMQ_SIM_FIRST_SEED", 1);
     let prints = number_from_env("LEDGERMQ_SIM_PRINT", 0) == 1;
     let (mut total, mut failures) = (Counts::new(), Vec::new());
     for seed in first..first + count {
