@@ -214,6 +214,8 @@ pub struct GroupView {
     /// group's queues, so the group cannot drain.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bound_topics: Vec<String>,
+    /// The Raft index that the leader had applied when it looked for `holds` and `bound_topics`.
+    pub holds_index: u64,
 }
 
 impl GroupView {

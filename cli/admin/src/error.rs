@@ -70,6 +70,8 @@ pub enum Error {
     TooOldToPlace,
     #[error("no balancer answers: `ledgermq admin health` shows whether the ordering group has a leader")]
     NoBalancer(#[source] CallError),
+    #[error("the leader of {0} has not reported what the group holds: check `ledgermq admin health`, and try again")]
+    HoldingsUnknown(String),
     #[error("{0}")]
     NotFounded(String),
     #[error("another operator has taken back the order for {0}")]

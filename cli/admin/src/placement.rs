@@ -22,10 +22,14 @@ pub use self::rows::{GroupRow, NodeRow, NodeState, groups, nodes};
 use crate::checkup::{Checkup, Group};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-use crate::nodes::POLL_INTERVAL;
+use crate::nodes::{POLL_INTERVAL, status_at};
 
 /// Time for which a request waits for a balancer. An election and a first layout take less.
 const BALANCER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time for which a retirement waits for a leader's report. A large group's leader rests between
+/// two looks at what the group holds.
+const HOLDINGS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the layout, and what the nodes report.
 pub async fn overview(cluster: &Cluster) -> Result<Overview> {
@@ -39,7 +43,7 @@ pub async fn order(cluster: &Cluster, order: Order) -> Result<Overview> {
 
 /// Returns what [`order`] would return, and changes nothing.
 pub async fn preview(cluster: &Cluster, order: Order) -> Result<Overview> {
-    ask(cluster, &Request { order: Some(order), is_dry_run: true, accepts_copy: false }).await
+    ask(cluster, &Request { order: Some(order), is_dry_run: true, ..Request::default() }).await
 }
 
 /// Returns the next `count` free broker names.
@@ -47,11 +51,27 @@ pub async fn free_group_names(cluster: &Cluster, count: usize) -> Result<Vec<Str
     Ok(next_group_names(&overview(cluster).await?.layout, count))
 }
 
-/// Founds `count` Raft groups, and returns their names.
-pub async fn add_groups(cluster: &Cluster, count: usize) -> Result<Vec<String>> {
-    let names = free_group_names(cluster, count).await?;
-    order(cluster, Order::AddGroups(names.clone())).await?;
-    Ok(names)
+/// Waits until the balancer knows all that `group` holds at this moment. A retirement is judged by
+/// the leader's last report, which may lack a new topic or still list a deleted one.
+pub async fn await_holdings(cluster: &Cluster, group: &str) -> Result<()> {
+    let (began, mut wanted_index) = (Instant::now(), None);
+    loop {
+        let Overview { layout, reports, .. } = overview(cluster).await?;
+        // The order itself deals with a group that has no leader.
+        let Some(view) = reports.views(&layout).remove(group) else { return Ok(()) };
+        if wanted_index.is_none()
+            && let Some(leader) = view.members.iter().find(|member| member.raft_id == view.leader)
+        {
+            wanted_index = status_at(&cluster.checkup.nodes, group, &leader.client).await.ok().map(|it| it.commit);
+        }
+        if wanted_index.is_some_and(|index| index <= view.holds_index) {
+            return Ok(());
+        }
+        if began.elapsed() >= HOLDINGS_TIMEOUT {
+            return Err(Error::HoldingsUnknown(group.to_owned()));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Asks one node once, for commands that also work without the layout. Any failure gives `None`.

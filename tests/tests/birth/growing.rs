@@ -132,11 +132,13 @@ fn a_group_is_added_with_the_clusters_settings_and_retired_when_empty() -> Resul
     site.run(&["admin", "topic", "create", "Orders", "--broker", "broker-d"])?;
     site.send("unread")?;
     let retire = ["admin", "group", "retire", "broker-d", "--yes"];
-    let holds_it = || Ok(site.run(&["admin", "group", "list", "--json"])?.contains("Orders"));
-    await_that("the leader reports the message", PATIENCE, holds_it)?;
+    // Each answer must rest on the command before it, although leaders report only once a second.
     assert!(site.fail(&retire)?.contains("Orders"));
     site.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
-    await_that("the retirement is accepted", DELETION_PATIENCE, || Ok(site.run(&retire).is_ok()))?;
+    site.run(&["admin", "topic", "create", "Ordered", "--type", "fifo", "--broker", "broker-d"])?;
+    assert!(site.fail(&retire)?.contains("Ordered"));
+    site.run(&["admin", "topic", "delete", "Ordered", "--yes"])?;
+    site.run(&retire)?;
     let is_deleted = || Ok((1..=3).all(|machine| !site.has(machine, "data/broker-d")));
     await_that("the replicas are deleted", DELETION_PATIENCE, is_deleted)?;
     site.await_whole()

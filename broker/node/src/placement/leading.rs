@@ -100,7 +100,7 @@ impl Leading {
                 Look { index, was_drained: is_drained, next, holds, bound_topics }
             }
         };
-        (view.holds, view.bound_topics) = (look.holds.clone(), look.bound_topics.clone());
+        (view.holds, view.bound_topics, view.holds_index) = (look.holds.clone(), look.bound_topics.clone(), look.index);
         self.last_look = Some(look);
     }
 }
