@@ -10,6 +10,8 @@ use ledgermq_placement::{LAYOUT_LEVEL, Layout, Overview, Reports, Request, decid
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Tables;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tokio::task::spawn_blocking;
 
 use crate::access::Keeper;
@@ -133,7 +135,8 @@ pub(crate) async fn serve(keeper: &Keeper, replica: &Replica, request: &Request)
         let (stored, before, reports) = inputs(replica)?;
         let before = before.ok_or_else(|| again("the balancer still waits for the nodes' first reports"))?;
         let Some(order) = &request.order else { return Ok(Overview { ordering_group, layout: before, reports }) };
-        let layout = decide(&before, &reports, &ordering_group, order, &mut rand::random).map_err(|refusal| {
+        let mut ids = StdRng::seed_from_u64(seed_of(request));
+        let layout = decide(&before, &reports, &ordering_group, order, &mut || ids.random()).map_err(|refusal| {
             let is_brief = matches!(refusal, ledgermq_placement::Refusal::StillListening);
             let code = if is_brief { ResponseCode::SERVICE_NOT_AVAILABLE } else { ResponseCode::ILLEGAL_OPERATION };
             Refusal::new(code, refusal.to_string())
@@ -146,6 +149,12 @@ pub(crate) async fn serve(keeper: &Keeper, replica: &Replica, request: &Request)
         }
     }
     Err(again("the layout keeps changing"))
+}
+
+/// Returns the seed for the ids that an order needs. Only a repeated request has the same seed.
+fn seed_of(request: &Request) -> u64 {
+    let body = serde_json::to_vec(request).expect("a request serializes to JSON");
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &body)
 }
 
 fn log_changes(before: &Layout, after: &Layout) {

@@ -15,7 +15,8 @@ use crate::refusal::{COPY_BYTES_PER_SECOND_MIN, Refusal, VOTERS_MAX};
 use crate::report::{Reports, SILENT_AFTER_MS};
 
 /// Returns the layout after `order`. The balancer decides one order after the other, so each check
-/// sees the earlier orders. `new_id` supplies random numbers.
+/// sees the earlier orders. `new_id` supplies random numbers, and the same ones for a repeated
+/// order.
 ///
 /// # Errors
 /// [`Refusal`]: the order cannot be carried out, or would do harm.
@@ -153,9 +154,9 @@ fn add_groups(
     names: &[String],
     new_id: &mut impl FnMut() -> u128,
 ) -> Result<(), Refusal> {
+    let ids = Vec::from_iter(names.iter().map(|_| Builder::from_random_bytes(new_id().to_le_bytes()).into_uuid()));
     // The order has arrived twice, because its first answer was lost.
-    let is_founding = |name| layout.groups.get(name).is_some_and(|it| matches!(it.state, GroupState::Founding(_)));
-    if names.iter().all(is_founding) {
+    if names.iter().zip(&ids).all(|(name, id)| layout.groups.get(name).is_some_and(|group| group.id == *id)) {
         return Ok(());
     }
     // Some file systems do not tell upper from lower case, and a group's name is a folder's name.
@@ -175,7 +176,7 @@ fn add_groups(
 
     let mut model = Model::after_moves(layout, reports);
     let (mut claims, mut founded) = (Claims::new(&model), Vec::new());
-    for name in names {
+    for (name, id) in names.iter().zip(ids) {
         let (group, mut founders) = (model.add_group(name, &empty, None), Vec::new());
         while founders.len() < voters {
             let Some(target) = model.best_target(group, None, |_| true) else {
@@ -191,7 +192,6 @@ fn add_groups(
             founders.push(founder);
             model.apply(Shift { group, from: None, to: Some(target), reason: Reason::TooFewVoters });
         }
-        let id = Builder::from_random_bytes(new_id().to_le_bytes()).into_uuid();
         founded.push((name.clone(), Group { id, state: GroupState::Founding(founders), ..empty.clone() }));
     }
     layout.groups.extend(founded);

@@ -45,6 +45,8 @@ pub enum Order {
 pub struct Request {
     /// The change to make. Without one, the request only reads.
     pub order: Option<Order>,
+    /// A random number, by which the balancer tells a repeated order from another operator's.
+    pub id: u64,
     /// Whether the order is only checked. The response then shows the layout that it would make.
     pub is_dry_run: bool,
     /// Whether a node that reaches no balancer may respond with its own copy of the layout, and

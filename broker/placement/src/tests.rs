@@ -217,6 +217,22 @@ fn impossible_orders_are_refused() {
     assert_eq!(kinds(&world), [FindingKind::Uneven]);
 }
 
+/// Two operators choose the same free name. Both would otherwise believe in a group of their own.
+#[test]
+fn only_a_repeated_order_may_add_the_same_group() {
+    let (world, order) = (cluster(&NO_ZONES, &[], &[500]), Order::AddGroups(vec!["new".to_owned()]));
+    let add = |layout: &Layout, mut id: u128| {
+        let mut next_id = || {
+            id += 1;
+            id
+        };
+        decide(layout, &world.reports, "broker-a", &order, &mut next_id)
+    };
+    let added = add(&world.layout(), 100).unwrap();
+    assert_eq!(add(&added, 100).as_ref(), Ok(&added));
+    assert_eq!(add(&added, 200), Err(Refusal::NameTaken("new".to_owned())));
+}
+
 #[test]
 fn two_removals_together_cannot_empty_a_zone() {
     let mut world = cluster(&THREE_ZONES, &[Some("b"), Some("c")], &[500]);

@@ -5,6 +5,7 @@ mod follow;
 mod rows;
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use ledgermq_client::{CallError, Cause};
@@ -38,7 +39,8 @@ pub async fn overview(cluster: &Cluster) -> Result<Overview> {
 
 /// Carries out an order. The moves that follow from it take their time: see [`follow()`].
 pub async fn order(cluster: &Cluster, order: Order) -> Result<Overview> {
-    ask(cluster, &Request { order: Some(order), ..Request::default() }).await
+    let id = RandomState::new().hash_one(Instant::now());
+    ask(cluster, &Request { order: Some(order), id, ..Request::default() }).await
 }
 
 /// Returns what [`order`] would return, and changes nothing.
