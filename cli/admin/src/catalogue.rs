@@ -53,19 +53,26 @@ pub async fn topic(cluster: &Cluster, name: &str) -> Result<Option<BTreeMap<Stri
     ask_any(cluster, |address| async move { cluster.admin.catalogue_topic(&address, name).await }).await
 }
 
-/// Asks listed leaders until one responds. Returns `None` after a refusal.
+/// Asks listed leaders until one responds. Returns `None` after a refusal. Fails if no leader
+/// responds to an order that one of them may still carry out.
 async fn ask_any<T, F: Future<Output = Result<T, CallError>>>(
     cluster: &Cluster,
     ask: impl Fn(String) -> F,
 ) -> Result<Option<T>> {
-    let brokers = cluster.brokers().await?;
-    let leaders: Vec<_> = brokers.values().filter_map(|broker| broker.leader_addr().map(str::to_owned)).collect();
-    for address in leaders.into_iter().take(NODES_MAX) {
+    let (mut brokers, mut asked, mut unanswered) = (cluster.brokers().await?, Vec::new(), None);
+    while asked.len() < NODES_MAX {
+        let mut leaders = brokers.values().filter_map(BrokerData::leader_addr).map(str::to_owned);
+        let Some(address) = leaders.find(|address| !asked.contains(address)) else { break };
+        asked.push(address.clone());
         match ask(address).await {
             Ok(answer) => return Ok(Some(answer)),
-            Err(CallError::GaveUp { cause: ledgermq_client::Cause::Request(_), .. }) => {}
-            Err(_) => break,
+            Err(error @ CallError::GaveUp { cause: ledgermq_client::Cause::Request(_), .. }) => {
+                unanswered = unanswered.or(error.outcome_unknown().then_some(error));
+            }
+            Err(_) => return Ok(None),
         }
+        // A silent leader may have a successor by now.
+        brokers = cluster.brokers().await.unwrap_or(brokers);
     }
-    Ok(None)
+    unanswered.map_or(Ok(None), |error| Err(error.into()))
 }
