@@ -62,7 +62,6 @@ pub fn sends_are_stored_as_acknowledged(stage: &Stage, modes: &[(&str, u64)]) ->
     for (mode, count) in modes {
         let topic = stage.name(mode);
         let file = stage.send(&topic, &topic, mode, *count)?;
-        stage.await_stored(&topic, *count)?;
         let result = stage.judge(&topic, &[], &[file], Vec::new())?;
         let acked = if *mode == "oneway" { 0 } else { *count as usize };
         ensure!((result.stored, result.acked) == (*count as usize, acked), "{mode}: {result}");

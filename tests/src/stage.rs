@@ -183,6 +183,10 @@ impl Stage {
         let options = [("count", &*count.to_string()), ("words", "1")];
         let mut peer = self.produce(process, topic, mode, &options)?;
         peer.await_mark("done", PATIENCE)?;
+        // A client that stops drops the one-way sends for which it is still connecting.
+        if mode == "oneway" {
+            self.await_stored(topic, count)?;
+        }
         let file = peer.stop()?;
         let history = History::read(&[&file])?;
         let acked = history.acked() as u64;
@@ -198,7 +202,7 @@ impl Stage {
     ///
     /// # Errors
     /// When the messages are not stored within `PATIENCE`.
-    pub fn await_stored(&self, topic: &str, count: u64) -> Result<()> {
+    fn await_stored(&self, topic: &str, count: u64) -> Result<()> {
         let stored_at = |broker: &String| -> Result<u64> {
             let leader = &mut Connection::open(&self.cluster.await_leading(broker)?)?;
             let held = |queue| Ok(load::max_offset(leader, topic, queue)? - load::min_offset(leader, topic, queue)?);
