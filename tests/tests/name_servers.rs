@@ -8,6 +8,10 @@ use ledgermq_tests::peer::{Library, START_PATIENCE};
 use ledgermq_tests::stage::Stage;
 use rustix::process::Signal;
 
+/// Number of times that a consumer is started. The Java client begins with a random name server,
+/// and its `start` throws if that one is dead.
+const STARTS_MAX: usize = 10;
+
 /// Checks that a new producer can create a topic by its first send, and that a new consumer
 /// receives the message. The producer keeps sending, because a call to the faulty name server may
 /// fail.
@@ -18,7 +22,8 @@ fn new_clients_send_and_consume(stage: &mut Stage, fault: &str) -> Result<()> {
         let mut producer = stage.produce(&format!("{topic}-producer"), &topic, "sync", &[("pause-ms", "100")])?;
         producer.await_history("an acknowledgement", START_PATIENCE, |h| h.acked() > 0)?;
         let sent = began.elapsed();
-        let mut consumer = stage.consume(&format!("{topic}-consumer"), &topic, &topic, &[])?;
+        let start = |attempt: usize| stage.consume(&format!("{topic}-consumer-{attempt}"), &topic, &topic, &[]);
+        let mut consumer = (1..STARTS_MAX).fold(start(0), |started, attempt| started.or_else(|_| start(attempt)))?;
         consumer.await_history("a message", START_PATIENCE, |h| !h.delivered_ids().is_empty())?;
         report(&format!(
             "{topic}: first acknowledgement after {sent:.1?}, first delivery after {:.1?}",
