@@ -1,6 +1,7 @@
 //! Measures the sends of a cluster while 2 GiB move to another node.
 
-use std::io::Write;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -91,17 +92,22 @@ fn watch(site: &Site, is_reached: impl Fn(Duration, &[u16]) -> bool) -> Result<(
     }
 }
 
-/// Writes 2 GiB to a plain file, at the rate of a move. All machines of the site share one disk, so
-/// a move must slow the sends at least as much as these writes do.
-fn write_plainly(site: &Site) -> Result<()> {
-    let (mut file, began) = (std::fs::File::create(site.path(1, "plain"))?, Instant::now());
-    let piece = vec![b'p'; (1 << 20) / SYNCS_PER_MIB];
-    for written_mib in 1..=MOVED_MIB {
+/// Copies 2 GiB of the large group's log to a plain file, at the rate of a move. All machines of the
+/// site share one disk, so a move must slow the sends at least as much as this copy does.
+fn copy_plainly(site: &Site, turn: u16) -> Result<()> {
+    let mut log: Box<dyn Read> = Box::new(io::empty());
+    for segment in fs::read_dir(site.path(2, "data/broker-a/log"))? {
+        log = Box::new(log.chain(File::open(segment?.path())?));
+    }
+    let (mut file, began) = (File::create(site.path(2, &format!("plain-{turn}")))?, Instant::now());
+    let mut piece = vec![0; (1 << 20) / SYNCS_PER_MIB];
+    for copied_mib in 1..=MOVED_MIB {
         for _ in 0..SYNCS_PER_MIB {
+            log.read_exact(&mut piece)?;
             file.write_all(&piece)?;
             file.sync_data()?;
         }
-        thread::sleep(Duration::from_millis(written_mib * 1_000 / COPY_MIB_PER_SECOND).saturating_sub(began.elapsed()));
+        thread::sleep(Duration::from_millis(copied_mib * 1_000 / COPY_MIB_PER_SECOND).saturating_sub(began.elapsed()));
     }
     Ok(())
 }
@@ -121,7 +127,7 @@ fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
     sender.during(calm_turn)?;
 
     // The machines 1 and 4 share a zone, so all replicas go from one to the other and back.
-    let (mut all_calm, mut all_moving) = (Vec::new(), Vec::new());
+    let (mut all_calm, mut all_moving, mut all_plain) = (Vec::new(), Vec::new(), Vec::new());
     for (turn, leaver) in [(1, 1), (2, 4), (3, 1)] {
         let name = format!("mq-{leaver}");
         let mut calm = sender.during(calm_turn)?;
@@ -137,28 +143,30 @@ fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
             watch(&site, |_, _| disk_mib(&site, leaver).is_ok_and(|mib| mib < SEGMENT_MIB))
         })?;
         site.run(&["admin", "node", "keep", &name])?;
+        let mut plain = sender.during(|| {
+            thread::scope(|scope| {
+                let copier = scope.spawn(|| copy_plainly(&site, turn));
+                watch(&site, |_, _| copier.is_finished()).and(copier.join().unwrap())
+            })
+        })?;
         report(&format!(
-            "drill: turn {turn}: the p99 was {:.1?} without a move, {:.1?} during the {took:.0?} of the move, and {:.1?} \
-             until the old replicas were deleted",
+            "drill: turn {turn}: the p99 was {:.1?} without a move, {:.1?} during the {took:.0?} of the move, {:.1?} \
+             until the old replicas were deleted, and {:.1?} beside a plain copy",
             p99(&mut calm),
             p99(&mut moving),
-            p99(&mut after)
+            p99(&mut after),
+            p99(&mut plain)
         ));
         all_calm.append(&mut calm);
         all_moving.append(&mut moving);
+        all_plain.append(&mut plain);
     }
-    let mut plain = sender.during(|| {
-        thread::scope(|scope| {
-            let writer = scope.spawn(|| write_plainly(&site));
-            watch(&site, |_, _| writer.is_finished()).and(writer.join().unwrap())
-        })
-    })?;
     report(&format!(
         "drill: no send failed; over all turns the p99 was {:.1?} without a move and {:.1?} during one, and {:.1?} beside \
-         plain writes of the same size and rate",
+         a plain copy of the same size and rate",
         p99(&mut all_calm),
         p99(&mut all_moving),
-        p99(&mut plain)
+        p99(&mut all_plain)
     ));
     Ok(())
 }
