@@ -93,6 +93,12 @@ fn entries_that_were_replaced_before_their_write_are_not_acknowledged() {
     run(2_002_558).unwrap();
 }
 
+/// The leader withdraws a checkpoint after four failed transfers. A learner must get the next one.
+#[test]
+fn a_learner_gets_the_checkpoint_after_a_withdrawn_one() {
+    run(475_356_487_434).unwrap();
+}
+
 /// A seed must always produce the same run, or failures could not be replayed.
 #[test]
 fn a_seed_runs_the_same_way_twice() {
