@@ -124,12 +124,13 @@ fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
     site.await_whole()?;
     let sender = Sender::new(&site)?;
     let calm_turn = || watch(&site, |elapsed, _| elapsed >= CALM_TIME);
-    sender.during(calm_turn)?;
 
     // The machines 1 and 4 share a zone, so all replicas go from one to the other and back.
     let (mut all_calm, mut all_moving, mut all_plain) = (Vec::new(), Vec::new(), Vec::new());
     for (turn, leaver) in [(1, 1), (2, 4), (3, 1)] {
         let name = format!("mq-{leaver}");
+        // A disk stays slow for a while after many writes. That would make a move look cheap.
+        sender.during(calm_turn)?;
         let mut calm = sender.during(calm_turn)?;
         let began = Instant::now();
         let mut moving = sender.during(|| {
