@@ -92,8 +92,8 @@ fn watch(site: &Site, is_reached: impl Fn(Duration, &[u16]) -> bool) -> Result<(
     }
 }
 
-/// Copies 2 GiB of the large group's log to a plain file, at the rate of a move. All machines of the
-/// site share one disk, so a move must slow the sends at least as much as this copy does.
+/// Copies 2 GiB of the large group's log to a plain file, at the rate of a move. All machines of
+/// the site share one disk, so a move must slow the sends at least as much as this copy does.
 fn copy_plainly(site: &Site, turn: u16) -> Result<()> {
     let mut log: Box<dyn Read> = Box::new(io::empty());
     for segment in fs::read_dir(site.path(2, "data/broker-a/log"))? {
