@@ -2,6 +2,8 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -38,8 +40,62 @@ const CALM_TIME: Duration = Duration::from_secs(25);
 /// Longest time for the moves off one node.
 const MOVE_PATIENCE: Duration = Duration::from_secs(300);
 
+/// Interval between two syncs of the probe that watches the disk.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A sync of one page that takes this long shows a stall of the whole disk. The largest request of
+/// a move takes a small part of this time.
+const STALL_MIN: Duration = Duration::from_millis(30);
+
+/// The latencies of the sends in one or more turns.
+#[derive(Default)]
+struct Latencies {
+    all: Vec<Duration>,
+    /// The sends that met no stall of the disk.
+    unstalled: Vec<Duration>,
+}
+
+impl Latencies {
+    fn new(sends: &[Range<Instant>], stalls: &[Range<Instant>]) -> Latencies {
+        let took = |send: &Range<Instant>| send.end - send.start;
+        let meets = |send: &Range<Instant>| stalls.iter().any(|stall| send.start < stall.end && stall.start < send.end);
+        let unstalled = sends.iter().filter(|send| !meets(send)).map(took).collect();
+        Latencies { all: sends.iter().map(took).collect(), unstalled }
+    }
+
+    fn append(&mut self, mut other: Latencies) {
+        self.all.append(&mut other.all);
+        self.unstalled.append(&mut other.unstalled);
+    }
+
+    fn summary(&mut self) -> String {
+        let stalled_percent = 100.0 - 100.0 * self.unstalled.len() as f64 / self.all.len() as f64;
+        let (all, unstalled) = (p99(&mut self.all), p99(&mut self.unstalled));
+        format!(
+            "p99 {all:.1?}; {stalled_percent:.2} % of the sends met a stall of the disk, the others have {unstalled:.1?}"
+        )
+    }
+}
+
+/// Syncs one page of `file` again and again, and returns the times in which the disk stalled. A
+/// virtual disk can stall without any load, and one stall of 300 ms decides the p99 of a turn.
+fn probe_disk(file: &File, is_over: &AtomicBool) -> io::Result<Vec<Range<Instant>>> {
+    let mut stalls = Vec::new();
+    while !is_over.load(Ordering::Relaxed) {
+        let began = Instant::now();
+        file.write_all_at(&[1; 4_096], 0)?;
+        file.sync_data()?;
+        if began.elapsed() >= STALL_MIN {
+            stalls.push(began..Instant::now());
+        }
+        thread::sleep(PROBE_INTERVAL);
+    }
+    Ok(stalls)
+}
+
 /// Sends at a fixed rate, with the client's default settings.
 struct Sender {
+    probe: File,
     producer: Producer,
     runtime: Runtime,
 }
@@ -50,12 +106,12 @@ impl Sender {
         let config = ClientConfig::new([site.namesrv()]).with_user("admin", PASSWORD);
         let producer =
             runtime.block_on(async { anyhow::Ok(Client::new(config)?.producer(ProducerConfig::new("p"))?) })?;
-        Ok(Sender { producer, runtime })
+        Ok(Sender { probe: File::create(site.path(2, "probe"))?, producer, runtime })
     }
 
     /// Returns the latencies of the sends during `work`. A slow send delays no later one, and a
     /// failed send is an error.
-    fn during(&self, work: impl FnOnce() -> Result<()>) -> Result<Vec<Duration>> {
+    fn during(&self, work: impl FnOnce() -> Result<()>) -> Result<Latencies> {
         let is_over = Arc::new(AtomicBool::new(false));
         let (producer, stops) = (self.producer.clone(), Arc::clone(&is_over));
         let sending = self.runtime.spawn(async move {
@@ -63,13 +119,18 @@ impl Sender {
             while !stops.load(Ordering::Relaxed) {
                 let (due, producer) = (turns.tick().await, producer.clone());
                 let message = Message::new("Orders", vec![b'm'; 1_024]);
-                sends.spawn(async move { Box::pin(producer.send(&message)).await.map(|_| due.elapsed()) });
+                sends.spawn(
+                    async move { Box::pin(producer.send(&message)).await.map(|_| due.into_std()..Instant::now()) },
+                );
             }
             sends.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()
         });
+        let (probe, stops) = (self.probe.try_clone()?, Arc::clone(&is_over));
+        let probing = thread::spawn(move || probe_disk(&probe, &stops));
         let worked = work();
         is_over.store(true, Ordering::Relaxed);
-        worked.and(self.runtime.block_on(sending)?.map_err(Into::into))
+        worked?;
+        Ok(Latencies::new(&self.runtime.block_on(sending)??, &probing.join().unwrap()?))
     }
 }
 
@@ -126,48 +187,39 @@ fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
     let calm_turn = || watch(&site, |elapsed, _| elapsed >= CALM_TIME);
 
     // The machines 1 and 4 share a zone, so all replicas go from one to the other and back.
-    let (mut all_calm, mut all_moving, mut all_plain) = (Vec::new(), Vec::new(), Vec::new());
+    let mut pooled = ["without a move", "during a move", "until the old replicas are deleted", "beside a plain copy"]
+        .map(|phase| (phase, Latencies::default()));
     for (turn, leaver) in [(1, 1), (2, 4), (3, 1)] {
         let name = format!("mq-{leaver}");
         // A disk stays slow for a while after many writes. That would make a move look cheap.
         sender.during(calm_turn)?;
-        let mut calm = sender.during(calm_turn)?;
+        let calm = sender.during(calm_turn)?;
         let began = Instant::now();
-        let mut moving = sender.during(|| {
+        let moving = sender.during(|| {
             site.run(&["admin", "node", "remove", &name, "--no-wait", "--yes"])?;
             watch(&site, |_, members| !members.contains(&leaver))
         })?;
         let took = began.elapsed();
-        let mut after = sender.during(|| {
+        let after = sender.during(|| {
             site.run(&["admin", "node", "remove", &name, "--yes"])?;
             // The deletion of the files goes on, and must not slow the next turn without a move.
             watch(&site, |_, _| disk_mib(&site, leaver).is_ok_and(|mib| mib < SEGMENT_MIB))
         })?;
         site.run(&["admin", "node", "keep", &name])?;
-        let mut plain = sender.during(|| {
+        let plain = sender.during(|| {
             thread::scope(|scope| {
                 let copier = scope.spawn(|| copy_plainly(&site, turn));
                 watch(&site, |_, _| copier.is_finished()).and(copier.join().unwrap())
             })
         })?;
-        report(&format!(
-            "drill: turn {turn}: the p99 was {:.1?} without a move, {:.1?} during the {took:.0?} of the move, {:.1?} \
-             until the old replicas were deleted, and {:.1?} beside a plain copy",
-            p99(&mut calm),
-            p99(&mut moving),
-            p99(&mut after),
-            p99(&mut plain)
-        ));
-        all_calm.append(&mut calm);
-        all_moving.append(&mut moving);
-        all_plain.append(&mut plain);
+        report(&format!("drill: turn {turn}: the move took {took:.0?}"));
+        for ((phase, all), mut latencies) in pooled.iter_mut().zip([calm, moving, after, plain]) {
+            report(&format!("drill: turn {turn}, {phase}: {}", latencies.summary()));
+            all.append(latencies);
+        }
     }
-    report(&format!(
-        "drill: no send failed; over all turns the p99 was {:.1?} without a move and {:.1?} during one, and {:.1?} beside \
-         a plain copy of the same size and rate",
-        p99(&mut all_calm),
-        p99(&mut all_moving),
-        p99(&mut all_plain)
-    ));
+    for (phase, all) in &mut pooled {
+        report(&format!("drill: no send failed in any turn {phase}: {}", all.summary()));
+    }
     Ok(())
 }
