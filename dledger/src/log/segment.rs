@@ -43,6 +43,9 @@ pub(super) const NEW_SUFFIX: &str = ".new";
 /// of the log never waits for a whole segment to be written.
 const FILL_SYNC: u64 = 2 * 1024 * 1024;
 
+/// A fill that is this far behind its rate uses large syncs. A short stall of the disk is less.
+const LATE_AFTER: Duration = Duration::from_millis(500);
+
 /// Minimum free disk space in bytes that must remain after a spare segment is created, mainly for
 /// the applied state, which grows with each entry. If a quarter of a segment is more, that is the
 /// minimum. A writer that cannot wait for a segment may use this space too.
@@ -227,15 +230,14 @@ impl SegmentSupply {
         Ok(supply)
     }
 
-    /// Leaves one spare file in the group folder `dir` for a later supply. Writes at most `pace`
-    /// bytes per second, on the caller's thread.
-    pub(crate) fn stock(fs: &Arc<dyn Fs>, dir: &Path, layout: Layout, pace: u64) -> io::Result<()> {
+    /// Leaves `count` spare files in the group folder `dir` for a later supply. Writes at most
+    /// `pace` bytes per second, on the caller's thread.
+    pub(crate) fn stock(fs: &Arc<dyn Fs>, dir: &Path, layout: Layout, count: usize, pace: u64) -> io::Result<()> {
         let supply = SegmentSupply::inline(fs, dir, layout)?;
-        if supply.ready.is_empty() {
-            let pace = Some(Pace { bytes_per_second: pace.max(1), ..Pace::default() });
-            Filler { fs: fs.clone(), log_dir: supply.log_dir.clone(), layout, pace }.make(supply.next_serial)?;
-        }
-        Ok(())
+        let pace = Some(Pace { bytes_per_second: pace.max(1), ..Pace::default() });
+        let filler = Filler { fs: fs.clone(), log_dir: supply.log_dir.clone(), layout, pace };
+        let mut serials = (supply.next_serial..).take(count.saturating_sub(supply.ready.len()));
+        serials.try_for_each(|serial| filler.make(serial).map(drop))
     }
 
     /// Returns the shared view of how many spare segment files are available.
@@ -365,17 +367,26 @@ struct Pace {
 }
 
 impl Pace {
-    /// Returns how far `written` bytes since `start` are ahead of the rate limit.
-    fn time_to_spare(&self, start: Instant, written: u64) -> Duration {
+    /// Whether a file with `written` bytes is needed so soon that the rate limit does not apply.
+    fn is_urgent(&self, written: u64) -> bool {
         let behind = written < self.taken.load(Ordering::Relaxed).saturating_mul(FILL_AHEAD);
         // After the disk was full, fill the spare file without the rate limit. The group may accept
         // no entry until that file is ready, so no write would reach the log writer and make it ask
         // for the file urgently.
         let is_overdue = self.spares.no_room.load(Ordering::Relaxed);
-        if behind || is_overdue || self.hurry.load(Ordering::Relaxed) {
+        behind || is_overdue || self.hurry.load(Ordering::Relaxed)
+    }
+
+    /// Returns how far `written` bytes since `start` are ahead of the rate limit.
+    fn time_to_spare(&self, start: Instant, written: u64) -> Duration {
+        if self.is_urgent(written) {
             return Duration::ZERO;
         }
-        Duration::from_secs_f64(written as f64 / self.bytes_per_second as f64).saturating_sub(start.elapsed())
+        self.time_for(written).saturating_sub(start.elapsed())
+    }
+
+    fn time_for(&self, bytes: u64) -> Duration {
+        Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64)
     }
 
     /// Waits until there is no [time to spare](Self::time_to_spare).
@@ -460,8 +471,10 @@ impl Filler {
         let start = Instant::now();
         fill_with_zeros(&*file, 0..self.layout.segment_size, |at| {
             let Some(pace) = &self.pace else { return Ok(()) };
-            // Small syncs delay the log least. Large ones keep up with a log that grows fast.
-            if at.is_multiple_of(FILL_SYNC) || !pace.time_to_spare(start, at).is_zero() {
+            // Small syncs delay the log least. Large ones keep up with a log that grows fast, and
+            // suit a disk that is too slow for the rate.
+            let is_late = start.elapsed() > pace.time_for(at) + LATE_AFTER;
+            if at.is_multiple_of(FILL_SYNC) || !(is_late || pace.is_urgent(at)) {
                 file.sync_data()?;
                 // Check the free space again, because other groups fill their spare segment files
                 // on the same disk.
@@ -496,6 +509,24 @@ mod tests {
     use super::*;
     use crate::fs::sim::SimFs;
     use crate::log::frame::SEGMENT_SIZE_MIN;
+
+    /// A replica that copies a log must find its next segment ready too. An urgent fill beside the
+    /// copy would slow the other groups of the disk.
+    #[test]
+    fn a_stock_serves_as_many_segments_as_it_has_spares() {
+        let disk = Arc::new(SimFs::new());
+        let (fs, dir): (Arc<dyn Fs>, _) = (disk.clone(), Path::new("/group"));
+        let layout = Layout { segment_size: SEGMENT_SIZE_MIN };
+        for count in [1, 2, 2] {
+            SegmentSupply::stock(&fs, dir, layout, count, u64::MAX).unwrap();
+            assert_eq!(fs.list(&dir.join(LOG_DIR)).unwrap().len(), count);
+        }
+        let mut supply = SegmentSupply::inline(&fs, dir, layout).unwrap();
+        disk.set_capacity(Some(0));
+        for base in [0, SEGMENT_SIZE_MIN] {
+            supply.create(dir, LogPos(base)).unwrap();
+        }
+    }
 
     /// After a full disk, the next segment file must be prepared at the disk's full speed. With
     /// this test's rate limit it would take hours.

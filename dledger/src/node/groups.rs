@@ -8,6 +8,8 @@
 //! back, so the other groups never pause.
 
 use std::collections::HashMap;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -53,6 +55,14 @@ pub const COPY_RATE_MIN: u64 = 256 << 10;
 /// all groups start a new segment at about the same time, and the log's syncs wait behind these
 /// writes. The rate is raised for a log that grows faster.
 const SPARE_PACE: u64 = 8 << 20;
+
+/// Rate in bytes per second at which a joining replica fills its first segment files. Its node may
+/// copy another replica meanwhile.
+const JOINING_PACE: u64 = 32 << 20;
+
+/// Longest time for that. Larger segments are filled faster, or the leader would give the replica
+/// up.
+const JOINING_SECONDS_MAX: u64 = 20;
 
 /// Interval at which a closing group checks whether the raft loop has taken its last proposals.
 const PROPOSALS_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -111,6 +121,16 @@ impl<S: Stamper, M: StateMachine> Clone for Groups<S, M> {
     }
 }
 
+/// Prepares the first segment files of a new replica.
+fn stock_spares(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> io::Result<()> {
+    let layout = meta.format.layout();
+    if !meta.joining {
+        return SegmentSupply::stock(fs, dir, layout, 1, COPY_RATE_DEFAULT);
+    }
+    // The copy of the log would make the second file urgent at once, and urgent fills slow sends.
+    SegmentSupply::stock(fs, dir, layout, 2, JOINING_PACE.max(2 * layout.segment_size / JOINING_SECONDS_MAX))
+}
+
 impl<S: Stamper, M: StateMachine> Groups<S, M> {
     /// Recovers a replica on this thread, and lets it take part in its group.
     ///
@@ -119,7 +139,7 @@ impl<S: Stamper, M: StateMachine> Groups<S, M> {
     pub fn open(&self, setup: GroupSetup<S, M>) -> Result<GroupHandle<S>, NodeError> {
         // All groups of the node would wait while `log-io` fills a new replica's first segment.
         if let Some(meta) = MetaFile::peek(&self.0.fs, &setup.dir).ok().filter(|meta| meta.run == 0)
-            && let Err(error) = SegmentSupply::stock(&self.0.fs, &setup.dir, meta.format.layout(), COPY_RATE_DEFAULT)
+            && let Err(error) = stock_spares(&self.0.fs, &setup.dir, &meta)
         {
             tracing::warn!(group = %setup.group, %error, "cannot prepare the first log segment of a new replica yet");
         }
