@@ -165,10 +165,10 @@ impl Host<'_> {
     }
 }
 
-/// Returns the bytes that a node keeps free for a replica of the group. The node would delete
-/// messages early to get them.
+/// Returns the room that a replica of the group takes besides its log: two prepared segment files,
+/// and twice its reserve of two segments. The node would delete messages early to get that room.
 fn reserve_bytes(group: &Group) -> u64 {
-    group.segment_bytes.saturating_mul(2)
+    group.segment_bytes.saturating_mul(6)
 }
 
 impl Placed<'_> {

@@ -376,7 +376,7 @@ fn a_node_that_cannot_create_a_replica_is_tried_again_only_on_resume() {
 fn a_full_disk_gives_a_replica_away_although_the_counts_are_even() {
     let mut world = cluster(&NO_ZONES, &[None], &[1_000; 4]);
     assert_eq!(replica_counts(&world), [3; 4]);
-    world.machine(N1).disk_bytes = 3 * (1_000 + 2 * SEGMENT_BYTES);
+    world.machine(N1).disk_bytes = 3 * (1_000 + 6 * SEGMENT_BYTES);
     settle(&mut world);
     assert_eq!((replica_counts(&world)[0], world.counts["move for disk space"]), (2, 1));
 }

@@ -92,7 +92,7 @@ pub(crate) struct World {
 impl Machine {
     /// Returns the bytes that the replicas take, with their reserves.
     pub(crate) fn taken_bytes(&self) -> u64 {
-        self.replicas.iter().map(|replica| replica.report.bytes + 2 * SEGMENT_BYTES).sum()
+        self.replicas.iter().map(|replica| replica.report.bytes + 6 * SEGMENT_BYTES).sum()
     }
 
     pub(crate) fn replica(&self, id: Uuid) -> Option<&ReplicaReport> {
