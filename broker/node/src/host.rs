@@ -28,6 +28,10 @@ use super::opening::{Opened, Prepared, SharedByReplicas};
 use super::stoppable::Stoppable;
 use super::{leading, levels, security};
 
+/// Longest time for which a drain waits for a replica that opens or closes. A new replica may fill
+/// large segment files for so long that the node would be killed before its drain ends.
+const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The handle with which a running node receives and gives up replicas. Cheap to clone.
 #[derive(Clone)]
 pub struct Host(pub(super) Arc<HostParts>);
@@ -220,7 +224,7 @@ impl HostParts {
     pub(super) async fn drain(&self, linger: Duration) {
         self.is_stopping.store(true, Ordering::Release);
         // Let a replica that is opening or closing finish first.
-        drop(self.hosted.lock().await);
+        drop(tokio::time::timeout(CHANGE_WAIT_MAX, self.hosted.lock()).await);
         leading::drain(&self.servers.forwarders.now(), linger).await;
     }
 
