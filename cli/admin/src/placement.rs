@@ -39,12 +39,14 @@ pub async fn overview(cluster: &Cluster) -> Result<Overview> {
 
 /// Carries out an order. The moves that follow from it take their time: see [`follow()`].
 pub async fn order(cluster: &Cluster, order: Order) -> Result<Overview> {
+    await_holdings(cluster, &order).await?;
     let id = RandomState::new().hash_one(Instant::now());
     ask(cluster, &Request { order: Some(order), id, ..Request::default() }).await
 }
 
 /// Returns what [`order`] would return, and changes nothing.
 pub async fn preview(cluster: &Cluster, order: Order) -> Result<Overview> {
+    await_holdings(cluster, &order).await?;
     ask(cluster, &Request { order: Some(order), is_dry_run: true, ..Request::default() }).await
 }
 
@@ -53,24 +55,29 @@ pub async fn free_group_names(cluster: &Cluster, count: usize) -> Result<Vec<Str
     Ok(next_group_names(&overview(cluster).await?.layout, count))
 }
 
-/// Waits until the balancer knows all that `group` holds at this moment. A retirement is judged by
-/// the leader's last report, which may lack a new topic or still list a deleted one.
-pub async fn await_holdings(cluster: &Cluster, group: &str) -> Result<()> {
+/// Before a retirement, waits until the balancer knows all that the group holds at this moment. The
+/// leader's last report may lack a new topic, or still list a deleted one.
+async fn await_holdings(cluster: &Cluster, order: &Order) -> Result<()> {
+    let Order::RetireGroup { group, .. } = order else { return Ok(()) };
     let (began, mut wanted_index) = (Instant::now(), None);
     loop {
         let Overview { layout, reports, .. } = overview(cluster).await?;
         // The order itself deals with a group that has no leader.
-        let Some(view) = reports.views(&layout).remove(group) else { return Ok(()) };
+        let Some(view) = reports.views(&layout).remove(group.as_str()) else { return Ok(()) };
         if wanted_index.is_none()
             && let Some(leader) = view.members.iter().find(|member| member.raft_id == view.leader)
         {
-            wanted_index = status_at(&cluster.checkup.nodes, group, &leader.client).await.ok().map(|it| it.commit);
+            wanted_index = match status_at(&cluster.checkup.nodes, group, &leader.client).await {
+                Ok(status) => Some(status.commit),
+                Err(Error::Call(error)) if error.is_denied() => return Err(error.into()),
+                Err(_) => None,
+            };
         }
         if wanted_index.is_some_and(|index| index <= view.holds_index) {
             return Ok(());
         }
         if began.elapsed() >= HOLDINGS_TIMEOUT {
-            return Err(Error::HoldingsUnknown(group.to_owned()));
+            return Err(Error::HoldingsUnknown(group.clone()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

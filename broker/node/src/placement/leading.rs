@@ -18,6 +18,9 @@ use crate::holdings::{bound_topics, holds, own_topics};
 /// long as the look took.
 const REST_PER_LOOK: u32 = 200;
 
+/// The longest such wait. `group retire` waits for a new look, and gives up after two minutes.
+const REST_MAX: Duration = Duration::from_secs(60);
+
 /// One leadership of one group.
 #[derive(Default)]
 pub(crate) struct Leading {
@@ -96,7 +99,7 @@ impl Leading {
                 let (began, replica) = (Instant::now(), Arc::clone(replica));
                 let found = tokio::task::spawn_blocking(move || (holds(&replica), bound_topics(&replica))).await;
                 let (holds, bound_topics) = found.expect("a look at the state does not panic");
-                let next = began + began.elapsed() * REST_PER_LOOK;
+                let next = Instant::now() + (began.elapsed() * REST_PER_LOOK).min(REST_MAX);
                 Look { index, was_drained: is_drained, next, holds, bound_topics }
             }
         };

@@ -106,7 +106,6 @@ async fn add(session: &Session, mut names: Vec<String>, count: usize, is_dry_run
 
 async fn retire(session: &Session, name: String, drains: bool, returns_at_once: bool) -> Result<()> {
     let (cluster, order) = (&session.cluster, Order::RetireGroup { group: name.clone(), drains });
-    placement::await_holdings(cluster, &name).await?;
     placement::preview(cluster, order.clone()).await?;
     let Withdrawal { homeless, key_moves } = Withdrawal::plan(cluster, &name).await?;
     for topic in homeless {
