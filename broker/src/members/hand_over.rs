@@ -64,19 +64,34 @@ pub async fn hand_over_to_other(replica: &Replica, links: &MemberLinks, not_to: 
     if !matches!(replica.role().role, Role::Leader { .. }) {
         return true;
     }
-    let Some(status) = replica.log.handle.status().await else { return false };
-    let mut peers: Vec<_> =
-        status.peers.iter().filter(|peer| status.membership.voters.contains(&peer.raft_id)).collect();
-    // Skip members whose clock is wrong. They may not know it yet, and would soon hand the
-    // leadership back.
-    peers.retain(|peer| !not_to.contains(&peer.raft_id) && !peer.clock_off);
-    // Try active members first, and among them the most up to date. A member that was silent for
-    // the last half second may still be healthy, so it is tried last instead of skipped.
-    peers.sort_by_key(|peer| Reverse((peer.active, peer.matched)));
-    for peer in peers {
-        if links.may_lead(peer.raft_id).await && hand_over(replica, peer.raft_id, why).await {
+    for voter in successors(replica).await.into_iter().filter(|voter| !not_to.contains(voter)) {
+        if hand_over_to(replica, links, voter, why).await {
             return true;
         }
     }
     false
+}
+
+/// Whether another voter would accept the leadership. A voter with a full disk would not.
+pub async fn has_successor(replica: &Replica, links: &MemberLinks) -> bool {
+    for voter in successors(replica).await {
+        if links.may_lead(voter).await {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns the voters to which this leader may offer the leadership, the best-suited first.
+async fn successors(replica: &Replica) -> Vec<RaftId> {
+    let Some(status) = replica.log.handle.status().await else { return Vec::new() };
+    let mut peers: Vec<_> =
+        status.peers.iter().filter(|peer| status.membership.voters.contains(&peer.raft_id)).collect();
+    // Skip members whose clock is wrong. They may not know it yet, and would soon hand the
+    // leadership back.
+    peers.retain(|peer| !peer.clock_off);
+    // Try active members first, and among them the most up to date. A member that was silent for
+    // the last half second may still be healthy, so it is tried last instead of skipped.
+    peers.sort_by_key(|peer| Reverse((peer.active, peer.matched)));
+    peers.iter().map(|peer| peer.raft_id).collect()
 }

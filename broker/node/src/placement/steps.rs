@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ledgermq_broker::handler::members::take_steps;
 use ledgermq_broker::members::MemberLinks;
+use ledgermq_broker::members::hand_over::has_successor;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::MemberInfo;
 use ledgermq_dledger::group::{MemberChange, PROMOTE_LAG_MAX};
@@ -73,15 +74,4 @@ async fn changes(replica: &Replica, links: &MemberLinks, step: Step) -> Vec<Memb
             promote.map(MemberChange::Promote).into_iter().chain(remove.map(MemberChange::Remove)).collect()
         }
     }
-}
-
-/// Whether another voter would accept the leadership. A voter with a full disk would not.
-async fn has_successor(replica: &Replica, links: &MemberLinks) -> bool {
-    let voters = replica.log.handle.membership().voters.clone();
-    for voter in voters.into_iter().filter(|voter| *voter != replica.identity().raft_id) {
-        if links.may_lead(voter).await {
-            return true;
-        }
-    }
-    false
 }
