@@ -9,6 +9,8 @@ use crate::json::{self, Ignored, bounded_map, bounded_vec, lenient};
 
 /// Maximum number of attributes of a topic or group.
 pub const MAX_ATTRIBUTES: usize = 64;
+/// The attribute with the type of a topic's messages.
+pub const MESSAGE_TYPE: &str = "message.type";
 /// Maximum number of topics in a table.
 pub const MAX_TOPICS: usize = crate::route::MAX_TOPICS;
 

@@ -4,11 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
-use ledgermq_protocol::topic::TopicConfig;
+use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 use serde::{Deserialize, Serialize};
-
-/// The attribute with the type of a topic's messages.
-const MESSAGE_TYPE: &str = "message.type";
 
 /// The value of an item in one Raft group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

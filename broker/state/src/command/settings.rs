@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+pub use ledgermq_protocol::topic::MESSAGE_TYPE;
 use prost::Message;
 use thiserror::Error;
 
@@ -14,8 +15,6 @@ pub const ATTRIBUTES_MAX: usize = 64;
 pub const ATTRIBUTE_NAME_LEN_MAX: usize = 128;
 /// Longest value of an attribute in bytes.
 pub const ATTRIBUTE_VALUE_LEN_MAX: usize = 1024;
-/// Attribute of a topic: the kind of its messages.
-pub const MESSAGE_TYPE: &str = "message.type";
 /// Longest retry policy (JSON) in bytes.
 pub const RETRY_POLICY_LEN_MAX: usize = 4096;
 

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{PERM_READ, PERM_WRITE};
-use ledgermq_protocol::topic::TopicConfig;
+use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
-use super::copies::{self, Copies, DEDUP, Groups, MESSAGE_TYPE, deduplicates};
+use super::copies::{self, Copies, DEDUP, Groups, deduplicates};
 use super::key_moves::KeyMoves;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};

@@ -7,15 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ledgermq_client::{CallError, RouteProblem};
-use ledgermq_protocol::topic::TopicConfig;
+use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
 use crate::catalogue::{self, Order};
 use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::placement::{self, GroupState};
-
-/// The attribute with the type of a topic's messages.
-pub(super) const MESSAGE_TYPE: &str = "message.type";
 
 /// The attribute that makes a topic store each message once.
 pub(super) const DEDUP: &str = "dedup";
