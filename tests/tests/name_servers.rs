@@ -23,7 +23,10 @@ fn new_clients_send_and_consume(stage: &mut Stage, fault: &str) -> Result<()> {
         producer.await_history("an acknowledgement", START_PATIENCE, |h| h.acked() > 0)?;
         let sent = began.elapsed();
         let start = |attempt: usize| stage.consume(&format!("{topic}-consumer-{attempt}"), &topic, &topic, &[]);
-        let mut consumer = (1..STARTS_MAX).fold(start(0), |started, attempt| started.or_else(|_| start(attempt)))?;
+        let mut consumer = (1..STARTS_MAX).fold(start(0), |started, attempt| match started {
+            Err(error) if format!("{error:#}").contains("RemotingConnectException") => start(attempt),
+            started => started,
+        })?;
         consumer.await_history("a message", START_PATIENCE, |h| !h.delivered_ids().is_empty())?;
         report(&format!(
             "{topic}: first acknowledgement after {sent:.1?}, first delivery after {:.1?}",
