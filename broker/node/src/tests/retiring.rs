@@ -76,6 +76,8 @@ async fn a_retiring_group_refuses_only_new_messages_after_its_grace() {
     assert_eq!(client.ask(send_request("New", 0, b"m", "")).await.code, ResponseCode::TOPIC_NOT_EXIST);
     assert!(!replica.is_drained());
 
+    // A send is acknowledged before it is applied.
+    replica.catch_up().await;
     tokio::time::advance(SEND_GRACE).await;
     assert_eq!(reported(&mut Leading::default(), replica).await.len(), 2);
     assert_eq!(client.ask(send_request("T", 0, b"m", "")).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
