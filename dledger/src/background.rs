@@ -1,5 +1,5 @@
 //! Low-priority threads for long work that no client waits for, such as flushing state, sorting
-//! keys and compaction.
+//! keys, compaction and copying a snapshot.
 //!
 //! All groups of a node, and all replicas of a group, start such work at the same log position. At
 //! normal priority it could occupy every processor and delay commits and responses by more than a

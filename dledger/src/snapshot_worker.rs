@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use crate::background;
 use crate::doorbell::Inbox;
 use crate::fs::Fs;
 use crate::group::{CheckpointOrder, PullOrder};
@@ -147,9 +148,8 @@ impl SnapshotWork {
                     let _ = events.try_send(LoopEvent::Checkpointed { slot, manifest });
                 };
                 let Some(checkpoint) = checkpoint else { return report(None) };
-                let thread = std::thread::Builder::new().name("snapshot-sums".into());
                 let failed = report.clone();
-                let spawned = thread.spawn(move || {
+                let spawned = background::spawn("snapshot-sums", move || {
                     let published = to_publish.publish(checkpoint).inspect_err(|error| {
                         tracing::error!(%group, %error, "cannot offer a checkpoint to other members");
                     });
@@ -193,7 +193,7 @@ impl SnapshotWork {
         let (fs, dir, turn) = (Arc::clone(&self.fs), self.dir.clone(), Arc::clone(&self.turn));
         let (cancel, alive) = (self.replace_running(), self.threads.0.clone());
         // After any failure, the next start deletes the files.
-        let _ = std::thread::Builder::new().name("snapshot-take".into()).spawn(move || {
+        let _ = background::spawn("snapshot-take", move || {
             if turn.take(&cancel, || ()) {
                 // A newer download may have had its turn first.
                 if left_over(&fs, &dir).is_some_and(|manifest| manifest.tail.index <= applied_index) {
@@ -225,7 +225,7 @@ impl SnapshotWork {
             let _ = events.try_send(LoopEvent::Pulled { slot, id, staged });
         };
         let failed = done.clone();
-        let spawned = std::thread::Builder::new().name("snapshot-take".into()).spawn(move || {
+        let spawned = background::spawn("snapshot-take", move || {
             if !turn.take(&task.cancel, || task.send_keep_alive(id)) {
                 return;
             }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::throttle::{Allowance, Throttle};
 use super::wire::{Answer, Request};
 use super::{SnapshotSource, SourceError};
+use crate::background;
 use crate::peer::{LocalNode, PeerStream, TLS_REQUIRED};
 use crate::types::{GroupId, RaftId, Slot};
 
@@ -59,8 +60,7 @@ impl SnapshotServer {
             return Err(io::Error::other("too many members are downloading snapshots at once"));
         }
         let snapshot_server = Arc::clone(self);
-        let thread = std::thread::Builder::new().name("snapshot-give".into());
-        let spawned = thread.spawn(move || {
+        let spawned = background::spawn("snapshot-give", move || {
             if let Err(error) = snapshot_server.answer_all(stream, &replicas, &local) {
                 tracing::info!(%error, "a snapshot receiver's connection ended");
             }
