@@ -331,7 +331,7 @@ groups:
           summary: "The placement of {{ $labels.cluster }} has a fault of the kind {{ $labels.kind }}."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#the-placement-is-wrong"
 
-      # Adjust the time to your disks: at the default rate, a node copies 2 TiB in six hours.
+      # Adjust the time to your disks: at the default rate, a node copies 1 TiB in six hours.
       - alert: LedgerMQMovesTakeLong
         expr: max by (cluster) (max_over_time(ledgermq_placement_moves[2m])) > 0
         for: 6h

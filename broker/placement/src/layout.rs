@@ -77,7 +77,7 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { voters: 3, replace_after_ms: 15 * 60 * 1_000, copy_bytes_per_second: 100 << 20 }
+        Self { voters: 3, replace_after_ms: 15 * 60 * 1_000, copy_bytes_per_second: 50 << 20 }
     }
 }
 

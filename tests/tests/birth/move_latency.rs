@@ -29,7 +29,7 @@ const MOVED_MIB: u64 = 2_048;
 const SEGMENT_MIB: u64 = 64;
 
 /// The default of `admin balance set --copy-rate`.
-const COPY_MIB_PER_SECOND: u64 = 100;
+const COPY_MIB_PER_SECOND: u64 = 50;
 
 /// The receiver of a snapshot syncs this often.
 const SYNCS_PER_MIB: usize = 4;
