@@ -9,9 +9,11 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -132,7 +134,7 @@ fn stock_spares(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> io::Result<()> {
 }
 
 impl<S: Stamper, M: StateMachine> Groups<S, M> {
-    /// Recovers a replica on this thread, and lets it take part in its group.
+    /// Recovers a replica, and lets it take part in its group. Blocks until then.
     ///
     /// # Errors
     /// [`NodeError`]: the node is as it was.
@@ -183,15 +185,24 @@ impl<S: Stamper, M: StateMachine> Groups<S, M> {
         if groups.len() + setups.len() > GROUPS_MAX {
             return Err(NodeError::TooManyGroups);
         }
-        let mut recovered: Vec<Recovered<S, M>> = Vec::new();
-        for setup in setups {
-            let group = setup.group;
-            if groups.contains_key(&group) || recovered.iter().any(|it| it.handle.group == group) {
-                return Err(NodeError::AlreadyOpen { group });
+        for (n, GroupSetup { group, .. }) in setups.iter().enumerate() {
+            if groups.contains_key(group) || setups[..n].iter().any(|earlier| earlier.group == *group) {
+                return Err(NodeError::AlreadyOpen { group: *group });
             }
-            *next_slot += 1;
-            recovered.push(self.0.recover(*next_slot, setup)?);
         }
+        // The clients of a crashed node wait for its last group, so all recover at the same time.
+        let recovered: Vec<Recovered<S, M>> = std::thread::scope(|scope| {
+            let start = |setup| {
+                *next_slot += 1;
+                let slot = *next_slot;
+                Builder::new().name("recover".into()).spawn_scoped(scope, move || self.0.recover(slot, setup))
+            };
+            let threads: Vec<_> = setups.into_iter().map(start).collect::<io::Result<_>>()?;
+            threads
+                .into_iter()
+                .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+                .collect::<Result<_, _>>()
+        })?;
         check(recovered.iter().map(|it| it.driven.local_group()).collect())?;
         let handles = self.0.put_in(recovered);
         groups.extend(handles.iter().map(|it| (it.group, (it.slot, Arc::clone(&it.queued_bytes)))));
