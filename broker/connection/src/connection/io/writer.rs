@@ -49,6 +49,9 @@ pub(super) async fn write_answers(
     // Limit the unsent bytes that the kernel buffers. A socket that refuses this option still
     // works.
     let _ = SockRef::from(socket.socket()).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    // With this option, a crash resets the connection. The Java client 4 fails its parked pulls at
+    // a reset, but waits 30 s for them after an orderly close.
+    let _ = SockRef::from(socket.socket()).set_linger(Some(Duration::ZERO));
     let mut taken = Vec::new();
     let mut heads = BytesMut::with_capacity(HEAD_BUFFER_BYTES);
     while let Some(batch) = connection.take(std::mem::take(&mut taken)).await {
@@ -64,6 +67,8 @@ pub(super) async fn write_answers(
         connection.written(started.elapsed().as_millis() as u64);
         heads.reserve(HEAD_BUFFER_BYTES);
     }
+    // A reset would discard the responses that the kernel has not sent yet.
+    let _ = SockRef::from(socket.socket()).set_linger(None);
     socket.shutdown().await;
 }
 
