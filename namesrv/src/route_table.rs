@@ -25,10 +25,12 @@ use crate::liveness::{ConnectionId, LiveTable, MemberKey};
 use crate::readiness::Readiness;
 use restored::LowerClaims;
 use snapshot::RouteSnapshot;
+use stable::StableClaims;
 use watchers::{TopicWatch, Watchers};
 
 mod restored;
 pub mod snapshot;
+mod stable;
 mod watchers;
 
 /// Maximum number of members of one broker name, far more than any Raft group has.
@@ -56,6 +58,15 @@ impl ListenerId {
     /// The default listener. Its clients are given the addresses with which the brokers have
     /// registered.
     pub const USUAL: ListenerId = ListenerId(0);
+}
+
+/// Which address a route has under brokerId 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaderAddress {
+    /// The leader's own address, for clients that watch their routes.
+    Own,
+    /// The group's stable address, if it has one. Clients that poll their routes get this.
+    Stable,
 }
 
 /// The broker that sends a registration.
@@ -183,6 +194,7 @@ struct Broker {
     /// broker name without id 0.
     retiring: bool,
     members: BTreeMap<String, Member>,
+    stable: StableClaims,
     topics: BTreeSet<String>,
     /// Whether topics of this broker name were removed from the routes although its leader may
     /// still have them. Only a registration of all topics clears this flag.
@@ -204,18 +216,18 @@ impl Broker {
 #[derive(Debug)]
 struct Topic {
     queues: BTreeMap<String, Queues>,
-    /// The topic's cached route, one for each of the name server's listeners.
-    snapshots: Box<[OnceLock<Arc<RouteSnapshot>>]>,
+    /// The topic's cached routes, for each of the name server's listeners and each [`LeaderAddress`].
+    snapshots: Box<[[OnceLock<Arc<RouteSnapshot>>; 2]]>,
 }
 
 impl Topic {
     fn new(listeners: usize) -> Self {
-        Self { queues: BTreeMap::new(), snapshots: (0..listeners).map(|_| OnceLock::new()).collect() }
+        Self { queues: BTreeMap::new(), snapshots: (0..listeners).map(|_| Default::default()).collect() }
     }
 
     /// Drops the cached routes after a change.
     fn invalidate(&mut self) {
-        for snapshot in &mut self.snapshots {
+        for snapshot in self.snapshots.as_flattened_mut() {
             snapshot.take();
         }
     }
@@ -452,8 +464,14 @@ impl RouteTable {
     /// Returns the cached route of a topic for clients of listener `at`, or `None` if no broker has
     /// the topic.
     pub fn route(&self, topic: &str, at: ListenerId) -> Option<Arc<RouteSnapshot>> {
+        self.route_with(topic, at, LeaderAddress::Own)
+    }
+
+    /// Like [`Self::route`], with a choice of the leaders' addresses.
+    pub fn route_with(&self, topic: &str, at: ListenerId, leaders: LeaderAddress) -> Option<Arc<RouteSnapshot>> {
         let topic = self.topics.get(topic)?;
-        Some(Arc::clone(topic.snapshots[at.0].get_or_init(|| Arc::new(self.snapshot(topic, at)))))
+        let cached = &topic.snapshots[at.0][leaders as usize];
+        Some(Arc::clone(cached.get_or_init(|| Arc::new(self.snapshot(topic, at, leaders)))))
     }
 
     /// All topics, sorted.

@@ -50,6 +50,12 @@ pub mod code {
     /// Fields: [`super::field::TOPIC`], and `consumerGroup` to ask for one group only. The response
     /// body is [`crate::readers::ConsumerStarts`].
     pub const LEDGER_CONSUMER_STARTS: i32 = 91112;
+    /// Sent by a member that has got a pull before any heartbeat of its consumer group. The request
+    /// has the header of that pull. The response has the fields `subscription` and `expressionType`.
+    pub const LEDGER_SUBSCRIPTION: i32 = 91113;
+    /// Sent by a member to its group's stable address, to learn who answers there. No fields. The
+    /// response has [`super::field::GROUP`], and the broker name as its remark.
+    pub const LEDGER_WHICH_GROUP: i32 = 91082;
     /// Asks a Raft group's leader for a page of the undecided half messages. The JSON body has
     /// `from` (the position after the previous page) and `max`. The request can filter by
     /// `producerGroup`, and by `parked` (no longer checked with producers). The response body is
@@ -165,6 +171,8 @@ pub mod code {
             LEDGER_TOPIC_READERS => Some("LEDGER_TOPIC_READERS"),
             LEDGER_START_READERS => Some("LEDGER_START_READERS"),
             LEDGER_CONSUMER_STARTS => Some("LEDGER_CONSUMER_STARTS"),
+            LEDGER_SUBSCRIPTION => Some("LEDGER_SUBSCRIPTION"),
+            LEDGER_WHICH_GROUP => Some("LEDGER_WHICH_GROUP"),
             LEDGER_WATCH_ROUTE => Some("LEDGER_WATCH_ROUTE"),
             LEDGER_HALF_MESSAGES => Some("LEDGER_HALF_MESSAGES"),
             LEDGER_DECIDE_HALF_MESSAGE => Some("LEDGER_DECIDE_HALF_MESSAGE"),
@@ -327,6 +335,12 @@ pub mod field {
     /// In a broker's registration: its addresses for clients that use one of the name server's
     /// additional, named listen addresses. See [`super::ListenerAddresses`].
     pub const LISTENERS: &str = "ledgermq_listeners";
+    /// In a registration or heartbeat: the group's stable address, which the sender has reached.
+    pub const STABLE_ADDRESS: &str = "ledgermq_stable_address";
+    /// Accompanies [`STABLE_ADDRESS`]: the stable addresses of named listeners, like [`LISTENERS`].
+    pub const STABLE_LISTENERS: &str = "ledgermq_stable_listeners";
+    /// In a registration or heartbeat: "true" while the routes must not have the stable address.
+    pub const STABLE_PAUSE: &str = "ledgermq_stable_pause";
     /// In a client's heartbeat: the release of LedgerMQ's client, such as "0.2.0". See
     /// [`super::release_number`].
     pub const RELEASE: &str = "ledgermq_release";

@@ -17,6 +17,7 @@
 //! stats, replicas, prune, kv_table       bodies for operators' tools
 //! readers                                the consumer groups of a topic
 //! register, pop, lock, consumer_list     bodies for name servers and consumers
+//! stable_claim                           what a broker says about its stable address
 //! heartbeat                              a client's groups and subscriptions
 //! message                                the stored record and its parts
 //! remoting                               frames, commands, codes and typed headers
@@ -52,6 +53,7 @@ pub mod remoting;
 pub mod replicas;
 pub mod route;
 pub mod settings_text;
+pub mod stable_claim;
 pub mod stats;
 pub mod subscription_group;
 pub mod topic;

@@ -18,6 +18,7 @@ use ledgermq_protocol::remoting::headers::register::{
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::LEADER_ID;
+use ledgermq_protocol::stable_claim::StableClaim;
 use ledgermq_protocol::topic::{DataVersion, TopicConfig};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -87,6 +88,7 @@ pub(super) fn register(server: &Server, peer: &Peer, request: &RemotingCommand) 
     let leads = header.broker_id == LEADER_ID;
     let applicant = applicant(request, &header.cluster_name, &key.broker_name)?;
     let lineage = Lineage::read(server, peer, request, epoch.group)?;
+    let stable = stable_claim(request)?;
     let judged = server.change(|table, now_ms| {
         let before = table.leader_of(&key.broker_name).map(str::to_owned);
         let mut owners = server.owners.lock();
@@ -97,6 +99,9 @@ pub(super) fn register(server: &Server, peer: &Peer, request: &RemotingCommand) 
         let outcome = table.register(registration, now_ms).map_err(|refused| refused.to_string());
         if let (Some(applicant), Ok(_)) = (applicant, &outcome) {
             owners.record(&applicant);
+        }
+        if let (Some(group), Ok(_)) = (epoch.group, &outcome) {
+            table.note_stable(&key, group, stable, now_ms);
         }
         Ok((before, outcome))
     });
@@ -162,9 +167,13 @@ pub(super) fn heartbeat(server: &Server, peer: &Peer, request: &RemotingCommand)
     peer.is_broker.store(true, Ordering::Release);
     let group = epoch.and_then(|epoch| epoch.group);
     let lineage = Lineage::read(server, peer, request, group)?;
+    let stable = stable_claim(request)?;
     let judged = server.change(|table, now_ms| {
         lineage.map_or(Ok(()), |lineage| lineage.judge(server, table, &key, now_ms))?;
         let sign = table.heartbeat(&key, role, peer.id, now_ms);
+        if let Some(group) = group {
+            table.note_stable(&key, group, stable, now_ms);
+        }
         let rivals = group.map(|group| server.succession.lock().rivals(&key.broker_name, group, now_ms));
         Ok((sign, table.is_complete().then(|| table.groups()), rivals))
     });
@@ -280,6 +289,14 @@ fn listener_addresses(text: &str) -> Result<ListenerAddresses, Refusal> {
     let addresses: ListenerAddresses = text.parse().map_err(|error| Refusal::invalid(format!("{error}")))?;
     addresses.0.values().try_for_each(|addr| check_addr(field::LISTENERS, addr))?;
     Ok(addresses)
+}
+
+fn stable_claim(request: &RemotingCommand) -> Result<Option<StableClaim>, Refusal> {
+    let claim = StableClaim::read(&request.ext).map_err(|error| Refusal::invalid(error.to_string()))?;
+    if let Some(StableClaim::Works(address, listeners)) = &claim {
+        listeners.0.values().chain([address]).try_for_each(|addr| check_addr(field::STABLE_ADDRESS, addr))?;
+    }
+    Ok(claim)
 }
 
 fn check_addr(field: &str, addr: &str) -> Result<(), Refusal> {

@@ -11,19 +11,22 @@ use ledgermq_protocol::remoting::headers::route::RouteInfo;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use super::refusal::Refusal;
+use crate::route_table::LeaderAddress;
 use crate::route_table::snapshot::RouteSnapshot;
 use crate::server::{Peer, Server};
 
 pub(super) fn route(server: &Server, peer: &Peer, request: &RemotingCommand) -> Result<RemotingCommand, Refusal> {
     let RouteInfo { topic, .. } = request.header()?;
+    // Only LedgerMQ's clients and nodes ask for terms. They find a new leader faster than a balancer.
+    let extended = request.ext.get(field::ROUTE_TERMS) == Some("true");
+    let leaders = if extended { LeaderAddress::Own } else { LeaderAddress::Stable };
     let table = server.table.read();
-    let Some(route) = table.route(&topic, peer.listener).filter(|_| table.is_complete()) else {
+    let Some(route) = table.route_with(&topic, peer.listener, leaders).filter(|_| table.is_complete()) else {
         let ready = server.is_ready(&table);
         return Err(if ready { no_route(&topic) } else { Refusal::not_ready() });
     };
     drop(table);
     let answer = RemotingCommand::response_to(request, ResponseCode::SUCCESS).with_body(route.body.clone());
-    let extended = request.ext.get(field::ROUTE_TERMS) == Some("true");
     Ok(if extended { with_extension(answer, &route) } else { answer })
 }
 

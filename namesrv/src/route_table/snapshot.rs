@@ -12,7 +12,7 @@ use ledgermq_protocol::extension::TOPIC_IN_ONE_GROUP;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::route::{BrokerData, ClusterInfo, LEADER_ID, PERM_WRITE, QueueData, TopicRouteData};
 
-use super::{Broker, ListenerId, Member, RouteTable, Topic};
+use super::{Broker, LeaderAddress, ListenerId, Member, RouteTable, Topic};
 use crate::liveness::MemberKey;
 
 /// A topic's encoded route, cached for responses.
@@ -31,7 +31,7 @@ pub struct RouteSnapshot {
 }
 
 impl RouteTable {
-    pub(super) fn snapshot(&self, topic: &Topic, at: ListenerId) -> RouteSnapshot {
+    pub(super) fn snapshot(&self, topic: &Topic, at: ListenerId, leaders: LeaderAddress) -> RouteSnapshot {
         let listener = self.listener_name(at);
         let mut route = TopicRouteData::default();
         let (mut terms, mut suspects) = (Vec::new(), Vec::new());
@@ -51,7 +51,11 @@ impl RouteTable {
                 topic_sys_flag: queues.topic_sys_flag,
                 write_queue_nums: queues.write,
             });
-            route.broker_datas.push(broker.data(name, listener));
+            let mut data = broker.data(name, listener);
+            if let Some(stable) = broker.stable.address_at(listener).filter(|_| leaders == LeaderAddress::Stable) {
+                data.broker_addrs.insert(LEADER_ID, stable.to_owned());
+            }
+            route.broker_datas.push(data);
             if let Some(holder) = broker.leader.holder() {
                 if holder.epoch.group.is_some() {
                     terms.push(format!("{name}:{}", holder.epoch.term));
@@ -121,8 +125,14 @@ impl RouteTable {
                 "topic {name} lists a broker name that does not have it"
             );
             for (at, cached) in topic.snapshots.iter().enumerate() {
-                if let Some(cached) = cached.get() {
-                    assert_eq!(**cached, self.snapshot(topic, ListenerId(at)), "{name} shows a stale route");
+                for leaders in [LeaderAddress::Own, LeaderAddress::Stable] {
+                    if let Some(cached) = cached[leaders as usize].get() {
+                        assert_eq!(
+                            **cached,
+                            self.snapshot(topic, ListenerId(at), leaders),
+                            "{name} shows a stale route"
+                        );
+                    }
                 }
             }
         }
