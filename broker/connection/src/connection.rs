@@ -22,7 +22,7 @@ pub mod responder;
 pub mod ticket;
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -125,6 +125,8 @@ pub enum CloseReason {
     FramingLost,
     /// The connection is closed because the node is stopping.
     Stopping,
+    /// The connection came through the stable address, and this member does not lead.
+    NotLeader,
 }
 
 /// A client connection, shared through an `Arc`. Its reader and writer tasks own the socket.
@@ -134,6 +136,11 @@ pub struct Connection {
     /// socket, and all calls of a client share this id.
     pub socket_id: u64,
     socket_peer: SocketAddr,
+    /// The port that has accepted the connection, or 0 for a connection without a socket.
+    pub listener_port: AtomicU16,
+    /// Set for a connection to its group's stable address, until its first request of a producer or
+    /// consumer.
+    pub is_new_at_stable_address: AtomicBool,
     /// The client's address, if a load balancer has named it. Set before the first request is read.
     proxied_peer: OnceLock<SocketAddr>,
     /// What the connection's handshake has proved about the peer. Set before the first request is
@@ -217,6 +224,8 @@ impl Connection {
             id,
             socket_id,
             socket_peer: peer,
+            listener_port: AtomicU16::new(0),
+            is_new_at_stable_address: AtomicBool::new(false),
             proxied_peer: OnceLock::new(),
             origin: OnceLock::new(),
             unread_bytes_max,

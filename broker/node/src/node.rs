@@ -316,6 +316,7 @@ fn server_settings(config: &BrokerConfig, tls: Acceptor) -> ServerSettings {
             answers: AnswerBudget::new(limits.answer_bytes_max),
             started: tokio::time::Instant::now(),
             names_leaders: true,
+            is_stable_address: false,
         },
         places: Places::new(limits.connections_max),
     }

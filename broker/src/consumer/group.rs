@@ -474,9 +474,14 @@ impl ConsumerGroups {
     pub fn connections(&self, group: &str) -> Option<consumer_list::ConsumerConnection> {
         let inner = self.inner.lock();
         let group = inner.groups.get(group)?;
-        // A gRPC client may be connected to several nodes, but is listed once.
+        // A client is listed once, although it may use several nodes (gRPC) or several listeners.
+        let mut by_age = Vec::from_iter(group.members.values());
+        by_age.sort_by_key(|member| member.heard_at);
+        let last_ports: HashMap<_, _> =
+            by_age.iter().map(|it| (&it.client.client_id, port_of(&it.connection))).collect();
         let mut grpc_ids = HashSet::new();
-        let members = group.members.values().filter(|it| !it.client.is_grpc || grpc_ids.insert(&it.client.client_id));
+        let members = by_age.into_iter().filter(|it| last_ports[&it.client.client_id] == port_of(&it.connection));
+        let members = members.filter(|it| !it.client.is_grpc || grpc_ids.insert(&it.client.client_id));
         let mut connection_set: Vec<_> = members.map(|member| member.client.listed(&member.connection)).collect();
         connection_set.sort_by(|a, b| (&a.client_id, &a.client_addr).cmp(&(&b.client_id, &b.client_addr)));
         let subscriptions = group.cohorts.live().flat_map(|cohort| cohort.subscriptions.iter());
@@ -597,12 +602,17 @@ impl ConsumerGroups {
     }
 }
 
+fn port_of(connection: &Connection) -> u16 {
+    connection.listener_port.load(Ordering::Relaxed)
+}
+
 impl Group {
     /// Records the heartbeat of a member. Returns true if the member is new.
     ///
     /// A client that reconnects may leave its old connection open, but sends no more heartbeats on
     /// it. So a client id counts as a duplicate only if the older connection sends a heartbeat
-    /// after the newer one has joined.
+    /// after the newer one has joined. One client may use two listeners at once, such as the stable
+    /// address and the member's own, so only connections to the same listener are compared.
     fn hear(
         &mut self,
         connection: &Arc<Connection>,
@@ -612,7 +622,9 @@ impl Group {
     ) -> bool {
         let id = connection.id();
         let old = self.members.remove(&id).filter(|old| old.client.client_id == client.client_id);
-        let is_namesake = |other: &Member| other.client.client_id == client.client_id;
+        let is_namesake = |other: &Member| {
+            other.client.client_id == client.client_id && port_of(&other.connection) == port_of(connection)
+        };
         match &old {
             // Do not look for a duplicate client id: a gRPC client legitimately has one connection
             // to each node that it uses.

@@ -1,5 +1,6 @@
 //! Accepts client connections on a port and spawns their tasks.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -54,6 +55,7 @@ pub async fn accept<Task: Future<Output = ()> + Send + 'static>(
 ) {
     let mut open: Vec<Weak<Connection>> = Vec::new();
     let mut tasks = JoinSet::new();
+    let port = listener.local_addr().map_or(0, |address| address.port());
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
@@ -63,6 +65,8 @@ pub async fn accept<Task: Future<Output = ()> + Send + 'static>(
                     let peer = std::net::SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let answers = Arc::clone(&settings.connection.answers);
                     let connection = Connection::of_node(id, peer, settings.connection.unread_bytes_max, answers);
+                    connection.listener_port.store(port, Ordering::Relaxed);
+                    connection.is_new_at_stable_address.store(settings.connection.is_stable_address, Ordering::Relaxed);
                     let place = settings.places.take(&connection).await;
                     remember(&mut open, &connection);
                     tasks.spawn(run(socket, connection, place));

@@ -125,6 +125,8 @@ pub struct ConnectionSettings {
     /// its clients may be unable to reach that address, so they learn of a new leader from a name
     /// server.
     pub names_leaders: bool,
+    /// Whether the port serves its group's stable address.
+    pub is_stable_address: bool,
 }
 
 /// Rate limit for log lines about misbehaving connections.
@@ -220,7 +222,8 @@ async fn handshake(
 /// Returns the reason why a connection has closed, and logs an unusual one.
 pub fn logged_reason(connection: &Connection) -> CloseReason {
     let reason = connection.close_reason().unwrap_or(CloseReason::Peer);
-    let usual = [CloseReason::EndOfStream, CloseReason::Peer, CloseReason::Stopping, CloseReason::Idle];
+    let usual =
+        [CloseReason::EndOfStream, CloseReason::Peer, CloseReason::Stopping, CloseReason::Idle, CloseReason::NotLeader];
     if !usual.contains(&reason)
         && let Some(held_back) = MISBEHAVIOUR.pass()
     {

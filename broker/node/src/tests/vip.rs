@@ -145,3 +145,26 @@ async fn a_node_remembers_its_vip_port() {
     TcpStream::connect(vip_address(&configs[0])).await.expect("the port is open at once");
     alone.stop().await.unwrap();
 }
+
+/// After a fail-over, one consumer reaches a member at its own and at its stable address. Only a
+/// second connection to the same port proves a second client.
+#[tokio::test]
+async fn one_client_at_two_ports_is_no_twin() {
+    let cluster = Cluster::start_with(1, with_vip).await;
+    let consumers = &cluster.nodes[0].replicas[0].clients.consumers;
+    let usual = cluster.leader_client().await;
+    let mut clients = vec![connect_once_open(vip_address(&cluster.configs[0])).await, usual];
+    for _ in 0..2 {
+        for client in &mut clients {
+            client.beat("c", "g", "T", "*", 1).await;
+        }
+    }
+    assert_eq!(consumers.problems(1), [""; 0]);
+    assert_eq!(consumers.connections("g").unwrap().connection_set.len(), 1);
+
+    let mut twin = cluster.leader_client().await;
+    twin.beat("c", "g", "T", "*", 1).await;
+    clients[1].beat("c", "g", "T", "*", 1).await;
+    assert!(consumers.problems(1)[0].contains("two clients"));
+    cluster.stop().await;
+}

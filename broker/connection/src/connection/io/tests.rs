@@ -111,6 +111,7 @@ pub(super) async fn start(change: impl FnOnce(&mut ConnectionSettings, &mut usiz
         answers: AnswerBudget::new(96 << 20),
         started: Instant::now(),
         names_leaders: true,
+        is_stable_address: false,
     };
     let mut connections_max = 1000;
     change(&mut connection, &mut connections_max);
