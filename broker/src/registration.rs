@@ -25,6 +25,7 @@ use ledgermq_protocol::remoting::headers::register::{BrokerHeartbeat, Unregister
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::PERM_WRITE;
+use ledgermq_protocol::stable_claim::StableClaim;
 use ledgermq_protocol::topic::TopicConfigSerializeWrapper;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -84,9 +85,11 @@ pub async fn report(
     let mut role = replica.log.handle.watch_role();
     let mut membership = replica.log.handle.watch_membership();
     let mut service = replica.service.watch();
+    let mut stable = replica.stable.claim.subscribe();
     let mut applied = replica.applied.index.clone();
     loop {
         service.mark_unchanged();
+        stable.mark_unchanged();
         let was_new = replica.is_new();
         role.mark_unchanged();
         membership.mark_unchanged();
@@ -115,6 +118,7 @@ pub async fn report(
             Ok(()) = changed_topics => {}
             Ok(()) = membership.changed() => {}
             Ok(()) = service.changed() => {}
+            Ok(()) = stable.changed() => {}
             true = async { applied.wait_for(|_| !replica.is_new()).await.is_ok() }, if was_new => {}
             () = tokio::time::sleep(pause) => {}
         }
@@ -156,7 +160,10 @@ impl Reporter {
         let hears_leader = self.replica.log.handle.status().await.is_some_and(|status| status.hears_leader);
         self.led_for = self.led.extend(hears_leader);
         let is_replaced = self.replica.log.handle.lineage().replaced_by().is_some();
-        if !is_listed(&self.replica) && !is_replaced {
+        // A removed replica may still have clients of the stable address.
+        let pauses = *self.replica.stable.claim.borrow() == Some(StableClaim::Pause);
+        let is_unlisted = is_replaced || !is_listed(&self.replica);
+        if is_unlisted && !is_replaced && !pauses {
             if self.told.is_some() {
                 self.unregister().await?;
                 self.told = None;
@@ -168,11 +175,11 @@ impl Reporter {
             self.session = Some(Session::connect(&self.namesrv, &self.replica.dialer).await?);
         }
         let statement = self.statement();
-        if is_replaced {
+        if is_unlisted {
             if self.told.take().is_some() {
                 self.unregister().await?;
             }
-            // A heartbeat lists nobody. It lets `admin health` name this node.
+            // A heartbeat lists nobody. It carries the pause, or lets `admin health` name this node.
             return self.ask(self.heartbeat_request(statement)).await.map(drop);
         }
         match self.told.map(|told| told.statement) {
@@ -282,6 +289,9 @@ impl Reporter {
             return Err(NameServerError::Connect(std::io::ErrorKind::NotConnected.into()));
         };
         lineage::describe(&self.replica, self.led_for, &mut request);
+        if let Some(claim) = &*self.replica.stable.claim.borrow() {
+            claim.write(&mut request.ext);
+        }
         let answer = session.ask(request).await?;
         lineage::heed(&self.replica, &self.namesrv, session.is_node(), &answer).await;
         if answer.code != ResponseCode::SUCCESS {

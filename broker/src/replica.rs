@@ -25,6 +25,7 @@ pub mod retirement;
 pub mod room;
 mod send_hints;
 pub mod service;
+pub mod stable;
 pub mod starts;
 pub(crate) mod surprises;
 pub mod topic_locks;
@@ -104,6 +105,8 @@ pub struct Replica {
     pub neighbours: LiveList<Replica>,
     /// Whether the replica is arriving, in service or removed.
     pub service: Service,
+    /// The replica's part in its group's stable address.
+    pub stable: stable::Stable,
     /// False while the group is being retired.
     pub takes_new_sends: AtomicBool,
     /// When this replica first saw `takes_new_sends` cleared.

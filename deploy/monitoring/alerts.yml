@@ -323,7 +323,7 @@ groups:
       - alert: LedgerMQPlacementViolated
         expr: |
           max by (cluster, kind) (
-            ledgermq_placement_findings{kind=~"too_few_voters|lost_replica|crowded_zone|refused_replica|stuck_removal|stuck_founding"}
+            ledgermq_placement_findings{kind=~"too_few_voters|lost_replica|crowded_zone|refused_replica|stuck_removal|stuck_founding|stable_address"}
           ) > 0
         for: 15m
         labels: { severity: warning }

@@ -1,4 +1,5 @@
-//! The HTTP/1.1 server for monitoring, with the endpoints `/healthz`, `/readyz` and `/metrics`.
+//! The HTTP/1.1 server for monitoring, with the endpoints `/healthz`, `/readyz` and `/metrics`. A
+//! node also answers the [probes of one group](GroupProbe).
 //!
 //! It runs beside the Remoting servers, and queries a node or name server through [`Readiness`]. It
 //! reads one size-limited request per connection, responds, and closes. It never reads a request
@@ -45,6 +46,9 @@ pub const STARTED: &str = "ok\n";
 /// The body of all three endpoints while the node is still starting.
 const STARTING: &str = "starting: the logs are being opened\n";
 
+/// The body of a group's probe at a server without a replica of that group.
+pub const NO_REPLICA: &str = "this server holds no replica of that group\n";
+
 /// The body of `/metrics` if the collection has failed.
 const NO_METRICS: &str = "the metrics cannot be collected: see the log\n";
 
@@ -61,6 +65,25 @@ pub struct ReadyReport {
     pub text: String,
 }
 
+/// A question of a load balancer about a node's replica of one group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupProbe {
+    /// `/leader/GROUP`: whether new connections should come here.
+    Leader,
+    /// `/serves/GROUP`: whether connections are of any use here.
+    Serves,
+    /// `/keeps/GROUP`: whether a floating address should be here.
+    Keeps,
+}
+
+impl GroupProbe {
+    /// Returns the probe and the broker name of a path.
+    fn parse(path: &str) -> Option<(Self, &str)> {
+        let probes = [("/leader/", Self::Leader), ("/serves/", Self::Serves), ("/keeps/", Self::Keeps)];
+        probes.into_iter().find_map(|(prefix, probe)| Some((probe, path.strip_prefix(prefix)?)))
+    }
+}
+
 /// The source of a node's readiness and metrics.
 pub trait Readiness: Send + Sync + 'static {
     /// Returns the current readiness report.
@@ -68,6 +91,11 @@ pub trait Readiness: Send + Sync + 'static {
 
     /// Returns the current metrics, or `None` if they cannot be collected.
     fn metrics(&self) -> impl Future<Output = Option<Metrics>> + Send;
+
+    /// Answers a probe about the group with this broker name.
+    fn probe(&self, _: GroupProbe, _group: &str) -> ReadyReport {
+        ReadyReport { ready: false, text: NO_REPLICA.to_owned() }
+    }
 
     /// Returns the body of `/healthz`.
     fn liveness(&self) -> String {
@@ -205,6 +233,10 @@ fn refusal(path: &str, origin: &Origin, tls: &Acceptor) -> Option<(StatusCode, &
 async fn page<R: Readiness>(path: &str, node: Option<&R>) -> (StatusCode, String) {
     const OK: StatusCode = StatusCode::OK;
     const UNAVAILABLE: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
+    if let Some((probe, group)) = GroupProbe::parse(path) {
+        let Some(report) = node.map(|node| node.probe(probe, group)) else { return (UNAVAILABLE, STARTING.to_owned()) };
+        return (if report.ready { OK } else { UNAVAILABLE }, report.text);
+    }
     match (path, node) {
         ("/healthz", None) => (OK, STARTING.to_owned()),
         ("/healthz", Some(node)) => (OK, node.liveness()),

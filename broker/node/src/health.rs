@@ -1,4 +1,4 @@
-//! A node's readiness report.
+//! A node's readiness report, and its answers to the probes of load balancers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::service::Stage;
 use ledgermq_dledger::{Role, Unfit};
-use ledgermq_net::http::ReadyReport;
+use ledgermq_net::http::{GroupProbe, NO_REPLICA, ReadyReport};
 use ledgermq_security::Guard;
 
 /// Maximum number of committed but unapplied entries on a node that counts as ready. Applying that
@@ -45,6 +45,19 @@ impl Health {
             text.push_str(&format!("{reason}\n"));
         }
         ReadyReport { ready, text }
+    }
+
+    /// Answers a load balancer's probe about this node's replica of `group`.
+    pub(super) fn probe(&self, probe: GroupProbe, group: &str) -> ReadyReport {
+        let Some(replica) = self.replicas.find(|replica| replica.identity().broker_name == group) else {
+            return ReadyReport { ready: false, text: NO_REPLICA.to_owned() };
+        };
+        let ready = match probe {
+            GroupProbe::Leader => replica.serves(),
+            GroupProbe::Serves => replica.reaches_leader(),
+            GroupProbe::Keeps => replica.serves() || replica.stable.has_clients(),
+        };
+        ReadyReport { ready, text: report_of(&replica).text }
     }
 }
 

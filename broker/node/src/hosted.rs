@@ -27,7 +27,7 @@ use super::stoppable::Stoppable;
 use super::vip::{VipPorts, VipRecord};
 use super::{
     catalogue, check, delay, elections, group_use, majority_room, member_filters, missing_topics, retention, service,
-    store_hosts, timers,
+    stable, store_hosts, timers,
 };
 
 /// Longest wait for the requests that still use a closed replica. It exceeds the timeouts of all
@@ -86,6 +86,7 @@ impl Hosted {
         }
         let identities = replica.neighbours.now().iter().map(|replica| Arc::clone(replica.identity())).collect();
         clients.spawn(|_| vip_ports.run(identities));
+        clients.spawn(|stop| stable::serve(dispatch, group.listen.ip(), servers.settings.clone(), stop));
 
         let mut registrations = Stoppable::new("registrations");
         for namesrv in config.namesrv {

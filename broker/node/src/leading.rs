@@ -61,6 +61,10 @@ const BACKOFF_CHECKS: u32 = 30;
 /// Time without requests after which a draining node assumes that its clients use another address.
 const QUIET: Duration = Duration::from_secs(5);
 
+/// Longest time for which a member that its clients should leave parks a pull. A consumer takes a
+/// new route only for its next pull, and the Go client waits 30 s for a pull that a close has lost.
+pub(super) const PARKED_MAX: Duration = Duration::from_secs(1);
+
 /// Interval at which a draining node checks whether it may stop.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -249,12 +253,21 @@ pub(super) async fn drain(groups: &[Arc<Forwarder>], linger: Duration) {
     for forwarder in groups {
         forwarder.links().replica().draining.store(true, Ordering::Release);
     }
-    let began = Instant::now();
+    let (began, mut woken_at) = (Instant::now(), None::<Instant>);
     loop {
         for links in groups.iter().map(|forwarder| forwarder.links()) {
             // Hand over in every iteration, because this replica may be elected again if its
             // successor dies.
             hand_over_to_any(links.replica(), links, "this node stops").await;
+        }
+        if woken_at.is_none_or(|at| at.elapsed() >= PARKED_MAX) {
+            woken_at = Some(Instant::now());
+            for group in groups {
+                group.links().replica().clients.pulls.wake_all(|pull| {
+                    pull.end_wait();
+                    group.note_leader_request();
+                });
+            }
         }
         let quiet = groups.iter().all(|it| it.time_since_leader_request().is_none_or(|since| since >= QUIET));
         if quiet || began.elapsed() >= linger {

@@ -37,6 +37,7 @@ mod retention;
 pub mod salvage;
 mod security;
 mod service;
+mod stable;
 mod stoppable;
 mod store_hosts;
 mod timers;

@@ -14,7 +14,7 @@ use ledgermq_broker::connection;
 use ledgermq_broker::connection::accept::ServerSettings;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::{CertificateExpiry, GroupStatus};
-use ledgermq_net::http::{Readiness, ReadyReport};
+use ledgermq_net::http::{GroupProbe, Readiness, ReadyReport};
 use ledgermq_net::metrics::{Metrics, process};
 use ledgermq_security::Mode;
 use ledgermq_state::store::RocksBudget;
@@ -32,6 +32,10 @@ pub(super) struct Probes(pub(super) Arc<Sources>);
 impl Readiness for Probes {
     async fn report(&self) -> ReadyReport {
         self.0.health.report()
+    }
+
+    fn probe(&self, probe: GroupProbe, group: &str) -> ReadyReport {
+        self.0.health.probe(probe, group)
     }
 
     async fn metrics(&self) -> Option<Metrics> {

@@ -131,6 +131,7 @@ impl Prepared {
             timer: Timer::new(woken.timer_bell.clone()),
             neighbours: shared.replicas.clone(),
             service: Service::new(stage),
+            stable: Default::default(),
             takes_new_sends: AtomicBool::new(true),
             retries_term: AtomicU64::new(0),
             retiring_since: Mutex::default(),

@@ -13,6 +13,7 @@ use crate::order::Order;
 use crate::plan::Claims;
 use crate::refusal::{COPY_BYTES_PER_SECOND_MIN, Refusal, VOTERS_MAX};
 use crate::report::{Reports, SILENT_AFTER_MS};
+use crate::stable;
 
 /// Returns the layout after `order`. The balancer decides one order after the other, so each check
 /// sees the earlier orders. `new_id` supplies random numbers, and the same ones for a repeated
@@ -56,6 +57,7 @@ pub fn decide(
             return Err(Refusal::OrderingGroup(group.clone()));
         }
         Order::RetireGroup { group, drains } => retire_group(&mut layout, reports, group, *drains)?,
+        Order::SetStable(setting) => stable::set(&mut layout, reports, setting.as_ref())?,
         Order::KeepGroup(name) => {
             let group = layout.groups.get_mut(name).ok_or_else(|| Refusal::UnknownGroup(name.clone()))?;
             match group.state {
@@ -195,6 +197,7 @@ fn add_groups(
         founded.push((name.clone(), Group { id, state: GroupState::Founding(founders), ..empty.clone() }));
     }
     layout.groups.extend(founded);
+    stable::place_groups(layout);
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 use crate::layout::{Balancing, GroupState, Layout, Member, Newcomer};
 use crate::model::{Health, Model, Obstacle, Voter};
 use crate::report::Reports;
+use crate::stable;
 
 /// Something that an operator should know about the placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -38,6 +39,8 @@ pub enum FindingKind {
     StuckRemoval,
     /// A node could not create a replica.
     RefusedReplica,
+    /// A stable address does not work.
+    StableAddress,
     /// A node is nearly full, and no move can help.
     FullNode,
     /// A group keeps more voters than the setting asks for.
@@ -52,7 +55,7 @@ pub enum FindingKind {
 
 impl FindingKind {
     /// All kinds.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::VanishedGroup,
         Self::StuckFounding,
         Self::ManySilent,
@@ -62,6 +65,7 @@ impl FindingKind {
         Self::CrowdedZone,
         Self::StuckRemoval,
         Self::RefusedReplica,
+        Self::StableAddress,
         Self::FullNode,
         Self::TooManyVoters,
         Self::Uneven,
@@ -81,6 +85,7 @@ impl FindingKind {
             Self::CrowdedZone => "crowded_zone",
             Self::StuckRemoval => "stuck_removal",
             Self::RefusedReplica => "refused_replica",
+            Self::StableAddress => "stable_address",
             Self::FullNode => "full_node",
             Self::TooManyVoters => "too_many_voters",
             Self::Uneven => "uneven",
@@ -106,6 +111,7 @@ pub fn findings(layout: &Layout, reports: &Reports) -> Vec<Finding> {
         let text = format!("balancing is paused, because {reason}: `ledgermq admin balance resume` continues");
         survey.add(FindingKind::Paused, text);
     }
+    stable::problems(layout, reports).into_iter().for_each(|text| survey.add(FindingKind::StableAddress, text));
     if reports.covers(layout) {
         survey.check_nodes();
         survey.check_zones();

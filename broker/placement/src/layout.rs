@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::address::{Entrance, StableAddresses};
+
 /// The Raft address of a node, as `host:port` in its canonical form. It names the node in all
 /// groups.
 pub type NodeAddress = String;
@@ -32,6 +34,9 @@ pub struct Layout {
     pub nodes: BTreeMap<NodeAddress, Node>,
     /// All Raft groups, by broker name. A retired group stays, so that its name is not used again.
     pub groups: BTreeMap<String, Group>,
+    /// The groups' stable addresses, if an operator has turned them on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stable: Option<StableAddresses>,
 }
 
 impl Layout {
@@ -93,6 +98,8 @@ pub struct Node {
     pub folder: Option<Uuid>,
     /// Whether an operator has ordered the node's removal.
     pub is_leaving: bool,
+    /// How a load balancer reaches the node, as last reported.
+    pub entrance: Option<Entrance>,
 }
 
 /// A Raft group.

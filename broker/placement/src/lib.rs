@@ -10,13 +10,17 @@
 //! search                        the moves that lead to a balanced cluster
 //! model                         the cluster as the search sees it
 //! duties, step                  what a node and a group's leader do
-//! order, refusal, names, zones  what operators ask for, and the rules for names and zones
+//! order                         what operators ask for
+//! stable                        the assignment of stable addresses
+//! refusal, names, zones         why an order fails, and the rules for names and zones
 //! report                        what nodes observe
 //! layout, plant                 the record of nodes, groups and moves; planted bugs
+//! address                       the record of the stable addresses
 //! ```
 
 #![forbid(unsafe_code)]
 
+mod address;
 mod cancel;
 mod decide;
 mod duties;
@@ -35,11 +39,13 @@ mod report;
 mod search;
 #[cfg(test)]
 mod sim;
+mod stable;
 mod step;
 #[cfg(test)]
 mod tests;
 mod zones;
 
+pub use self::address::{Entrance, StableAddress, StableAddresses, StableHosts, StableSetting, StableState};
 pub use self::cancel::TARGET_PATIENCE_MS;
 pub use self::decide::{decide, find_node};
 pub use self::duties::{Duty, duties};

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::layout::{Balancing, Group, GroupState, Layout, Member, Node, voter_ids};
 use crate::report::{GroupView, Reports};
+use crate::stable::place_groups;
 
 /// Returns `layout` with the nodes, groups and members of `reports`.
 pub(crate) fn observe(layout: &Layout, reports: &Reports) -> Layout {
@@ -28,6 +29,7 @@ pub(crate) fn observe(layout: &Layout, reports: &Reports) -> Layout {
         }
     }
     forget_nodes(&mut layout, reports);
+    place_groups(&mut layout);
     layout
 }
 
@@ -45,7 +47,13 @@ fn record_nodes(layout: &mut Layout, reports: &Reports) {
             _ => layout.nodes.values().any(|it| it.is_leaving && it.folder.is_some() && it.folder == report.folder),
         };
         let name = if report.name.is_empty() { address } else { &report.name };
-        let node = Node { name: name.clone(), zone: report.zone.clone(), folder: report.folder, is_leaving };
+        let node = Node {
+            name: name.clone(),
+            zone: report.zone.clone(),
+            folder: report.folder,
+            is_leaving,
+            entrance: report.entrance.clone(),
+        };
         layout.nodes.insert(address.clone(), node);
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::address::StableSetting;
 use crate::layout::Layout;
 use crate::report::Reports;
 
@@ -37,6 +38,8 @@ pub enum Order {
     },
     /// Lets a draining group take sends again.
     KeepGroup(String),
+    /// Gives each group a stable address, or turns the stable addresses off.
+    SetStable(Option<StableSetting>),
 }
 
 /// The body of a LEDGER_PLACEMENT request.

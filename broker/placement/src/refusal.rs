@@ -71,4 +71,16 @@ pub enum Refusal {
     NoLeader(String),
     #[error("{0} is retired, and its replicas are deleted: `ledgermq admin group add` founds a new group")]
     Retired(String),
+    #[error("these stable addresses cannot be used: {0}")]
+    BadStableAddress(String),
+    #[error(
+        "no stable address is left for {0}: give `ledgermq admin stable-address set` a longer range of IP addresses, \
+         or a lower port"
+    )]
+    NoStableAddress(String),
+    #[error(
+        "the members of {group} must listen on port {port} for its stable address, but the nodes use that port \
+         otherwise: choose another first port, such as 13911"
+    )]
+    StablePortTaken { group: String, port: u16 },
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::address::{Entrance, StableState};
 use crate::layout::{Group, GroupState, Layout, Member, Newcomer, NodeAddress};
 
 /// Time without a report after which a node is silent. A restart usually takes less.
@@ -107,6 +108,8 @@ pub struct NodeReport {
     /// The id of the node's data folder. `None` if the node's config lists its groups: such a node
     /// can neither create nor delete a replica.
     pub folder: Option<Uuid>,
+    /// How a load balancer reaches the node.
+    pub entrance: Option<Entrance>,
     /// Time since the node has opened its replicas.
     pub uptime_ms: u64,
     /// Whether the node's host is among the cluster's name servers.
@@ -158,6 +161,12 @@ pub struct ReplicaReport {
     pub copying: Option<Progress>,
     /// The group as its leader sees it. Only a serving leader reports this.
     pub leads: Option<GroupView>,
+    /// What the replica knows about its group's stable address, if the group has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stable: Option<StableState>,
+    /// A host of that address which the node's certificates lack.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uncertified_host: Option<String>,
 }
 
 impl ReplicaReport {

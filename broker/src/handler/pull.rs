@@ -28,12 +28,13 @@ use super::parse::header;
 use super::permission::require_still_sub;
 use super::pop_moves::note_pull;
 use super::reset_offset::check_reset;
-use super::{empty_body, offset};
+use super::{empty_body, lent_subscription, offset};
 use crate::connection::answer_budget::{BacklogRoom, copied_bytes};
 use crate::connection::responder::Responder;
 use crate::consumer::group::{Commit, Retries};
 use crate::consumer::long_poll::{Parking, QueueKey};
 use crate::consumer::parked::ParkedPull;
+use crate::members::MemberLinks;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
 use crate::reading::lane::Lane;
 use crate::reading::queue::{BYTES_DEFAULT, Messages, Read, ReadRequest, ReadScope, read};
@@ -101,8 +102,12 @@ impl Pass {
 }
 
 /// Handles a pull that has just arrived.
-pub fn pull(replica: &Arc<Replica>, request: &RemotingCommand, responder: Responder) {
+pub fn pull(links: &Arc<MemberLinks>, request: &RemotingCommand, responder: Responder) {
+    let replica = links.replica();
     match header(request) {
+        Ok(header) if lent_subscription::is_needed(replica, &header) => {
+            detach(borrow_subscription(Arc::clone(links), Pull { header, responder, pass: Pass::First }));
+        }
         Ok(header) => serve(replica, Pull { header, responder, pass: Pass::First }, Step::Check),
         Err(refusal) => responder.refuse(refusal),
     }
@@ -170,6 +175,12 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
 
 fn detach(wait: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(wait);
+}
+
+/// Runs a pull that has come before its consumer group's first heartbeat.
+async fn borrow_subscription(links: Arc<MemberLinks>, mut pull: Pull) {
+    lent_subscription::borrow(&links, &mut pull.header).await;
+    serve(links.replica(), pull, Step::Check);
 }
 
 /// Waits until this replica has applied all committed entries, then runs the pull again. One of

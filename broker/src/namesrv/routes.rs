@@ -9,6 +9,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::route::RouteInfo;
@@ -105,6 +106,8 @@ impl NameServer {
     pub async fn route_of(&self, topic: &str) -> Route {
         let header = RouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
         let request = RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC, 0).with_header(&header);
+        // With this field, the route has the leaders' own addresses instead of stable ones.
+        let request = request.with_ext(field::ROUTE_TERMS, "true");
         let known = self.ask_in_time(request).await.and_then(|answer| match answer.code {
             ResponseCode::SUCCESS => TopicRouteData::from_json(&answer.body).ok().map(Route::Found),
             ResponseCode::TOPIC_NOT_EXIST => Some(Route::NoTopic),

@@ -59,6 +59,9 @@ impl Dispatch {
         if let Err(refusal) = admit(&local.replica, row, &request, &responder) {
             return responder.refuse(refusal);
         }
+        if row.rank == Rank::Client {
+            local.replica.stable.note_client(responder.connection());
+        }
         let Some(demand) = Demand::of(&local.replica.guard, row, &request, &responder) else {
             return route(local, row, request, responder);
         };
@@ -148,6 +151,10 @@ fn route(local: &Arc<LocalHandlers>, row: &'static Row, mut request: RemotingCom
         ServedBy::AnyHealthyMember => !replica.is_frozen(),
     };
     if is_served_by_all {
+        // Official clients pull only from the member that their route shows as the leader.
+        if row.is_pull && replica.is_draining() {
+            local.forwarder.note_leader_request();
+        }
         return serve(local, row, request, responder);
     }
     // Another node knows the other members, and asks them itself.
@@ -201,6 +208,7 @@ impl Service for Dispatch {
         let replica = &self.local.replica;
         replica.log.ring();
         replica.clients.drop_connection(connection);
+        replica.stable.drop_connection(connection);
     }
 }
 

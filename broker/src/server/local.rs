@@ -13,6 +13,7 @@ use super::forward::Forwarder;
 use crate::access::Keeper;
 use crate::connection::Connection;
 use crate::connection::responder::Responder;
+use crate::handler::pull;
 use crate::handler::recall::OtherGroups;
 use crate::live_list::LiveList;
 use crate::members::MemberLinks;
@@ -54,6 +55,11 @@ impl LocalHandlers {
 
     pub(super) fn other_groups(&self) -> Option<OtherGroups> {
         self.forwarder.other_groups.get().cloned()
+    }
+
+    /// Serves a pull in the task of its connection.
+    pub(super) fn pull(&self, request: RemotingCommand, responder: Responder) {
+        pull::pull(self.forwarder.links(), &request, responder);
     }
 
     /// Gives another node's request to this node's gRPC gateway.

@@ -15,10 +15,11 @@ use crate::connection::places::Rank;
 use crate::connection::responder::Responder;
 use crate::handler::{
     ack, acl, assignment, broker_config, broker_stats, catalogue, clean_up, client_calls, client_config, clone_offset,
-    connections, consume_stats, consumer_list, controller, epochs, faults, grpc_report, ha_status, heartbeat, lock,
-    may_lead, members, notification, offset, peek, placement, pop, prune, pull, query_message, queue_ends, queue_units,
-    raft_status, recall, receipts, reply, request_mode, reset_offset, rewind, room, runtime_info, send, send_back,
-    subscription_group, topic, topic_stats, transaction, upgrade, view_message,
+    connections, consume_stats, consumer_list, controller, epochs, faults, grpc_report, ha_status, heartbeat,
+    lent_subscription, lock, may_lead, members, notification, offset, peek, placement, pop, prune, query_message,
+    queue_ends, queue_units, raft_status, recall, receipts, reply, request_mode, reset_offset, rewind, room,
+    runtime_info, send, send_back, subscription_group, topic, topic_stats, transaction, upgrade, view_message,
+    which_group,
 };
 
 /// Which members of a Raft group serve a kind of request.
@@ -197,11 +198,12 @@ requests! {
 
         // Requests that pull or pop messages.
         Code::PULL_MESSAGE => AnyHealthyMember, Named(rights::consume), Client, [is_repeatable, is_pull, names_broker],
-            at_once_with_responder!(pull::pull);
+            LocalHandlers::pull;
         Code::LITE_PULL_MESSAGE => AnyHealthyMember, Named(rights::consume), Client,
-            [is_repeatable, is_pull, names_broker], at_once_with_responder!(pull::pull);
+            [is_repeatable, is_pull, names_broker], LocalHandlers::pull;
         code::LEDGER_PULL_AT_LEADER => Leader, Named(rights::consume), Client, [is_repeatable, is_pull],
-            at_once_with_responder!(pull::pull);
+            LocalHandlers::pull;
+        code::LEDGER_SUBSCRIPTION => AnyReplica, Node, Peer, [], at_once!(lent_subscription::lend);
         Code::POP_MESSAGE => Leader, Named(rights::consume), Client, [names_broker], task_with_responder!(pop::pop);
         Code::ACK_MESSAGE => Leader, Named(rights::consume), Operator, [names_broker], task!(ack::ack);
         Code::BATCH_ACK_MESSAGE => Leader, Named(rights::batch_ack), Operator, [], task!(ack::batch_ack);
@@ -351,6 +353,7 @@ requests! {
         code::LEDGER_PLACEMENT => AnyReplica, Named(rights::placement), Operator, [is_private],
             task!(placement::placement, replica, keeper);
         code::LEDGER_MAY_LEAD => AnyMember, Node, Peer, [], at_once!(may_lead::may_lead);
+        code::LEDGER_WHICH_GROUP => AnyReplica, Node, Peer, [], at_once!(which_group::which_group);
         code::LEDGER_ROOM => AnyMember, Node, Peer, [], at_once!(room::room);
         code::LEDGER_GRPC_CALL | code::LEDGER_GRPC_GROUP | code::LEDGER_GRPC_ADDRESS =>
             AnyMember, Node, Peer, [names_broker], LocalHandlers::to_gateway;

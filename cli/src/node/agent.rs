@@ -12,8 +12,10 @@ use ledgermq_bootstrap::{Blueprint, DataFolder, FolderError};
 use ledgermq_dledger::log::{GroupFormat, Member};
 use ledgermq_node::{Host, Reporter, StartError};
 use ledgermq_placement::{
-    Balancing, Duty, FreeSlot, Group, GroupState, LAYOUT_LEVEL, Layout, Newcomer, NodeReport, ReplicaReport, duties,
+    Balancing, Duty, Entrance, FreeSlot, Group, GroupState, LAYOUT_LEVEL, Layout, Newcomer, NodeReport, ReplicaReport,
+    duties,
 };
+use ledgermq_security::tls::TlsMode;
 use ledgermq_tools::admin::joining::{Joining, learner_blueprint};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -79,7 +81,18 @@ async fn report_and_follow(
 /// Returns the parts of a node's report that never change.
 fn describe(config: &BrokerConfig, seeded: Option<&SeededConfig>) -> NodeReport {
     let host_of = |address: &String| HostPort::parse(address).map(|address| address.host);
+    let client = match seeded {
+        Some(seeded) => Some(seeded.client_address(&config.raft_address, 0)),
+        None => config.groups.first().map(|group| group.advertised()),
+    };
+    let entrance = client.as_ref().and_then(host_of).map(|host| Entrance {
+        host,
+        probe_ip: Some(config.http_listen.ip()).filter(|ip| !ip.is_unspecified()),
+        probe_port: config.http_listen.port(),
+        needs_tls: config.tls.as_ref().is_some_and(|tls| tls.mode() == TlsMode::Required),
+    });
     NodeReport {
+        entrance,
         address: canonical(&config.raft_address),
         name: seeded.map_or_else(|| format!("node-{}", config.node_id), |seeded| seeded.name.clone()),
         zone: seeded.and_then(|seeded| seeded.zone.clone()),

@@ -126,6 +126,12 @@ impl Acceptor {
         self.0.config.client_certificates() == ClientCertificates::Required
     }
 
+    /// Whether `tls.cert` or `tls.external_cert` is valid for `host`. An IPv6 address may have
+    /// brackets. False if TLS for clients is off.
+    pub fn has_certificate_for(&self, host: &str) -> bool {
+        self.0.clients.as_ref().is_some_and(|keys| keys.current().own.names(host.trim_matches(['[', ']'])))
+    }
+
     /// Returns the earlier expiry of `tls.cert` and `tls.external_cert`, as the last valid second
     /// since 1970. `None` if TLS for clients is off.
     pub fn certificate_expiry_seconds(&self) -> Option<u64> {

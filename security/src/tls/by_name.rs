@@ -24,6 +24,13 @@ impl ResolvesServerCert for CertificateByName {
     }
 }
 
+impl CertificateByName {
+    /// Whether one of the certificates is valid for a host name or an IP address.
+    pub(super) fn names(&self, host: &str) -> bool {
+        self.external.iter().chain([&self.usual]).any(|pair| names_host(pair, host))
+    }
+}
+
 fn names_host(pair: &CertifiedKey, host: &str) -> bool {
     let certificate = pair.end_entity_cert().and_then(ParsedCertificate::try_from).ok();
     let both = certificate.zip(ServerName::try_from(host).ok());

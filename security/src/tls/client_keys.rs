@@ -45,6 +45,8 @@ pub(super) struct ClientConfigs {
     /// The last second since 1970 in which the server's certificates and their intermediates are
     /// valid.
     pub(super) expiry_seconds: Option<u64>,
+    /// The server's own certificates.
+    pub(super) own: Arc<CertificateByName>,
     /// Verifies client certificates against `tls.client_ca`, if that is set.
     users: Option<Arc<dyn ClientCertVerifier>>,
 }
@@ -113,6 +115,7 @@ impl ClientConfigs {
             lenient: Arc::new(server(at_most_optional)?),
             http2: for_http2(server(certificates)?),
             expiry_seconds: shown.filter_map(certificate::expiry_seconds).min(),
+            own: Arc::clone(&own),
             users: files.client_ca.as_ref().map(|ca| verifier(Some(ca), ClientCertificates::Required)).transpose()?,
         };
         if let Some((client_ca, nodes)) = files.client_ca.as_ref().zip(nodes) {

@@ -81,6 +81,8 @@ impl Reporter {
                 copying: (snapshot.total > 0)
                     .then_some(Progress { bytes: snapshot.total, missing_bytes: snapshot.missing }),
                 leads,
+                stable: replica.stable.state.lock().clone(),
+                uncertified_host: replica.stable.uncertified_host.lock().clone(),
             });
         }
         report

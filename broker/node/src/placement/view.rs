@@ -6,27 +6,40 @@ use ledgermq_bootstrap::config::canonical;
 use ledgermq_broker::balancer::StoredLayout;
 use ledgermq_broker::handler::raft_status::{members, preferred_peer};
 use ledgermq_broker::replica::Replica;
-use ledgermq_placement::{Group, GroupView, Member};
+use ledgermq_placement::{Group, GroupView, Member, StableAddress};
 
 /// A group's own entry in its copy of the layout. The copy is decoded only when it has changed.
 #[derive(Default)]
 pub(crate) struct LayoutCopy {
     stored: StoredLayout,
     group: Option<Arc<Group>>,
+    stable: Option<StableAddress>,
 }
 
 impl LayoutCopy {
     /// Returns the entry of `replica`'s group.
     pub(crate) fn group(&mut self, replica: &Replica) -> Option<Arc<Group>> {
+        self.refresh(replica);
+        self.group.clone()
+    }
+
+    /// Returns the stable address of `replica`'s group.
+    pub(crate) fn stable_address(&mut self, replica: &Replica) -> Option<&StableAddress> {
+        self.refresh(replica);
+        self.stable.as_ref().filter(|_| self.group.is_some())
+    }
+
+    fn refresh(&mut self, replica: &Replica) {
         let stored = StoredLayout::of(replica.tables());
         if stored != self.stored {
             let layout = stored.decode().ok().flatten();
-            let group = layout.and_then(|mut layout| layout.groups.remove(&replica.identity().broker_name));
+            let name = &replica.identity().broker_name;
+            self.stable = layout.as_ref().and_then(|layout| layout.stable.as_ref()?.of(name));
+            let group = layout.and_then(|mut layout| layout.groups.remove(name));
             // A forced recovery gives a group a new id. The plans for the old one do not apply.
             self.group = group.filter(|group| group.id == replica.log.handle.group().0).map(Arc::new);
             self.stored = stored;
         }
-        self.group.clone()
     }
 }
 

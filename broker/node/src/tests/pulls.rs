@@ -153,3 +153,29 @@ async fn held_pulls_wake_for_their_messages() {
     await_that("the pull of an ended connection goes", || pulls.is_empty()).await;
     cluster.stop().await;
 }
+
+/// A restarted member gets pulls long before the next heartbeat. It must filter them as the members
+/// do that know the subscription.
+#[tokio::test]
+async fn a_member_without_a_heartbeat_borrows_the_subscription() {
+    let cluster = Cluster::start(3).await;
+    let mut at_leader = cluster.leader_client().await;
+    for (body, tag) in [("m0", "A"), ("m1", "B")] {
+        at_leader.produce("T", 0, body, tag).await;
+    }
+    let mut at_follower = cluster.client(cluster.follower().await).await;
+    let pull = || pull_request(&pull_header("g", "T", 0, 0, 0));
+    assert_eq!(at_follower.ask(pull()).await.code, ResponseCode::SUBSCRIPTION_NOT_EXIST);
+    at_leader.beat("c", "g", "T", "B", 10).await;
+    at_leader.group_exists(&cluster, "g").await;
+    cluster.await_applied().await;
+    // The leader's answer can come too late on a busy machine.
+    let mut answer = at_follower.ask(pull()).await;
+    for _ in 0..20 {
+        if answer.code == ResponseCode::SUBSCRIPTION_NOT_EXIST {
+            answer = at_follower.ask(pull()).await;
+        }
+    }
+    assert_eq!(bodies(&answer), ["m1"], "{answer:?}");
+    cluster.stop().await;
+}

@@ -411,6 +411,7 @@ impl World {
             ReplicaReport { leads: leads.then(|| self.view(&it.report.group)).flatten(), ..it.report.clone() }
         };
         NodeReport {
+            entrance: None,
             address: address.to_owned(),
             name: address.trim_end_matches(":1").to_owned(),
             zone: machine.zone.clone(),
