@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -153,6 +155,8 @@ pub struct Cluster {
     super_user: Option<Registration>,
     /// One lock for each [`PORT_SPAN`] of the cluster's ports.
     ports: Vec<Alone>,
+    /// The connection by which the test counts as a drill, so that killed servers stay down.
+    drill: Option<UnixStream>,
     _folder: Option<tempfile::TempDir>,
     _alone: Option<Alone>,
 }
@@ -252,6 +256,7 @@ impl Cluster {
             gauge: Gauge::start()?,
             super_user: None,
             ports,
+            drill: None,
             _folder: None,
             _alone: None,
         };
@@ -264,6 +269,7 @@ impl Cluster {
             std::thread::sleep(POLL);
         }
         cluster.namesrv = cluster.file()?.namesrv;
+        cluster.drill = Some(begin_drill(dir)?);
         if cluster.credentials().try_exists()? {
             cluster.sign_in()?;
         }
@@ -284,6 +290,13 @@ impl Cluster {
             }
         }
         Ok(cluster)
+    }
+
+    /// Lets `ledgermq dev` restart crashed servers by itself, as it does outside of tests.
+    pub fn allow_restarts(&mut self) -> Result<()> {
+        let mut drill = self.drill.take().context("restarts are allowed already")?;
+        drill.write_all(b"\n")?;
+        Ok(drill.read_to_end(&mut Vec::new()).map(drop)?)
     }
 
     /// Path of the Super user's credentials file, which only a secure cluster has.
@@ -604,6 +617,18 @@ impl Drop for Cluster {
     }
 }
 
+/// Announces a drill to the `ledgermq dev` in `dir`. Every release knows this request.
+fn begin_drill(dir: &Path) -> Result<UnixStream> {
+    // The path of a socket has at most 107 bytes.
+    let folder = File::open(dir)?;
+    let mut stream = UnixStream::connect(format!("/proc/self/fd/{}/dev.sock", folder.as_raw_fd()))?;
+    stream.write_all(b"{\"op\":\"drill\"}\n")?;
+    let mut reply = [0; 7];
+    stream.read_exact(&mut reply)?;
+    ensure!(reply == *b"\"done\"\n", "ledgermq dev refuses a drill");
+    Ok(stream)
+}
+
 /// Prints a line to the test's output (stderr).
 #[allow(clippy::print_stderr, reason = "a test's output is its report")]
 pub fn report(words: &str) {
@@ -645,7 +670,7 @@ fn cluster_info(namesrvs: &str) -> Result<serde_json::Value> {
     Err(last)
 }
 
-fn cluster_info_of(namesrv: &str) -> Result<serde_json::Value> {
+pub(crate) fn cluster_info_of(namesrv: &str) -> Result<serde_json::Value> {
     let answer = Connection::open(namesrv)?.call(code::CLUSTER_INFO, &[], &[])?.success("cluster info")?;
     // RocketMQ's own name server writes broker ids without quotes; these tests can be run against
     // it too.
@@ -660,7 +685,7 @@ fn cluster_info_of(namesrv: &str) -> Result<serde_json::Value> {
 
 /// Checks that the broker at `address` is a serving leader, using a read that only a leader
 /// answers.
-fn serves(address: &str) -> Result<()> {
+pub(crate) fn serves(address: &str) -> Result<()> {
     let fields = [("topic", "TBW102".to_owned()), ("queueId", "0".to_owned())];
     let answer = Connection::open_impatient(address)?.call(code::MAX_OFFSET, &fields, &[])?;
     ensure!(answer.code == 0, "code {}, {}", answer.code, answer.remark);

@@ -1,10 +1,14 @@
 //! `ledgermq dev` and its subcommands, as a person at a terminal uses them.
 
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use ledgermq_tests::cluster::Cluster;
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, http_get, signal};
+use ledgermq_tests::load::max_offset;
 use ledgermq_tests::program;
+use ledgermq_tests::wire::Connection;
+use rustix::process::Signal;
 
 fn ledgermq(words: &str, dir: &Path) -> Output {
     let mut command = Command::new(program::ledgermq().unwrap());
@@ -70,4 +74,24 @@ fn a_folder_without_a_cluster_says_how_to_start_one() {
             assert!(output.status.code() == Some(1) && said.ends_with(&expected), "{words}: {said}");
         }
     }
+}
+
+/// Scripts for earlier releases kill a node, and then ask for its restart. That must still succeed.
+#[test]
+fn a_crashed_node_is_back_by_itself() {
+    let mut cluster = Cluster::start().unwrap();
+    cluster.allow_restarts().unwrap();
+    let killed = cluster.leader().unwrap();
+    let mut client = Connection::open(killed.address()).unwrap();
+    max_offset(&mut client, "TBW102", 0).unwrap();
+    signal(killed.pid, Signal::KILL).unwrap();
+    // After an orderly close, the Java client 4 would wait 30 s for its parked pulls.
+    assert_eq!(client.stream().read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    await_that("the node runs anew", PATIENCE, || Ok(![0, killed.pid].contains(&cluster.node(killed.id)?.pid)))
+        .unwrap();
+    let passes = |path| http_get(&killed.http, path).is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"));
+    await_that("the node forwards", PATIENCE, || Ok(passes("/serves/broker-a"))).unwrap();
+    assert!(!passes("/serves/broker-b") && !passes("/leader/"));
+    cluster.restart(killed.id).unwrap();
+    assert!(!cluster.restart_output(killed.id).unwrap().status.success(), "a running node starts twice");
 }

@@ -144,8 +144,8 @@ fn a_drill_whose_fault_does_nothing_is_red() {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn drills_strike_heal_and_judge() {
-    let cluster = Cluster::start_alone_with(&["--groups", "3"]).unwrap();
-    for (kind, fault) in [("partition", "cut_off"), ("bad-disk", "bad_disk")] {
+    let cluster = Cluster::start_alone_with(&["--groups", "3", "--namesrvs", "3"]).unwrap();
+    for (kind, fault) in [("partition", "cut_off"), ("vanish", "vanish"), ("bad-disk", "bad_disk")] {
         let page = cluster.dir().join(format!("{kind}.html"));
         let output = program::run(drill(&cluster, kind).arg("--report").arg(&page)).unwrap();
         let found: Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -6,10 +6,9 @@
 //!                                               ▲         ├─ broker 1 … n, which found the cluster
 //!     dev restart-node, drill ── control socket ┘         └─ cluster.json, once all groups serve
 //! ```
-//! Each server is a separate process, so that it can receive a real SIGKILL. A dead node is
-//! restarted only on request, because automatic restarts would hide the effects that a fault drill
-//! (`ledgermq drill`) wants to observe. Only when a drill fails or dies does `ledgermq dev` restart
-//! the processes that the drill left stopped.
+//! Each server is a separate process, so that it can receive a real SIGKILL. A crashed server starts
+//! again at once, except during a fault drill (`ledgermq drill`), which restarts its victims itself.
+//! When a drill fails or dies, `ledgermq dev` restarts the processes that the drill left stopped.
 
 pub(crate) mod add_node;
 mod certificates;
@@ -22,7 +21,9 @@ pub(crate) mod plan;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 pub(crate) mod remove_node;
+mod restarts;
 mod supervisor;
+mod vanish;
 pub(crate) mod watched;
 
 use std::fs::File;
@@ -106,6 +107,9 @@ pub struct DevArgs {
     /// `taskset` and `env` do
     #[arg(long, value_name = "COMMAND")]
     under: Option<String>,
+    /// Leave a crashed server down until `dev restart-node` or `dev restart-namesrv`
+    #[arg(long)]
+    no_restart: bool,
     /// Name of a deliberate bug to enable in every broker, in order to check that the tests detect
     /// it
     #[cfg(feature = "planted-bugs")]
@@ -115,7 +119,7 @@ pub struct DevArgs {
 
 #[derive(Debug, Subcommand)]
 enum DevCommand {
-    /// Restart a killed node of a running cluster
+    /// Restart a stopped node of a running cluster
     RestartNode {
         /// Id of the node to restart
         id: u64,
@@ -150,7 +154,7 @@ enum DevCommand {
         #[arg(long, default_value = DEFAULT_DIR)]
         dir: PathBuf,
     },
-    /// Restart a killed name server of a running cluster
+    /// Restart a stopped name server of a running cluster
     RestartNamesrv {
         /// Number of the name server, counted from 1
         n: u64,
@@ -216,6 +220,15 @@ pub(crate) async fn pause_node(dir: &Path, id: u64, time: Duration) -> Result<()
     match control::ask(dir, &control::Request::PauseNode { id, ms: time.as_millis() as u64 }).await? {
         control::Reply::Done => Ok(()),
         control::Reply::Refused(reason) => bail!("node {id} was not paused: {reason}"),
+        _ => bail!("the `ledgermq dev` process that runs the cluster has an incompatible version"),
+    }
+}
+
+/// Asks the supervisor to make a node's machine vanish for `time`.
+pub(crate) async fn vanish_node(dir: &Path, id: u64, time: Duration) -> Result<()> {
+    match control::ask(dir, &control::Request::VanishNode { id, ms: time.as_millis() as u64 }).await? {
+        control::Reply::Done => Ok(()),
+        control::Reply::Refused(reason) => bail!("node {id} has not vanished: {reason}"),
         _ => bail!("the `ledgermq dev` process that runs the cluster has an incompatible version"),
     }
 }
@@ -303,7 +316,7 @@ async fn run_cluster(args: DevArgs) -> Result<()> {
     let plant = args.plant;
     #[cfg(not(feature = "planted-bugs"))]
     let plant = None;
-    supervisor::Supervisor::start(dir, plan, plant)?.run().await
+    supervisor::Supervisor::start(dir, plan, plant, !args.no_restart)?.run().await
 }
 
 /// Locks the folder, so that only one supervisor uses it. The kernel releases the lock when the

@@ -71,6 +71,11 @@ enum DrillCommand {
     /// Freeze the process of a leader for some seconds (SIGSTOP). Checks that a new leader is
     /// elected
     Pause(SteadyArgs),
+    /// Make a leader's machine vanish for some seconds: it drops every packet, and closes no
+    /// connection. Checks that a new leader is elected
+    ///
+    /// With `ledgermq dev --namesrvs 3`, the name server with the node's number vanishes too.
+    Vanish(SteadyArgs),
     /// Cut a leader off from the other nodes. Checks that a new leader is elected
     Partition(SteadyArgs),
     /// Drop a leader's traffic with the other nodes in one direction only. Checks that a new leader
@@ -105,7 +110,8 @@ enum DrillCommand {
     PowerLoss(SteadyArgs),
     /// Inject random faults for a long time. Checks that each fault has its expected effect
     Soak(SteadyArgs),
-    /// Run all drills that are possible on this cluster, one after the other, except `grow`
+    /// Run all drills that are possible on this cluster, one after the other, except `grow` and
+    /// `vanish`
     All(SteadyArgs),
 }
 
@@ -120,6 +126,7 @@ pub fn run(args: DrillArgs) -> Result<ExitCode> {
         DrillCommand::Kill(args) => (Kind::Kill, args),
         DrillCommand::Transfer(args) => (Kind::Transfer, args),
         DrillCommand::Pause(args) => (Kind::Pause, args),
+        DrillCommand::Vanish(args) => (Kind::Vanish, args),
         DrillCommand::Partition(args) => (Kind::Partition, args),
         DrillCommand::OneWay(args) => (Kind::OneWay, args),
         DrillCommand::SlowDisk(args) => (Kind::SlowDisk, args),

@@ -23,6 +23,7 @@ use super::payload::Bodies;
 use super::silences::{Kill, KillReport, QueueHistory, median_and_worst, of_kills, percentile_99};
 use super::target::{GROUP, Target, TargetArgs};
 use crate::dev::cluster_file::NodeEntry;
+use crate::dev::control::Drill;
 use crate::dev::watched::{self, LocalCluster, PATIENCE, led_by, wait};
 use crate::drill::history::{Clock, Event, FaultAction};
 use crate::failure::Outcome;
@@ -141,6 +142,7 @@ pub(crate) async fn run(args: FailoverArgs) -> Result<ExitCode> {
     );
     let target = Target::open_local(&args.target, &args.grpc).await?;
     let dir = target.dir.clone().context("the folder of the local cluster is not known: pass --dir")?;
+    let drill = Drill::begin(&dir).await?;
     let client = target.client()?;
     let sender = target.sender(&client, ProducerConfig::new(GROUP)).await?;
     let shared = Arc::new(Shared {
@@ -165,6 +167,7 @@ pub(crate) async fn run(args: FailoverArgs) -> Result<ExitCode> {
         admin: client.admin(),
     };
     let killed = script.run(args.kills).await;
+    drill.end(killed.is_ok()).await;
     shared.stop.store(true, Ordering::Relaxed);
     let mut sent = Vec::new();
     while let Some(ended) = senders.join_next().await {

@@ -8,6 +8,7 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -53,6 +54,14 @@ pub(crate) enum Request {
         /// Id of the node to pause.
         id: u64,
         /// Duration of the pause in ms, at most ten minutes.
+        ms: u64,
+    },
+    /// Like `PauseNode`, but the node also drops every packet. If the cluster has several name
+    /// servers, the one with the node's number vanishes too.
+    VanishNode {
+        /// Id of the node.
+        id: u64,
+        /// Duration in ms, at most ten minutes.
         ms: u64,
     },
     /// Start a stopped name server. The reply is immediate.
@@ -105,6 +114,8 @@ pub(crate) struct ControlServer {
     socket: PathBuf,
     asked: mpsc::Receiver<PendingRequest>,
     task: tokio::task::JoinHandle<()>,
+    /// The connection of each running drill holds a clone.
+    drills: Arc<()>,
 }
 
 impl ControlServer {
@@ -122,11 +133,13 @@ impl ControlServer {
         let (_folder, short) = short_path(dir)?;
         let listener = UnixListener::bind(&short).with_context(|| format!("cannot listen on {}", socket.display()))?;
         let (sender, asked) = mpsc::channel(WAITING_MAX);
+        let drills = Arc::new(());
+        let token = Arc::downgrade(&drills);
         let task = tokio::spawn(async move {
             loop {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        tokio::spawn(serve(stream, sender.clone()));
+                        tokio::spawn(serve(stream, sender.clone(), token.clone()));
                     }
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept on the control socket");
@@ -135,7 +148,12 @@ impl ControlServer {
                 }
             }
         });
-        Ok(ControlServer { socket, asked, task })
+        Ok(ControlServer { socket, asked, task, drills })
+    }
+
+    /// Whether a drill runs. It decides itself when a dead server starts again.
+    pub(crate) fn has_drill(&self) -> bool {
+        Arc::strong_count(&self.drills) > 1
     }
 
     /// Waits for the next request.
@@ -151,19 +169,20 @@ impl Drop for ControlServer {
     }
 }
 
-async fn serve(stream: UnixStream, supervisor: mpsc::Sender<PendingRequest>) {
-    if let Err(error) = exchange(stream, supervisor).await {
+async fn serve(stream: UnixStream, supervisor: mpsc::Sender<PendingRequest>, drills: Weak<()>) {
+    if let Err(error) = exchange(stream, supervisor, drills).await {
         tracing::debug!(%error, "a control connection ended early");
     }
 }
 
-async fn exchange(stream: UnixStream, supervisor: mpsc::Sender<PendingRequest>) -> Result<()> {
+async fn exchange(stream: UnixStream, supervisor: mpsc::Sender<PendingRequest>, drills: Weak<()>) -> Result<()> {
     let (input, mut output) = stream.into_split();
     let mut input = BufReader::new(input.take(LINE_MAX));
     let mut line = String::new();
     tokio::time::timeout(REQUEST_TIMEOUT, input.read_line(&mut line)).await??;
     let request: Result<Request, _> = serde_json::from_str(&line);
     let is_drill = matches!(request, Ok(Request::Drill));
+    let _drill = drills.upgrade().filter(|_| is_drill);
     let reply = match request {
         Ok(request) => answered(&supervisor, request).await?,
         Err(error) => Reply::Refused(format!("not a request: {error}")),

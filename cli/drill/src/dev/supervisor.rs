@@ -1,5 +1,5 @@
-//! The parent of a local cluster's processes. It starts them, reports their exits, restarts them on
-//! request, and stops them all on a signal.
+//! The parent of a local cluster's processes. It starts them, reports their exits, restarts them after
+//! a crash or on request, and stops them all on a signal.
 //!
 //! One task owns all state. Children, signals, the control socket and timers only send it events.
 
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use ledgermq_tools::probe::{self, LeaderProbe};
 use ledgermq_tools::secrets::{FIRST_USER, Secrets};
 use ledgermq_tools::terminal::say;
@@ -23,6 +23,8 @@ use super::cluster_file::{ClusterFile, NodeEntry};
 use super::configs;
 use super::control::{ControlServer, PendingRequest, Reply, Request};
 use super::plan::{Plan, config_path, data_dir, node_dir};
+use super::restarts::Backoff;
+use super::vanish::Vanished;
 
 /// Interval at which the supervisor polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -85,6 +87,8 @@ enum SupervisorEvent {
     /// A restart request to try again because its process still appeared to be running, with the
     /// number of retries left.
     Retry(PendingRequest, u32),
+    /// The pause after this process's crash is over.
+    Revive(Role),
 }
 
 /// A starting node and the channel for the reply to its restart request.
@@ -107,6 +111,11 @@ pub(super) struct Supervisor {
     /// Server processes that a failed fault drill may have stopped, each with a deadline. A process
     /// that exits before its deadline is restarted, once.
     to_mend: BTreeMap<Role, Instant>,
+    /// Whether crashed processes start again by themselves.
+    restarts: bool,
+    backoffs: BTreeMap<Role, Backoff>,
+    /// The processes that have started again by themselves. A script may still ask for that start.
+    revived: BTreeSet<Role>,
     leaders: BTreeMap<String, String>,
     /// The client address of each replica, by node and broker name, as last read.
     replicas: BTreeMap<u64, BTreeMap<String, String>>,
@@ -121,7 +130,7 @@ pub(super) struct Supervisor {
 
 impl Supervisor {
     /// Creates the supervisor and its control socket. No process is started yet.
-    pub(super) fn start(dir: PathBuf, plan: Plan, plant: Option<&'static str>) -> Result<Supervisor> {
+    pub(super) fn start(dir: PathBuf, plan: Plan, plant: Option<&'static str>, restarts: bool) -> Result<Supervisor> {
         let control = ControlServer::listen(&dir)?;
         // A small channel is enough: each process and each polling task has only a few events in
         // flight.
@@ -135,6 +144,9 @@ impl Supervisor {
             running: BTreeMap::new(),
             starting: BTreeMap::new(),
             to_mend: BTreeMap::new(),
+            restarts,
+            backoffs: BTreeMap::new(),
+            revived: BTreeSet::new(),
             leaders: BTreeMap::new(),
             replicas: BTreeMap::new(),
             started: 0,
@@ -231,6 +243,13 @@ impl Supervisor {
                 self.handle_request(asked, retries_left);
                 Ok(())
             }
+            SupervisorEvent::Revive(role) => {
+                if !self.running.contains_key(&role) {
+                    self.restart(role);
+                    self.revived.insert(role);
+                }
+                Ok(())
+            }
         }
     }
 
@@ -244,6 +263,8 @@ impl Supervisor {
         if self.running.get(&role) == Some(&pid) {
             self.running.remove(&role);
         }
+        self.revived.remove(&role);
+        let has_crashed = !status.as_ref().is_ok_and(ExitStatus::success);
         let how = match status {
             Ok(status) => status.to_string(),
             Err(error) => format!("unknown: {error}"),
@@ -264,7 +285,20 @@ impl Supervisor {
         }
         self.write_cluster_file()?;
         self.mend(role);
+        if has_crashed && self.restarts && !self.control.has_drill() {
+            self.revive_later(role);
+        }
         Ok(())
+    }
+
+    fn revive_later(&mut self, role: Role) {
+        let Some(backoff) = self.backoffs.get_mut(&role) else { return };
+        let (pause, tell) = (backoff.after_crash(Instant::now()), self.tell.clone());
+        say(format_args!("{role} starts again in {:.1} s", pause.as_secs_f64()));
+        tokio::spawn(async move {
+            tokio::time::sleep(pause).await;
+            let _ = tell.send(SupervisorEvent::Revive(role)).await;
+        });
     }
 
     /// Restarts a process that a failed drill left stopped.
@@ -272,6 +306,10 @@ impl Supervisor {
         if self.running.contains_key(&role) || self.to_mend.remove(&role).is_none_or(|until| Instant::now() > until) {
             return;
         }
+        self.restart(role);
+    }
+
+    fn restart(&mut self, role: Role) {
         let request = match role {
             Role::Node(id) => Request::RestartNode { id },
             Role::Namesrv(n) => Request::RestartNamesrv { n },
@@ -359,6 +397,13 @@ impl Supervisor {
                 let _ = asked.answer.send(self.pause(id, Duration::from_millis(ms)));
                 return;
             }
+            Request::VanishNode { id, ms } => {
+                let vanished = self.vanish(id, Duration::from_millis(ms));
+                let _ = asked
+                    .answer
+                    .send(vanished.map_or_else(|error| Reply::Refused(format!("{error:#}")), |()| Reply::Done));
+                return;
+            }
             Request::Drill => {
                 // A new fault drill begins, so cancel the restarts still pending from a failed one.
                 // They could revive a process that the new drill kills on purpose.
@@ -386,7 +431,16 @@ impl Supervisor {
             let _ = asked.answer.send(Reply::Refused(format!("the cluster has no {role}")));
             return;
         }
-        if let Some(pid) = self.running.get(&role) {
+        if let Some(&pid) = self.running.get(&role) {
+            if self.revived.remove(&role) {
+                match role {
+                    Role::Node(id) if self.starting.contains_key(&id) => {
+                        self.starting.insert(id, Starting { pid, answer: asked.answer });
+                    }
+                    _ => _ = asked.answer.send(Reply::Started { pid }),
+                }
+                return;
+            }
             if retries_left > 0 {
                 let tell = self.tell.clone();
                 tokio::spawn(async move {
@@ -419,8 +473,7 @@ impl Supervisor {
     /// Pauses a node's process for `time`. The supervisor resumes it even if the requester has
     /// died.
     fn pause(&self, id: u64, time: Duration) -> Reply {
-        let pid = self.running.get(&Role::Node(id)).and_then(|&pid| Pid::from_raw(i32::try_from(pid).ok()?));
-        let Some(pid) = pid else { return Reply::Refused(format!("node {id} does not run")) };
+        let Some(pid) = self.pid_of(Role::Node(id)) else { return Reply::Refused(format!("node {id} does not run")) };
         if time > PAUSE_MAX {
             return Reply::Refused(format!("a pause lasts at most {} s", PAUSE_MAX.as_secs()));
         }
@@ -434,6 +487,23 @@ impl Supervisor {
             let _ = kill_process(pid, Signal::CONT);
         });
         Reply::Done
+    }
+
+    /// Makes a node vanish for `time`, with its name server unless that is the only one.
+    fn vanish(&self, id: u64, time: Duration) -> Result<()> {
+        ensure!(time <= PAUSE_MAX, "a machine vanishes for at most {} s", PAUSE_MAX.as_secs());
+        let node = self.pid_of(Role::Node(id)).with_context(|| format!("node {id} does not run"))?;
+        let namesrv = self.pid_of(Role::Namesrv(id)).filter(|_| self.plan.namesrvs > 1);
+        let machine = [node].into_iter().chain(namesrv).map(Vanished::new).collect::<Result<Vec<_>>>()?;
+        tokio::spawn(async move {
+            tokio::time::sleep(time).await;
+            drop(machine);
+        });
+        Ok(())
+    }
+
+    fn pid_of(&self, role: Role) -> Option<Pid> {
+        Pid::from_raw(i32::try_from(*self.running.get(&role)?).ok()?)
     }
 
     /// Adds a node to the cluster's definition (`dev.json`), or removes one permanently.
@@ -517,6 +587,7 @@ impl Supervisor {
             .with_context(|| format!("cannot start {role}"))?;
         let pid = child.id().context("the child process exited immediately after it was started")?;
         self.running.insert(role, pid);
+        self.backoffs.entry(role).or_insert_with(|| Backoff::new(Instant::now())).note_start(Instant::now());
         let tell = self.tell.clone();
         let start = match role {
             Role::Node(id) => Some(tokio::spawn(watch_start(id, pid, self.plan.http(id), START_TIMEOUT, tell.clone()))),
@@ -609,8 +680,7 @@ impl Supervisor {
 
     fn signal_all(&self, roles: &[Role], with: Signal) {
         for role in roles {
-            let pid = self.running.get(role).and_then(|&pid| Pid::from_raw(i32::try_from(pid).ok()?));
-            if let Some(pid) = pid {
+            if let Some(pid) = self.pid_of(*role) {
                 // Ignore errors: the process may already have exited.
                 let _ = kill_process(pid, with);
             }
@@ -725,7 +795,7 @@ mod tests {
     #[tokio::test]
     async fn a_late_node_is_reported_and_still_awaited() {
         let (dir, plan) = (tempfile::tempdir().unwrap(), Plan::new(1, 1, 1, 20_000).unwrap());
-        let mut supervisor = Supervisor::start(dir.path().to_owned(), plan, None).unwrap();
+        let mut supervisor = Supervisor::start(dir.path().to_owned(), plan, None, false).unwrap();
         let (pid, (answer, mut reply)) = (u32::MAX, oneshot::channel());
         supervisor.serving = true;
         supervisor.running.insert(Role::Node(1), pid);

@@ -236,6 +236,8 @@ pub(crate) enum FaultAction {
     HandOver,
     /// The node is paused with SIGSTOP for several seconds.
     Pause,
+    /// The node is stopped, and drops every packet.
+    Vanish,
     /// The node is cut off from the other nodes.
     CutOff,
     /// The node's messages to other nodes are dropped; it still receives theirs.
@@ -275,6 +277,7 @@ impl FaultAction {
             FaultAction::Restart | FaultAction::RestartNamesrv => "started again",
             FaultAction::HandOver => "asked to hand over",
             FaultAction::Pause => "paused",
+            FaultAction::Vanish => "vanished",
             FaultAction::CutOff => "cut off from the others",
             FaultAction::Mute => "no longer heard by the others",
             FaultAction::Deaf => "no longer hears the others",

@@ -25,7 +25,7 @@ use super::session::{Stage, TaskGuard};
 use super::target::{Need, Survey, Voters};
 use crate::dev::cluster_file::{ClusterFile, NodeEntry};
 use crate::dev::watched::{self, LocalCluster, PATIENCE};
-use crate::dev::{add_node, pause_node, remove_node, restart_namesrv};
+use crate::dev::{add_node, pause_node, remove_node, restart_namesrv, vanish_node};
 use crate::proc::memory;
 
 /// Interval at which the drill raises the number of messages that its senders may send, to keep a
@@ -55,6 +55,7 @@ pub(crate) enum Kind {
     Kill,
     Transfer,
     Pause,
+    Vanish,
     Partition,
     OneWay,
     SlowDisk,
@@ -71,8 +72,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// All kinds of fault except `Soak`, in the order in which `drill all` runs them. The kind that
-    /// changes the cluster permanently comes last.
+    /// The kinds of fault that `drill all` runs, in its order. The kind that changes the cluster
+    /// permanently comes last. `Vanish` is missing, because containers lack the right for it.
     pub(crate) const ALL: [Kind; 13] = [
         Kind::Kill,
         Kind::Transfer,
@@ -115,7 +116,13 @@ impl Kind {
                 "the nodes use this machine's disks, whose power cannot be cut: run scripts/drills.sh durability, \
                  which uses mounted images",
             ),
-            Kind::Kill | Kind::Pause | Kind::Namesrv | Kind::RollingRestart | Kind::ReplaceNode | Kind::Soak
+            Kind::Kill
+            | Kind::Pause
+            | Kind::Vanish
+            | Kind::Namesrv
+            | Kind::RollingRestart
+            | Kind::ReplaceNode
+            | Kind::Soak
                 if !is_local =>
             {
                 Some("its processes are out of reach: this needs the folder of a local cluster (--dir)")
@@ -126,15 +133,18 @@ impl Kind {
 
     /// Whether the fault expires after `--for`, and may therefore be too short to have an effect.
     fn ends_by_itself(self) -> bool {
-        matches!(self, Kind::Pause | Kind::Partition | Kind::OneWay | Kind::SlowDisk | Kind::FullDisk | Kind::Clock)
+        matches!(self, Kind::Pause | Kind::Vanish | Kind::Partition | Kind::OneWay)
+            || matches!(self, Kind::SlowDisk | Kind::FullDisk | Kind::Clock)
     }
 
     /// Returns the effect that the fault must have in a group with these voters.
     fn effect(self, voters: Voters) -> Effect {
         match self {
-            Kind::Pause | Kind::Partition | Kind::OneWay if !voters.meet(Need::Majority) => Effect::Stall,
+            Kind::Pause | Kind::Vanish | Kind::Partition | Kind::OneWay if !voters.meet(Need::Majority) => {
+                Effect::Stall
+            }
             Kind::FullDisk if !voters.meet(Need::Follower) => Effect::Stall,
-            Kind::Pause | Kind::Partition | Kind::OneWay | Kind::FullDisk => Effect::Election,
+            Kind::Pause | Kind::Vanish | Kind::Partition | Kind::OneWay | Kind::FullDisk => Effect::Election,
             Kind::Kill | Kind::Transfer | Kind::BadDisk | Kind::Clock => Effect::Election,
             // With a slow disk on the leader, expect only that the node reports it. The followers
             // form a quorum on their own, so clients may notice nothing.
@@ -330,7 +340,7 @@ impl Strikes {
             }
             Kind::Kill => return self.kill(name, history).await,
             Kind::Transfer => return self.transfer(name, history).await,
-            Kind::Pause => return self.pause(strike, history).await,
+            Kind::Pause | Kind::Vanish => return self.pause(strike, history).await,
             Kind::BadDisk => return self.fail_disk(name, history).await,
             Kind::Namesrv => return self.kill_namesrv(turn, history).await,
             Kind::RollingRestart => return self.restart_all(history).await,
@@ -378,9 +388,13 @@ impl Strikes {
 
     async fn pause(&self, strike: &Strike<'_>, history: &RecorderHandle<Event>) -> Result<bool> {
         let (victim, node) = self.local_victim(&strike.part.broker_name).await?;
-        self.note(history, FaultAction::Pause, node.id, victim.led.clone()).await?;
-        pause_node(self.dir()?, node.id, strike.lasts).await?;
-        self.tell(&victim, FaultAction::Pause);
+        let action = if strike.kind == Kind::Vanish { FaultAction::Vanish } else { FaultAction::Pause };
+        self.note(history, action, node.id, victim.led.clone()).await?;
+        match action {
+            FaultAction::Vanish => vanish_node(self.dir()?, node.id, strike.lasts).await?,
+            _ => pause_node(self.dir()?, node.id, strike.lasts).await?,
+        }
+        self.tell(&victim, action);
         self.watch(strike, &victim, history).await
     }
 
