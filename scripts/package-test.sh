@@ -237,6 +237,22 @@ stray_signals() {
     done
 }
 
+# Kills the node of machine 1, first after a long run and then three times just after its start.
+crashes() {
+    local before from waits=()
+    # The start script forgets a start after 10 s.
+    sleep 10
+    for _ in 1 2 3 4; do
+        before=$(main_pid ledgermq) from=$(date +%s%3N)
+        on 1 "kill -KILL $before"
+        until_done "the node to restart" runs_anew ledgermq "$before"
+        until_done "the node to run" unit_is 1 SubState running
+        waits+=($(($(date +%s%3N) - from)))
+    done
+    say "a killed node ran again after ${waits[*]} ms"
+    on 1 'grep -q " [1248]$" /run/ledgermq/last-start' || fail "repeated crashes get no pause"
+}
+
 # spares_servers N: whether needrestart would leave both units of machine N alone, and no other unit.
 # needrestart runs its config files as Perl, and matches each unit against the keys of override_rc.
 spares_servers() {
@@ -349,6 +365,7 @@ check_messages birth
 renew_certificate
 check_messages renewal
 stray_signals
+crashes
 check_messages signals
 upgrade
 check_messages upgrade
