@@ -52,7 +52,8 @@ use_fresh_seeds
 setup_build optimised
 setup_tests
 setup_compose
-setup_balancers
+need_command curl curl
+setup_servers nginx keepalived
 digest=$(digest_of_sources) || fail "git cannot list the sources: run the drills in a clone"
 log="$CARGO_TARGET_DIR/drills/$digest-times-$times.log"
 mkdir -p "$(dirname "$log")"

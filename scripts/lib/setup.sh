@@ -213,6 +213,7 @@ setup_tests() {
     python3 -m pip --version >/dev/null 2>&1 || missing+=("Python's pip|python3-pip")
     install_missing
     setup_prometheus
+    setup_servers haproxy
     setup_cargo_tool nextest 0.9.148 76d7faec7ba7e1f15f888268761bb1449309b1eb801ec5cbe9c04a5685f42968
     setup_cargo_tool deny 0.20.2 ae708f458c23ce1eecfd8f169befbb47424bdc21ecf0965e36db3b1d98400fee
 }
@@ -243,10 +244,11 @@ setup_prometheus() {
     rm -rf "$work"
 }
 
-# Provides haproxy and nginx, unless PATH has them. Like Prometheus, they are only unpacked.
-setup_balancers() {
+# setup_servers PROGRAM...: provides haproxy, nginx or keepalived, unless PATH has it. Like Prometheus,
+# each is only unpacked.
+setup_servers() {
     local program work library
-    for program in haproxy nginx; do
+    for program; do
         command -v "$program" >/dev/null 2>&1 && continue
         command -v apt-get >/dev/null 2>&1 || fail "put $program into PATH, then run this script again"
         apt-cache show "$program" >/dev/null 2>&1 || apt-get update -qq

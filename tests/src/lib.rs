@@ -31,6 +31,7 @@ pub mod java;
 pub mod later;
 pub mod load;
 pub mod lossy;
+pub mod machines;
 pub mod memory;
 pub mod mqadmin;
 pub mod network;

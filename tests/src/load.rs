@@ -271,17 +271,20 @@ pub fn brokers_with(cluster: &Cluster, topic: &str) -> Result<Vec<String>> {
 
 /// Like `drain`, for a topic that exists only in the groups `brokers`.
 pub fn drain_of(cluster: &Cluster, brokers: &[String], topic: &str) -> Result<Vec<Event>> {
-    let mut events = Vec::new();
-    for broker in brokers {
-        let mut connection = Connection::open(&cluster.await_leading(broker)?)?;
-        for id in 0..QUEUES {
-            let end = max_offset(&mut connection, topic, id)?;
-            let mut next = min_offset(&mut connection, topic, id)?;
-            let deadline = Instant::now() + PATIENCE;
-            while next < end {
-                ensure!(Instant::now() < deadline, "{topic} queue {id}: read {next} of {end} within {PATIENCE:?}");
-                next = pull(&mut connection, broker, topic, id, next, &mut events)?;
-            }
+    let read = |broker: &String| drain_at(&cluster.await_leading(broker)?, broker, topic, QUEUES);
+    Ok(brokers.iter().map(read).collect::<Result<Vec<_>>>()?.concat())
+}
+
+/// Like `drain`, for the first `queues` queues of the leader at `address`.
+pub(crate) fn drain_at(address: &str, broker: &str, topic: &str, queues: i32) -> Result<Vec<Event>> {
+    let (mut connection, mut events) = (Connection::open(address)?, Vec::new());
+    for id in 0..queues {
+        let end = max_offset(&mut connection, topic, id)?;
+        let mut next = min_offset(&mut connection, topic, id)?;
+        let deadline = Instant::now() + PATIENCE;
+        while next < end {
+            ensure!(Instant::now() < deadline, "{topic} queue {id}: read {next} of {end} within {PATIENCE:?}");
+            next = pull(&mut connection, broker, topic, id, next, &mut events)?;
         }
     }
     Ok(events)
@@ -371,7 +374,12 @@ pub fn lone_send(connection: &mut Connection, topic: &str, id: &str) -> Result<D
 /// # Errors
 /// When a leader refuses to create the topic.
 pub fn create_everywhere(cluster: &Cluster, topic: &str) -> Result<()> {
-    let queues = QUEUES.to_string();
+    cluster.brokers()?.iter().try_for_each(|broker| create_at(&cluster.await_leading(broker)?, topic, QUEUES))
+}
+
+/// Creates `topic` at the leader at `address`.
+pub(crate) fn create_at(address: &str, topic: &str, queues: i32) -> Result<()> {
+    let queues = queues.to_string();
     let fields = [
         ("topic", topic),
         ("defaultTopic", "TBW102"),
@@ -382,9 +390,5 @@ pub fn create_everywhere(cluster: &Cluster, topic: &str) -> Result<()> {
         ("order", "false"),
     ]
     .map(|(name, value)| (name, value.to_owned()));
-    for broker in cluster.brokers()? {
-        let mut leader = Connection::open(&cluster.await_leading(&broker)?)?;
-        leader.call(code::CREATE_TOPIC, &fields, &[])?.success("creating a topic")?;
-    }
-    Ok(())
+    Connection::open(address)?.call(code::CREATE_TOPIC, &fields, &[])?.success("creating a topic").map(drop)
 }

@@ -22,7 +22,7 @@ use crate::program;
 const PREFIX: &str = "lmq-";
 
 /// Number of the virtual host (network namespace) on which the clients run.
-const CLIENTS: u8 = 254;
+pub(crate) const CLIENTS: u8 = 254;
 
 /// The direction in which a node's traffic is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +91,22 @@ impl Network {
         ["--host", &node_address, "--namesrv-host", &address(CLIENTS).to_string(), "--under", &under]
             .map(str::to_owned)
             .to_vec()
+    }
+
+    /// Returns a copy of `command` that runs on a host.
+    pub fn on(&self, host: u8, command: &Command) -> Command {
+        let mut moved = Command::new("ip");
+        moved.args(["netns", "exec", &name_of(host)]).arg(command.get_program()).args(command.get_args());
+        moved.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        moved
+    }
+
+    /// Plugs a node's cable in, or pulls it. Without its cable, a host does not even answer ARP.
+    ///
+    /// # Errors
+    /// When `ip` fails.
+    pub fn plug(&self, node: u8, is_plugged: bool) -> Result<()> {
+        ip_in(&name_of(CLIENTS), &["link", "set", &format!("port{node}"), if is_plugged { "up" } else { "down" }])
     }
 
     /// Cuts a node off from other nodes; clients and name server still reach it.
@@ -171,9 +187,8 @@ impl Network {
 
 /// Runs `iptables` with these arguments on a host.
 fn rule(host: u8, words: &[&str]) -> Result<()> {
-    let host = if host == CLIENTS { name("c") } else { name(&host.to_string()) };
     let mut command = Command::new("ip");
-    command.args(["netns", "exec", &host, "iptables", "-w"]).args(words);
+    command.args(["netns", "exec", &name_of(host), "iptables", "-w"]).args(words);
     program::run(&mut command).map(drop)
 }
 
@@ -235,8 +250,13 @@ while True:
         at += max(16, length + 3 & ~3)
 "#;
 
-fn address(host: u8) -> Ipv4Addr {
+/// Returns the IP address of a node's host.
+pub fn address(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 86, 0, host)
+}
+
+fn name_of(host: u8) -> String {
+    if host == CLIENTS { name("c") } else { name(&host.to_string()) }
 }
 
 fn name(host: &str) -> String {

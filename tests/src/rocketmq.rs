@@ -5,7 +5,7 @@
 //! test.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
@@ -31,9 +31,27 @@ const RUNS: u16 = 50;
 /// own.
 const BROKER_PORT: u16 = 10;
 
-/// Name, main class and heap limit of Apache RocketMQ's name server process.
-const NAMESRV: (&str, &str, &str) = ("namesrv", "org.apache.rocketmq.namesrv.NamesrvStartup", "-Xmx128m");
-const BROKER: (&str, &str, &str) = ("broker", "org.apache.rocketmq.broker.BrokerStartup", "-Xmx512m");
+/// Name, main class and heap limit of one of Apache RocketMQ's servers.
+type Kind = (&'static str, &'static str, &'static str);
+
+pub(crate) const NAMESRV: Kind = ("namesrv", "org.apache.rocketmq.namesrv.NamesrvStartup", "-Xmx128m");
+pub(crate) const BROKER: Kind = ("broker", "org.apache.rocketmq.broker.BrokerStartup", "-Xmx512m");
+
+pub(crate) fn built() -> Result<PathBuf> {
+    built_by_maven("rocketmq", PROJECT, &[])
+}
+
+/// Returns the command that runs a server, with its logs in `home`.
+pub(crate) fn server((_, class, heap): Kind, home: &Path) -> Result<Command> {
+    let (built, mut command) = (built()?, program::tied(Path::new("java"))?);
+    command.args([heap, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:MaxDirectMemorySize=256m"]);
+    command.args(
+        ["java.nio", "sun.nio.ch", "jdk.internal.ref"].map(|it| format!("--add-opens=java.base/{it}=ALL-UNNAMED")),
+    );
+    command.arg(format!("-Duser.home={}", home.display())).env("ROCKETMQ_HOME", home).env("LC_ALL", "C.UTF-8");
+    command.arg("-cp").arg(format!("{0}/classes:{0}/lib/*", built.display())).arg(class);
+    Ok(command)
+}
 
 /// A running Apache RocketMQ name server and broker.
 #[derive(Debug)]
@@ -52,16 +70,15 @@ impl Rocketmq {
     /// # Errors
     /// When they cannot be built or started, or the broker does not come up.
     pub fn start() -> Result<Rocketmq> {
-        program::require("setpriv", "util-linux")?;
-        let built = built_by_maven("rocketmq", PROJECT, &[])?;
+        built()?;
         let alone = alone::share()?;
         let folder = tempfile::Builder::new().prefix("ledgermq-test-rocketmq-").tempdir()?;
         let (port, ports) = alone::claim_ports(LOWEST_PORT, PORT_SPAN, RUNS)?;
         let namesrv = format!("127.0.0.1:{port}");
         let mut running = Rocketmq { namesrv, processes: Vec::new(), folder, _ports: ports, _alone: alone };
-        running.run(&built, NAMESRV, &format!("bindAddress=127.0.0.1\nlistenPort={port}\n"))?;
+        running.run(NAMESRV, &format!("bindAddress=127.0.0.1\nlistenPort={port}\n"))?;
         let config = running.broker_config(port + BROKER_PORT);
-        running.run(&built, BROKER, &config)?;
+        running.run(BROKER, &config)?;
         running.await_broker()?;
         Ok(running)
     }
@@ -87,23 +104,14 @@ impl Rocketmq {
         )
     }
 
-    fn run(&mut self, built: &Path, (name, class, heap): (&str, &str, &str), config: &str) -> Result<()> {
-        let dir = self.folder.path();
+    fn run(&mut self, kind: Kind, config: &str) -> Result<()> {
+        let (dir, name) = (self.folder.path(), kind.0);
         let file = dir.join(format!("{name}.conf"));
         std::fs::write(&file, config)?;
         let log = File::create(dir.join(format!("{name}.log")))?;
-        let process = Command::new("setpriv")
-            .args(["--pdeathsig", "KILL", "--", "java", heap])
-            .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:MaxDirectMemorySize=256m"])
-            // RocketMQ writes its logs under the home folder.
-            .arg(format!("-Duser.home={}", dir.display()))
-            .arg("-cp")
-            .arg(format!("{}/classes:{}/lib/*", built.display(), built.display()))
-            .arg(class)
+        let process = server(kind, dir)?
             .arg("-c")
             .arg(file)
-            .env("ROCKETMQ_HOME", dir)
-            .env("LC_ALL", "C.UTF-8")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -29,6 +29,7 @@ mod durability;
 mod examples;
 mod failed_syncs;
 mod failover;
+mod following;
 mod full_disks;
 mod go;
 mod groups;

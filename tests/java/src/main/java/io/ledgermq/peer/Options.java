@@ -82,9 +82,12 @@ final class Options {
     void connect(ClientConfig client, String instance, int pollMs) {
         client.setNamesrvAddr(text("namesrv"));
         client.setInstanceName(instance);
-        client.setMqClientApiTimeout(PATIENCE_MS);
-        if (client instanceof DefaultMQProducer producer) {
-            producer.setSendMsgTimeout(number("timeout-ms", PATIENCE_MS));
+        // With --defaults, the library's own timeouts apply.
+        if (number("defaults", 0) == 0) {
+            client.setMqClientApiTimeout(PATIENCE_MS);
+            if (client instanceof DefaultMQProducer producer) {
+                producer.setSendMsgTimeout(number("timeout-ms", PATIENCE_MS));
+            }
         }
         client.setPollNameServerInterval(number("poll-ms", pollMs));
         client.setVipChannelEnabled(number("vip", 0) != 0);

@@ -1,0 +1,251 @@
+//! Tests how fast unchanged official clients follow a new leader, in each set-up of
+//! docs/failover.md. `scripts/drills.sh --times 10 following` gives that page's figures.
+
+mod applications;
+
+use std::collections::BTreeMap;
+use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use ledgermq_tests::cluster::{PATIENCE, await_that, report};
+use ledgermq_tests::drill::rounds;
+use ledgermq_tests::history::monotonic_ns;
+use ledgermq_tests::machines::{Machines, Setup};
+use ledgermq_tests::network::{Cut, address};
+use ledgermq_tests::peer::Library;
+use ledgermq_tests::wire::{Connection, code};
+use rustix::process::Signal;
+
+use self::applications::Applications;
+
+const LIBRARIES: [Library; 3] = [Library::Java5, Library::Java4, Library::Go];
+
+/// Time after a fault in which a success may still stem from before the fault.
+const IN_FLIGHT_NS: u64 = 2_000_000_000;
+
+/// Time after which every official client has polled its routes. No event shows that poll.
+const ROUTE_POLL: Duration = Duration::from_secs(31);
+
+/// Time in which a preferred leader takes its leadership back.
+const HAND_BACK: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    /// The leader's process gets SIGKILL, and its supervisor starts it again.
+    Kill,
+    /// The leader's machine loses its power.
+    Vanish,
+    /// The leader reaches its clients, but no other machine.
+    CutOff,
+    /// The leader's process gets SIGSTOP.
+    Freeze,
+    /// The leader's process gets SIGTERM, and starts again once it has ended.
+    Terminate,
+    /// An operator moves the leadership.
+    HandOver,
+}
+
+struct Scene {
+    applications: Applications,
+    machines: Machines,
+    setup: Setup,
+}
+
+impl Scene {
+    fn start(setup: Setup, libraries: &[Library], changes: &[(&str, &str)]) -> Result<Scene> {
+        let machines = Machines::start(setup)?;
+        let mut scene = Scene { applications: Applications::start(&machines, libraries, changes)?, machines, setup };
+        scene.await_flow(monotonic_ns())?;
+        Ok(scene)
+    }
+
+    fn await_flow(&mut self, since: u64) -> Result<()> {
+        self.applications.await_flow(self.machines.brokers().len(), since)
+    }
+
+    /// Strikes the leader of `broker`. The fault lasts until all clients get on without that leader,
+    /// so its end helps none of them. Returns the time until the cluster is whole again.
+    fn strike(&mut self, fault: Fault, broker: &str) -> Result<Range<u64>> {
+        let (machine, began) = (self.machines.leader(broker)?, monotonic_ns());
+        let machines = &mut self.machines;
+        match fault {
+            Fault::Kill => machines.restart_broker(machine, Signal::KILL)?,
+            Fault::Vanish => machines.power_off(machine)?,
+            Fault::CutOff => machines.network.cut_from_nodes(machine.into(), Cut::Both)?,
+            Fault::Freeze => machines.signal_broker(machine, Signal::STOP)?,
+            Fault::Terminate => machines.restart_broker(machine, Signal::TERM)?,
+            Fault::HandOver => {
+                _ = machines.admin(&["raft", "transfer", &address(machine % 3 + 1).to_string(), "-g", broker])?
+            }
+        }
+        self.await_flow(monotonic_ns() + IN_FLIGHT_NS)?;
+        match fault {
+            Fault::Vanish => self.machines.power_on(machine)?,
+            Fault::CutOff => self.machines.network.heal()?,
+            Fault::Freeze => self.machines.signal_broker(machine, Signal::CONT)?,
+            Fault::Kill | Fault::Terminate | Fault::HandOver => {}
+        }
+        self.machines.await_whole()?;
+        // The clients must be back at the stable addresses, or the next fault would not test those.
+        let has_paused = fault == Fault::Terminate && self.setup != Setup::Direct;
+        std::thread::sleep(if has_paused { ROUTE_POLL } else { HAND_BACK });
+        self.await_flow(monotonic_ns())?;
+        Ok(began..monotonic_ns())
+    }
+
+    /// Checks that nothing acknowledged is lost or out of order.
+    fn check(self) -> Result<()> {
+        self.machines.check_logs()?;
+        for checked in self.applications.check(&self.machines)? {
+            report(&format!("{:?}: {checked}", self.setup));
+            // Apache RocketMQ makes no such promise.
+            ensure!(checked.clean() || self.setup == Setup::Apache, "{checked}");
+        }
+        Ok(())
+    }
+}
+
+/// Injects `faults` in turn, `count` in all, and reports the gaps. A planned change may fail no call.
+fn drill(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
+    let mut scene = Scene::start(setup, &LIBRARIES, &[])?;
+    let mut spans: BTreeMap<Fault, Vec<Range<u64>>> = BTreeMap::new();
+    for (fault, broker) in faults.iter().cycle().zip(scene.machines.brokers().iter().cycle()).take(count) {
+        let span = scene.strike(*fault, broker)?;
+        let gaps = Vec::from_iter(scene.applications.0.iter().map(|it| it.gap(&span).as_secs_f64()));
+        report(&format!("{fault:?} of {broker} from {} to {} ns: gaps {gaps:.1?}", span.start, span.end));
+        spans.entry(*fault).or_default().push(span);
+    }
+    let mut forbidden = Vec::new();
+    for (fault, spans) in &spans {
+        for application in &scene.applications.0 {
+            let mut gaps = Vec::from_iter(spans.iter().map(|span| application.gap(span)));
+            gaps.sort();
+            let failures = Vec::from_iter(spans.iter().flat_map(|span| application.failures(span)));
+            report(&format!(
+                "drill: {setup:?}, {} × {fault:?}, {} {}: gap median {:.2?}, worst {:.2?}, {} failed calls",
+                spans.len(),
+                application.library.name(),
+                application.role,
+                gaps[gaps.len() / 2],
+                gaps[gaps.len() - 1],
+                failures.len()
+            ));
+            if setup != Setup::Apache && matches!(fault, Fault::Terminate | Fault::HandOver) {
+                forbidden.extend(failures.into_iter().map(str::to_owned));
+            }
+        }
+    }
+    scene.check()?;
+    ensure!(forbidden.is_empty(), "planned changes have failed calls: {forbidden:#?}");
+    Ok(())
+}
+
+/// These clients never get a second route, so only the stable address can lead them on.
+#[test]
+fn a_client_follows_a_vanished_leader_through_haproxy_without_a_new_route() {
+    let mut scene = Scene::start(Setup::Haproxy, &[Library::Java5], &[("poll-ms", "3600000")]).unwrap();
+    scene.strike(Fault::Vanish, "broker-a").unwrap();
+    scene.check().unwrap();
+}
+
+/// Passes the connections of `from` on to `to`, until the test ends.
+fn relay(from: &str, to: &'static str) {
+    let listener = TcpListener::bind(from).unwrap();
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(to).unwrap();
+            for (mut input, mut output) in
+                [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
+            {
+                std::thread::spawn(move || std::io::copy(&mut input, &mut output));
+            }
+        }
+    });
+}
+
+/// The balancer sends broker-a to another group, lacks broker-b, and is right about broker-c.
+#[test]
+fn clients_get_only_the_stable_addresses_that_work() {
+    let machines = Machines::start(Setup::Direct).unwrap();
+    machines.create_topic("T").unwrap();
+    relay("10.86.0.254:13911", "10.86.0.1:10921");
+    relay("10.86.0.254:13931", "10.86.0.1:10931");
+    machines.admin(&["stable-address", "set", "10.86.0.254"]).unwrap();
+    let faults = ["13911 of broker-a leads to broker-b", "13921 of broker-b leads to no member"];
+    await_that("health names both faults", PATIENCE, || {
+        std::thread::sleep(Duration::from_millis(500));
+        machines.admin(&["health"]).map(|said| faults.iter().all(|fault| said.contains(fault)))
+    })
+    .unwrap();
+    let await_stable = |ports: &[&str]| {
+        await_that(&format!("the route has the stable ports {ports:?}"), PATIENCE, || {
+            let route = Connection::open("10.86.0.1:9876")?.call(code::ROUTE, &[("topic", "T".to_owned())], &[])?;
+            Ok(String::from_utf8(route.body)?
+                .split("10.86.0.254:")
+                .skip(1)
+                .map(|rest| &rest[..5])
+                .eq(ports.iter().copied()))
+        })
+    };
+    await_stable(&["13931"]).unwrap();
+    machines.admin(&["stable-address", "off"]).unwrap();
+    await_stable(&[]).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn a_killed_process_is_back_at_once() {
+    drill(Setup::Direct, &[Fault::Kill], rounds(2).unwrap()).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn a_machine_vanishes_without_stable_addresses() {
+    drill(Setup::Direct, &[Fault::Vanish], rounds(1).unwrap()).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn a_machine_vanishes_behind_haproxy() {
+    drill(Setup::Haproxy, &[Fault::Vanish], rounds(2).unwrap()).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn a_machine_vanishes_with_keepalived() {
+    drill(Setup::Keepalived, &[Fault::Vanish], rounds(2).unwrap()).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn a_leader_is_killed_cut_off_and_frozen_behind_haproxy() {
+    drill(Setup::Haproxy, &[Fault::Kill, Fault::CutOff, Fault::Freeze], rounds(3).unwrap()).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn a_leader_meets_each_fault_with_keepalived() {
+    let faults = [Fault::Kill, Fault::Terminate, Fault::HandOver, Fault::CutOff, Fault::Freeze];
+    drill(Setup::Keepalived, &faults, rounds(1).unwrap().max(faults.len())).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn planned_changes_fail_no_call_without_stable_addresses() {
+    drill(Setup::Direct, &[Fault::Terminate, Fault::HandOver], rounds(2).unwrap()).unwrap();
+}
+
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn planned_changes_fail_no_call_behind_haproxy() {
+    drill(Setup::Haproxy, &[Fault::Terminate, Fault::HandOver], rounds(2).unwrap()).unwrap();
+}
+
+#[test]
+#[ignore = "drill: runs Apache RocketMQ"]
+fn the_same_faults_with_apache_rocketmq() {
+    let each = rounds(1).unwrap().div_ceil(2);
+    drill(Setup::Apache, &[Fault::Kill, Fault::Vanish, Fault::Terminate], 3 * each).unwrap();
+}
