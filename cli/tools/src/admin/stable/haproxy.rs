@@ -11,8 +11,7 @@ use super::parse_host;
 use crate::terminal::note;
 
 /// A node that is silent for three checks has lost its leadership anyway. Idle connections must
-/// outlast the nodes' own limit of two minutes. `nolinger` ends connections by a reset, without which
-/// the Java client 4 waits 30 s for its parked pulls.
+/// outlast the nodes' own limit of two minutes.
 const HEAD: &str = "\
 # Printed by `ledgermq admin stable-address haproxy`.
 global
@@ -25,7 +24,6 @@ defaults
     timeout client 10m
     timeout server 10m
     option clitcpka
-    option nolinger
     retries 3
     option redispatch 1
 ";
