@@ -353,11 +353,18 @@ impl ConsumerGroups {
         Ok(())
     }
 
-    /// Removes a client from a group and notifies the other members.
+    /// Removes a client from a group and notifies the other members. The client may still be known
+    /// at a port that has left its route, where it cannot say goodbye.
     pub fn leave(&self, connection: u64, group: &str) {
         let mut inner = self.inner.lock();
-        inner.joined.forget(connection, group);
-        self.remove(&mut inner, group, connection);
+        let members = inner.groups.get(group).map(|group| &group.members);
+        let leaver = members.and_then(|members| members.get(&connection));
+        let elsewhere =
+            members.into_iter().flatten().filter(|(_, it)| leaver.is_some_and(|leaver| it.is_second_of(leaver)));
+        for connection in Vec::from_iter(elsewhere.map(|(id, _)| *id).chain([connection])) {
+            inner.joined.forget(connection, group);
+            self.remove(&mut inner, group, connection);
+        }
     }
 
     /// Removes the client of a closed connection from all its groups.
@@ -599,6 +606,16 @@ impl ConsumerGroups {
             let notice = RemotingCommand::oneway(RequestCode::NOTIFY_CONSUMER_IDS_CHANGED, opaque).with_header(&header);
             member.connection.send(Outgoing::Command(notice));
         }
+    }
+}
+
+impl Member {
+    /// Whether this member is the Remoting client of `other` again, at another port.
+    fn is_second_of(&self, other: &Member) -> bool {
+        !self.client.is_grpc
+            && !other.client.is_grpc
+            && self.client.client_id == other.client.client_id
+            && port_of(&self.connection) != port_of(&other.connection)
     }
 }
 

@@ -6,7 +6,10 @@ use std::net::TcpListener as StdListener;
 use ledgermq_bootstrap::config::{ListenerConfig, vip};
 use ledgermq_net::http;
 use ledgermq_protocol::extension::field as ext;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::headers::group::UnregisterClient;
 use ledgermq_protocol::remoting::headers::pull::FLAG_SUBSCRIPTION;
+use ledgermq_protocol::remoting::request_code::RequestCode;
 use tokio::net::TcpStream;
 
 use super::fixture::*;
@@ -162,6 +165,12 @@ async fn one_client_at_two_ports_is_no_twin() {
     assert_eq!(consumers.problems(1), [""; 0]);
     assert_eq!(consumers.connections("g").unwrap().connection_set.len(), 1);
 
+    let leaving = UnregisterClient { client_id: "c".into(), consumer_group: Some("g".into()), producer_group: None };
+    let request = RemotingCommand::request(RequestCode::UNREGISTER_CLIENT, 0).with_header(&leaving);
+    assert_eq!(clients[1].ask(request).await.code, 0);
+    assert_eq!(consumers.members("g", &Default::default()).len(), 0);
+
+    clients[1].beat("c", "g", "T", "*", 1).await;
     let mut twin = cluster.leader_client().await;
     twin.beat("c", "g", "T", "*", 1).await;
     clients[1].beat("c", "g", "T", "*", 1).await;
