@@ -119,7 +119,7 @@ impl Machines {
             Setup::Keepalived => (
                 Service::Keepalived,
                 "10.86.0.201-10.86.0.216",
-                &["keepalived", "--interface", "eth0"][..],
+                &["keepalived", "--interface", "eth0", "--groups", "4"][..],
                 &MACHINES[..],
             ),
         };

@@ -173,12 +173,13 @@ fn clients_get_only_the_stable_addresses_that_work() {
     relay("10.86.0.254:13911", "10.86.0.1:10921");
     relay("10.86.0.254:13931", "10.86.0.1:10931");
     machines.admin(&["stable-address", "set", "10.86.0.254"]).unwrap();
-    let faults = ["13911 of broker-a leads to broker-b", "13921 of broker-b leads to no member"];
-    await_that("health names both faults", PATIENCE, || {
-        std::thread::sleep(Duration::from_millis(500));
-        machines.admin(&["health"]).map(|said| faults.iter().all(|fault| said.contains(fault)))
-    })
-    .unwrap();
+    let await_health = |faults: &[&str]| {
+        await_that(&format!("health says {faults:?}"), PATIENCE, || {
+            std::thread::sleep(Duration::from_millis(500));
+            machines.admin(&["health"]).map(|said| faults.iter().all(|fault| said.contains(fault)))
+        })
+    };
+    await_health(&["13911 of broker-a leads to broker-b", "13921 of broker-b leads to no member"]).unwrap();
     let await_stable = |ports: &[&str]| {
         await_that(&format!("the route has the stable ports {ports:?}"), PATIENCE, || {
             let route = Connection::open("10.86.0.1:9876")?.call(code::ROUTE, &[("topic", "T".to_owned())], &[])?;
@@ -192,6 +193,11 @@ fn clients_get_only_the_stable_addresses_that_work() {
     await_stable(&["13931"]).unwrap();
     machines.admin(&["stable-address", "off"]).unwrap();
     await_stable(&[]).unwrap();
+
+    // Each machine reaches this address, as it reaches a floating one that the network ignores.
+    machines.admin(&["stable-address", "set", "127.0.0.1"]).unwrap();
+    await_health(&["13911 of broker-a works only on the machine that has it"]).unwrap();
+    assert!(!machines.admin(&["stable-address"]).unwrap().contains("in use"));
 }
 
 #[test]

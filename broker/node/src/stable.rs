@@ -53,11 +53,10 @@ pub(super) async fn serve(
             true => Standing::Forwards,
             false => Standing::CutOff,
         };
-        let step = pause.step(standing, Instant::now());
-        take(&replica, step);
+        take(&replica, pause.step(standing, Instant::now()));
 
         let state = match listening {
-            _ if matches!(step, Step::Wait | Step::WakePulls) => Some(StableState::Pauses),
+            _ if pause.is_on() => Some(StableState::Pauses),
             Err(error) => Some(StableState::CannotListen(error.to_string())),
             Ok(()) => check.as_ref().map(Check::state),
         };
@@ -73,7 +72,7 @@ pub(super) async fn serve(
 
 fn take(replica: &Replica, step: Step) {
     match step {
-        Step::Nothing | Step::Wait => {}
+        Step::Nothing => {}
         Step::WakePulls => replica.clients.pulls.wake_all(ParkedPull::end_wait),
         Step::Dismiss => {
             let (broker_name, clients) = (&replica.identity().broker_name, replica.stable.dismiss_clients());

@@ -77,6 +77,8 @@ pub enum StableState {
     Checking,
     /// The address leads to the group.
     Works,
+    /// The address belongs to the member's own machine, so only other members can try it.
+    OnThisMachine,
     /// The member does not lead, and waits for the clients of that address to leave.
     Pauses,
     /// No member answers at the address.

@@ -37,6 +37,9 @@ pub struct Layout {
     /// The groups' stable addresses, if an operator has turned them on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stable: Option<StableAddresses>,
+    /// Each group's place among the stable addresses, while those are off.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_positions: BTreeMap<String, u16>,
 }
 
 impl Layout {

@@ -58,8 +58,11 @@ pub(crate) fn place_groups(layout: &mut Layout) {
 
 /// Puts an operator's choice in force, or turns the stable addresses off.
 pub(crate) fn set(layout: &mut Layout, reports: &Reports, setting: Option<&StableSetting>) -> Result<(), Refusal> {
-    let positions = layout.stable.take().map(|stable| stable.positions).unwrap_or_default();
+    if let Some(stable) = layout.stable.take() {
+        layout.kept_positions = stable.positions;
+    }
     let Some(setting) = setting else { return Ok(()) };
+    let positions = std::mem::take(&mut layout.kept_positions);
     check_setting(setting).map_err(Refusal::BadStableAddress)?;
     layout.stable = Some(StableAddresses { setting: setting.clone(), positions });
     place_groups(layout);
@@ -107,6 +110,24 @@ fn used_ports(layout: &Layout, reports: &Reports) -> BTreeSet<u16> {
     clients.chain(layout.nodes.keys().filter_map(port_of)).chain(probes).collect()
 }
 
+/// Says where a group's stable address leads, if no member can vouch for it.
+fn where_it_ends(reports: &Reports, group: &str) -> Option<String> {
+    let replicas = reports.all_fresh().flat_map(|(_, report)| &report.replicas).filter(|it| it.group == group);
+    let (mut other, mut is_local, mut is_silent) = (None, false, false);
+    for state in replicas.filter_map(|replica| replica.stable.as_ref()) {
+        match state {
+            StableState::Checking | StableState::Works | StableState::Pauses => return None,
+            StableState::OtherGroup(name) => other = Some(format!("leads to {name}")),
+            StableState::OnThisMachine => is_local = true,
+            StableState::NoAnswer => is_silent = true,
+            StableState::CannotListen(_) => {}
+        }
+    }
+    other
+        .or_else(|| is_local.then(|| "works only on the machine that has it".to_owned()))
+        .or_else(|| is_silent.then(|| "leads to no member".to_owned()))
+}
+
 /// Returns what is wrong with the stable addresses, each with its remedy.
 pub(crate) fn problems(layout: &Layout, reports: &Reports) -> Vec<String> {
     let Some(stable) = &layout.stable else { return Vec::new() };
@@ -116,20 +137,17 @@ pub(crate) fn problems(layout: &Layout, reports: &Reports) -> Vec<String> {
          {program}`, or run `ledgermq admin stable-address off`"
     );
     let mut problems = BTreeSet::new();
-    for group in living_groups(layout).filter(|group| stable.of(group).is_none()) {
-        problems.insert(Refusal::NoStableAddress(group.clone()).to_string());
+    for group in living_groups(layout) {
+        problems.extend(match stable.of(group) {
+            Some(address) => where_it_ends(reports, group)
+                .map(|end| format!("the stable address {address} of {group} {end}, {remedy}")),
+            None => Some(Refusal::NoStableAddress(group.clone()).to_string()),
+        });
     }
     for (node, report) in reports.all_fresh().map(|(address, report)| (layout.name_of(address), report)) {
         for replica in &report.replicas {
             let (group, Some(address)) = (&replica.group, stable.of(&replica.group)) else { continue };
-            let leads = replica.leads.is_some();
             problems.extend(match &replica.stable {
-                Some(StableState::NoAnswer) if leads => {
-                    Some(format!("the stable address {address} of {group} leads to no member, {remedy}"))
-                }
-                Some(StableState::OtherGroup(other)) if leads => {
-                    Some(format!("the stable address {address} of {group} leads to {other}, {remedy}"))
-                }
                 Some(StableState::CannotListen(reason)) => Some(format!(
                     "node {node} cannot listen on port {} for the stable address of {group} ({reason}): free that \
                      port, or choose other ports with `ledgermq admin stable-address set`",
@@ -185,6 +203,10 @@ mod tests {
             place_groups(&mut layout);
         }
         assert_eq!(shown(&layout, 0), foretold);
+        for setting in [None, None, Some(&balancer("lb", 13_911))] {
+            set(&mut layout, &Reports::default(), setting).unwrap();
+        }
+        assert_eq!(shown(&layout, 0), foretold, "a restart of the balancer has changed the addresses");
     }
 
     #[test]

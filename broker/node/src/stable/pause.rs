@@ -16,6 +16,10 @@ use crate::leading::PARKED_MAX;
 /// The leadership may also come back meanwhile.
 const FORWARDING_MAX: Duration = Duration::from_secs(5 * 60);
 
+/// Time in which keepalived moves an address whose holder has no clients any more. A client that
+/// got the address earlier would keep it at this member.
+const MOVE_TIME: Duration = Duration::from_secs(8);
+
 /// Whether the member is the right place for its clients of the stable address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
@@ -33,9 +37,7 @@ pub(super) enum Standing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Nothing,
-    /// Keeps the stable address out of the routes.
-    Wait,
-    /// Also answers the parked pulls, so that their consumers use a new route.
+    /// Answers the parked pulls, so that their consumers use a new route.
     WakePulls,
     /// Closes the clients' connections.
     Dismiss,
@@ -52,20 +54,31 @@ pub(super) enum Pause {
         ends: Instant,
         next_waking: Instant,
     },
+    AwaitsMove {
+        ends: Instant,
+    },
 }
 
 impl Pause {
+    /// Whether the routes must not have the stable address.
+    pub(super) fn is_on(&self) -> bool {
+        matches!(self, Pause::Running { .. } | Pause::AwaitsMove { .. })
+    }
+
     pub(super) fn step(&mut self, standing: Standing, now: Instant) -> Step {
         let (next, step) = match (standing, &*self) {
-            (Standing::InOrder, _) => (Pause::None, Step::Nothing),
+            (_, &Pause::AwaitsMove { ends }) if now < ends => return Step::Nothing,
+            (Standing::InOrder, _) | (_, Pause::AwaitsMove { .. }) => (Pause::None, Step::Nothing),
             (Standing::CutOff, _) => (Pause::None, Step::Dismiss),
             (Standing::Forwards, Pause::None) => (Pause::Planned { begins: now + FORWARDING_MAX }, Step::Nothing),
             (Standing::Forwards, &Pause::Planned { begins }) if now < begins => return Step::Nothing,
             (_, Pause::None | Pause::Planned { .. }) => {
-                (Pause::Running { ends: now + ROUTE_LIFETIME, next_waking: now + PARKED_MAX }, Step::Wait)
+                (Pause::Running { ends: now + ROUTE_LIFETIME, next_waking: now + PARKED_MAX }, Step::Nothing)
             }
-            (_, &Pause::Running { ends, .. }) if now >= ends => (Pause::None, Step::Dismiss),
-            (_, &Pause::Running { next_waking, .. }) if now < next_waking => return Step::Wait,
+            (_, &Pause::Running { ends, .. }) if now >= ends => {
+                (Pause::AwaitsMove { ends: now + MOVE_TIME }, Step::Dismiss)
+            }
+            (_, &Pause::Running { next_waking, .. }) if now < next_waking => return Step::Nothing,
             (_, &Pause::Running { ends, .. }) => {
                 (Pause::Running { ends, next_waking: now + PARKED_MAX }, Step::WakePulls)
             }
@@ -82,22 +95,24 @@ mod tests {
     #[test]
     fn clients_are_dismissed_only_after_their_next_route_or_without_a_leader() {
         let (mut pause, start) = (Pause::default(), Instant::now());
-        for (ms, standing, step) in [
-            (0, Standing::Forwards, Step::Nothing),
-            (299_000, Standing::Forwards, Step::Nothing),
-            (300_000, Standing::Forwards, Step::Wait),
-            (301_000, Standing::Forwards, Step::WakePulls),
-            (301_250, Standing::Forwards, Step::Wait),
+        for (ms, standing, step, is_on) in [
+            (0, Standing::Forwards, Step::Nothing, false),
+            (299_000, Standing::Forwards, Step::Nothing, false),
+            (300_000, Standing::Forwards, Step::Nothing, true),
+            (301_000, Standing::Forwards, Step::WakePulls, true),
+            (301_250, Standing::Forwards, Step::Nothing, true),
             // The routes have the stable address again, so the next pause needs its whole time.
-            (320_000, Standing::InOrder, Step::Nothing),
-            (320_500, Standing::Forwards, Step::Nothing),
-            (321_000, Standing::Leaves, Step::Wait),
-            (355_999, Standing::Leaves, Step::WakePulls),
-            (356_000, Standing::Leaves, Step::Dismiss),
-            (356_250, Standing::Forwards, Step::Nothing),
-            (356_500, Standing::CutOff, Step::Dismiss),
+            (320_000, Standing::InOrder, Step::Nothing, false),
+            (320_500, Standing::Forwards, Step::Nothing, false),
+            (321_000, Standing::Leaves, Step::Nothing, true),
+            (355_999, Standing::Leaves, Step::WakePulls, true),
+            (356_000, Standing::Leaves, Step::Dismiss, true),
+            (363_999, Standing::InOrder, Step::Nothing, true),
+            (364_000, Standing::InOrder, Step::Nothing, false),
+            (364_500, Standing::CutOff, Step::Dismiss, false),
         ] {
-            assert_eq!(pause.step(standing, start + Duration::from_millis(ms)), step, "at {ms} ms");
+            let taken = pause.step(standing, start + Duration::from_millis(ms));
+            assert_eq!((taken, pause.is_on()), (step, is_on), "at {ms} ms");
         }
     }
 }

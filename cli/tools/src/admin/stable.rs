@@ -106,6 +106,9 @@ pub(super) async fn run(session: &Session, command: Option<StableCommand>) -> Re
         }
         Some(StableCommand::Off) => None,
         Some(StableCommand::Set(SetArgs { hosts, port, listeners })) => {
+            if !listeners.is_empty() {
+                note("note: the nodes do not try the hosts of listeners, so test those with a client");
+            }
             Some(StableSetting { hosts, port, listeners: listeners.into_iter().collect() })
         }
     };

@@ -37,9 +37,9 @@ resolvers system
 
 #[derive(Debug, Clone, Args)]
 pub(in crate::admin) struct Options {
-    /// The IP address on which HAProxy listens
-    #[arg(long, value_name = "IP", default_value = "0.0.0.0")]
-    bind: std::net::IpAddr,
+    /// The IP address on which HAProxy listens [default: all addresses]
+    #[arg(long, value_name = "IP")]
+    bind: Option<std::net::IpAddr>,
     /// Send each client's address to the nodes. They need HAProxy in `proxy_protocol_from`
     #[arg(long)]
     proxy_protocol: bool,
@@ -90,6 +90,7 @@ impl Options {
         // HAProxy allows no `@` in a name, and no broker name has a `.`.
         let (name, port) = (group.replace('@', "."), address.port);
         let lookup = if self.resolve { "init-addr none resolvers system" } else { "init-addr libc,none" };
+        let any = if address.host.starts_with('[') { "::" } else { "0.0.0.0" };
         let header = if self.proxy_protocol { " send-proxy-v2" } else { "" };
         let (mut servers, mut choices) = (String::new(), String::new());
         for node in nodes {
@@ -113,7 +114,7 @@ backend {name}:leader
     option httpchk GET /leader/{group}
     default-server check inter 250ms fall 1 rise 1 {lookup}
 {servers}",
-            bind = self.bind,
+            bind = self.bind.map_or(any.to_owned(), |ip| ip.to_string()),
             vip_port = address.vip_port(),
         )
     }
