@@ -126,7 +126,10 @@ class LedgerMq:
 
     def __init__(self, program: str, groups: int, folder: Path, port: int) -> None:
         self.program, self.groups, self.dir, self.namesrv = program, groups, folder / "cluster", f"127.0.0.1:{port}"
-        dev = [*TIED, program, "dev", "--no-restart", "--dir", str(self.dir), "--groups", str(groups), "--base-port", str(port)]
+        dev = [*TIED, program, "dev", "--dir", str(self.dir), "--groups", str(groups), "--base-port", str(port)]
+        # Releases before 0.3.0 restart nothing, and lack the option.
+        if b"--no-restart" in subprocess.check_output([program, "dev", "--help"]):
+            dev.append("--no-restart")
         with open(folder / "dev.log", "wb") as log:
             self.dev = subprocess.Popen(dev, stdout=log, stderr=log)
 

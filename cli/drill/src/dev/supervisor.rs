@@ -432,6 +432,14 @@ impl Supervisor {
             return;
         }
         if let Some(&pid) = self.running.get(&role) {
+            if retries_left > 0 {
+                let tell = self.tell.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    let _ = tell.send(SupervisorEvent::Retry(asked, retries_left - 1)).await;
+                });
+                return;
+            }
             if self.revived.remove(&role) {
                 match role {
                     Role::Node(id) if self.starting.contains_key(&id) => {
@@ -439,14 +447,6 @@ impl Supervisor {
                     }
                     _ => _ = asked.answer.send(Reply::Started { pid }),
                 }
-                return;
-            }
-            if retries_left > 0 {
-                let tell = self.tell.clone();
-                tokio::spawn(async move {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    let _ = tell.send(SupervisorEvent::Retry(asked, retries_left - 1)).await;
-                });
                 return;
             }
             let _ = asked.answer.send(Reply::Refused(format!("it runs already, as process {pid}")));
