@@ -145,7 +145,7 @@ impl Machines {
             Service::Broker if is_apache => command.arg("-c").arg(config),
             Service::Broker => command.args(["broker", "--config"]).arg(config),
             Service::Namesrv => command.args(["namesrv", "--node-config"]).arg(config),
-            Service::Haproxy => command.args(["-db", "-n", "1000", "-f"]).arg(stable),
+            Service::Haproxy => command.args(["-db", "-f"]).arg(stable),
             Service::Keepalived => {
                 command.args(["--dont-fork", "--log-console", "--no-syslog", "--vrrp", "-f"]).arg(stable);
                 command.arg("--pid").arg(home.join("keepalived.pid")).arg("--vrrp_pid").arg(home.join("vrrp.pid"))

@@ -75,7 +75,7 @@ impl StableCommand {
 fn parse_host(text: &str) -> Result<String, String> {
     match HostPort::parse(text) {
         Some(HostPort { host, port: None }) => Ok(host),
-        Some(_) => Err("give the host alone, and the port with --port".to_owned()),
+        Some(_) => Err("give the host without a port".to_owned()),
         None => Err("expected a host name or an IP address that clients can reach".to_owned()),
     }
 }
@@ -99,10 +99,14 @@ pub(super) async fn run(session: &Session, command: Option<StableCommand>) -> Re
     let setting = match command {
         None => return Ok(placement::overview(cluster).await.map(|overview| show(session, &overview))?),
         Some(StableCommand::Haproxy { options, output }) => {
-            return output.write(&placement::overview(cluster).await?.layout, |it, count| options.config(it, count));
+            return output.write(session.json, &placement::overview(cluster).await?.layout, |it, count| {
+                options.config(it, count)
+            });
         }
         Some(StableCommand::Keepalived { options, output }) => {
-            return output.write(&placement::overview(cluster).await?.layout, |it, count| options.config(it, count));
+            return output.write(session.json, &placement::overview(cluster).await?.layout, |it, count| {
+                options.config(it, count)
+            });
         }
         Some(StableCommand::Off) => None,
         Some(StableCommand::Set(SetArgs { hosts, port, listeners })) => {
@@ -119,7 +123,12 @@ pub(super) async fn run(session: &Session, command: Option<StableCommand>) -> Re
 }
 
 impl Output {
-    fn write(&self, layout: &Layout, config: impl FnOnce(&Layout, usize) -> Result<String>) -> Result<()> {
+    fn write(
+        &self,
+        is_json: bool,
+        layout: &Layout,
+        config: impl FnOnce(&Layout, usize) -> Result<String>,
+    ) -> Result<()> {
         ensure!(
             layout.stable.is_some(),
             "the cluster has no stable addresses: run `ledgermq admin stable-address set`"
@@ -130,6 +139,10 @@ impl Output {
         }
         match self.output.as_deref() {
             Some(path) => write_file(path, &config),
+            None if is_json => {
+                say(json!({"config": config}));
+                Ok(())
+            }
             None => {
                 say(config.trim_end());
                 Ok(())
@@ -188,7 +201,7 @@ mod tests {
         assert_eq!(parse_hosts("fd00::5"), Ok(StableHosts::Balancer("[fd00::5]".to_owned())));
         assert!(matches!(parse_hosts("10.0.0.201-10.0.0.216"), Ok(StableHosts::Floating(..))));
         for (text, words) in
-            [("10.0.0.201-216", "in full"), ("lb:1", "--port"), ("0.0.0.0", "can reach"), ("a b", "host")]
+            [("10.0.0.201-216", "in full"), ("lb:1", "without a port"), ("0.0.0.0", "can reach"), ("a b", "host")]
         {
             assert!(parse_hosts(text).unwrap_err().contains(words), "{text}");
         }

@@ -1,7 +1,8 @@
 //! Writes the config of HAProxy for a cluster's stable addresses.
 //!
-//! Each group has two lists of all nodes. The probe `/leader` of one list chooses the node for a new
-//! connection. Only the probe `/serves` of the other list cuts connections, so a hand-over cuts none.
+//! Each group has two lists of all nodes. The probe `/leader` of one list chooses the node for a
+//! new connection. Only the probe `/serves` of the other list cuts connections, so a hand-over cuts
+//! none.
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -10,23 +11,44 @@ use ledgermq_placement::{Entrance, Layout, StableAddress, StableHosts};
 use super::parse_host;
 use crate::terminal::note;
 
-/// A node that is silent for three checks has lost its leadership anyway. Idle connections must
-/// outlast the nodes' own limit of two minutes.
+/// Idle connections must outlast the nodes' own limit of two minutes.
 const HEAD: &str = "\
 # Printed by `ledgermq admin stable-address haproxy`.
 global
     maxconn 20000
+    # With a lower limit on open files, HAProxy would refuse to start.
+    no strict-limits
 
 defaults
     mode tcp
-    timeout connect 150ms
-    timeout check 400ms
     timeout client 10m
     timeout server 10m
     option clitcpka
     retries 3
     option redispatch 1
 ";
+
+/// How fast HAProxy probes, and gives a node up.
+struct Pace {
+    timeouts: &'static str,
+    serves: &'static str,
+    leader: &'static str,
+}
+
+/// A node that is silent for three of these checks has lost its leadership anyway.
+const PLAIN: Pace = Pace {
+    timeouts: "    timeout connect 150ms\n    timeout check 400ms\n",
+    serves: "inter 250ms fastinter 50ms downinter 1s fall 3",
+    leader: "inter 250ms fall 1",
+};
+
+/// Each check is a handshake, which must end within both the interval and the connect timeout. At
+/// the plain pace, a busy node would fail those checks, and lose its clients.
+const WITH_TLS: Pace = Pace {
+    timeouts: "    timeout connect 1s\n    timeout check 1s\n",
+    serves: "inter 1s fall 2",
+    leader: "inter 1s fall 1",
+};
 
 const RESOLVERS: &str = "
 resolvers system
@@ -58,9 +80,10 @@ impl Options {
             "the stable addresses are floating ones: use `ledgermq admin stable-address keepalived`"
         );
         let nodes = self.nodes(layout)?;
-        let mut config = format!("{HEAD}{}", if self.resolve { RESOLVERS } else { "" });
+        let pace = if nodes.iter().any(|node| node.needs_tls) { &WITH_TLS } else { &PLAIN };
+        let mut config = format!("{HEAD}{}{}", pace.timeouts, if self.resolve { RESOLVERS } else { "" });
         for (group, address) in layout.stable_addresses(group_count) {
-            config.push_str(&self.sections(&group, &address, &nodes));
+            config.push_str(&self.sections(&group, &address, &nodes, pace));
         }
         Ok(config)
     }
@@ -86,7 +109,7 @@ impl Options {
         Ok(nodes)
     }
 
-    fn sections(&self, group: &str, address: &StableAddress, nodes: &[Entrance]) -> String {
+    fn sections(&self, group: &str, address: &StableAddress, nodes: &[Entrance], pace: &Pace) -> String {
         // HAProxy allows no `@` in a name, and no broker name has a `.`.
         let (name, port) = (group.replace('@', "."), address.port);
         let lookup = if self.resolve { "init-addr none resolvers system" } else { "init-addr libc,none" };
@@ -107,14 +130,16 @@ listen {name}
     bind {bind}:{port}
     bind {bind}:{vip_port}
     option httpchk GET /serves/{group}
-    default-server check inter 250ms fastinter 50ms downinter 1s fall 3 rise 1
+    default-server check {serves} rise 1
     default-server on-marked-down shutdown-sessions {lookup}{header}
 {servers}{choices}
 backend {name}:leader
     option httpchk GET /leader/{group}
-    default-server check inter 250ms fall 1 rise 1 {lookup}
+    default-server check {leader} rise 1 {lookup}
 {servers}",
             bind = self.bind.map_or(any.to_owned(), |ip| ip.to_string()),
+            serves = pace.serves,
+            leader = pace.leader,
             vip_port = address.vip_port(),
         )
     }
