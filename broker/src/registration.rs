@@ -179,7 +179,8 @@ impl Reporter {
             if self.told.take().is_some() {
                 self.unregister().await?;
             }
-            // A heartbeat lists nobody. It carries the pause, or lets `admin health` name this node.
+            // A heartbeat lists nobody. It carries the pause, or lets `admin health` name this
+            // node.
             return self.ask(self.heartbeat_request(statement)).await.map(drop);
         }
         match self.told.map(|told| told.statement) {

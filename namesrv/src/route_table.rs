@@ -216,7 +216,8 @@ impl Broker {
 #[derive(Debug)]
 struct Topic {
     queues: BTreeMap<String, Queues>,
-    /// The topic's cached routes, for each of the name server's listeners and each [`LeaderAddress`].
+    /// The topic's cached routes, for each of the name server's listeners and each
+    /// [`LeaderAddress`].
     snapshots: Box<[[OnceLock<Arc<RouteSnapshot>>; 2]]>,
 }
 

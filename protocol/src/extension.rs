@@ -51,7 +51,8 @@ pub mod code {
     /// body is [`crate::readers::ConsumerStarts`].
     pub const LEDGER_CONSUMER_STARTS: i32 = 91112;
     /// Sent by a member that has got a pull before any heartbeat of its consumer group. The request
-    /// has the header of that pull. The response has the fields `subscription` and `expressionType`.
+    /// has the header of that pull. The response has the fields `subscription` and
+    /// `expressionType`.
     pub const LEDGER_SUBSCRIPTION: i32 = 91113;
     /// Sent by a member to its group's stable address, to learn who answers there. No fields. The
     /// response has [`super::field::GROUP`], and the broker name as its remark.

@@ -65,8 +65,8 @@ impl Scene {
         self.applications.await_flow(self.machines.brokers().len(), since)
     }
 
-    /// Strikes the leader of `broker`. The fault lasts until all clients get on without that leader,
-    /// so its end helps none of them. Returns the time until the cluster is whole again.
+    /// Strikes the leader of `broker`. The fault lasts until all clients get on without that
+    /// leader, so its end helps none of them. Returns the time until the cluster is whole again.
     fn strike(&mut self, fault: Fault, broker: &str) -> Result<Range<u64>> {
         let (machine, began) = (self.machines.leader(broker)?, monotonic_ns());
         let machines = &mut self.machines;
@@ -100,14 +100,14 @@ impl Scene {
         self.machines.check_logs()?;
         for checked in self.applications.check(&self.machines)? {
             report(&format!("{:?}: {checked}", self.setup));
-            // Apache RocketMQ makes no such promise.
-            ensure!(checked.clean() || self.setup == Setup::Apache, "{checked}");
+            ensure!(checked.clean(), "{checked}");
         }
         Ok(())
     }
 }
 
-/// Injects `faults` in turn, `count` in all, and reports the gaps. A planned change may fail no call.
+/// Injects `faults` in turn, `count` in all, and reports the gaps. A planned change may fail no
+/// call.
 fn drill(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
     let mut scene = Scene::start(setup, &LIBRARIES, &[])?;
     let mut spans: BTreeMap<Fault, Vec<Range<u64>>> = BTreeMap::new();
@@ -132,10 +132,14 @@ fn drill(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
                 gaps[gaps.len() - 1],
                 failures.len()
             ));
-            if setup != Setup::Apache && matches!(fault, Fault::Terminate | Fault::HandOver) {
+            if matches!(fault, Fault::Terminate | Fault::HandOver) {
                 forbidden.extend(failures.into_iter().map(str::to_owned));
             }
         }
+    }
+    // Apache RocketMQ is here for its gaps alone.
+    if setup == Setup::Apache {
+        return Ok(());
     }
     scene.check()?;
     ensure!(forbidden.is_empty(), "planned changes have failed calls: {forbidden:#?}");

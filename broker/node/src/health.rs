@@ -54,11 +54,20 @@ impl Health {
         };
         let ready = match probe {
             GroupProbe::Leader => replica.serves(),
-            GroupProbe::Serves => replica.reaches_leader(),
+            GroupProbe::Serves => reaches_leader(&replica),
             GroupProbe::Keeps => replica.serves() || replica.stable.has_clients(),
         };
         ReadyReport { ready, text: report_of(&replica).text }
     }
+}
+
+/// Whether a replica leads, or can pass requests on to a leader. That stays true during an
+/// election, because requests wait for the new leader.
+pub(super) fn reaches_leader(replica: &Replica) -> bool {
+    let role = replica.leader();
+    let is_usable =
+        (replica.is_in_service() || replica.is_removed()) && replica.log.handle.lineage().replaced_by().is_none();
+    replica.stable.note_leader(role.leader.is_some()) && is_usable && !role.alone
 }
 
 /// Whether a replica counts for its node's readiness. A move must not take a serving node out of

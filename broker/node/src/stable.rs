@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use self::check::Check;
 use self::pause::{Pause, Standing, Step};
 use self::ports::Ports;
+use super::health::reaches_leader;
 use super::placement::LayoutCopy;
 
 /// Interval between two looks at the layout, the role and the clients.
@@ -47,7 +48,7 @@ pub(super) async fn serve(
         if check.as_ref().map(Check::address) != address {
             check = address.map(|address| Check::start(&replica, address.clone()));
         }
-        let standing = match replica.reaches_leader() {
+        let standing = match reaches_leader(&replica) {
             _ if replica.serves() || !replica.stable.has_clients() => Standing::InOrder,
             true if replica.is_draining() || replica.is_removed() => Standing::Leaves,
             true => Standing::Forwards,
@@ -90,7 +91,7 @@ fn publish(replica: &Replica, address: Option<&StableAddress>, state: Option<Sta
     let claim = match (&state, address) {
         (Some(StableState::Pauses), _) => Some(StableClaim::Pause),
         // The layout of a replica that gets no entries may be outdated.
-        (Some(StableState::Works), Some(address)) if replica.reaches_leader() && !replica.is_frozen() => {
+        (Some(StableState::Works), Some(address)) if reaches_leader(replica) && !replica.is_frozen() => {
             let at_port = |(name, host): (&String, &String)| (name.clone(), format!("{host}:{}", address.port));
             Some(StableClaim::Works(
                 address.to_string(),

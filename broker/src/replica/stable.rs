@@ -11,7 +11,6 @@ use ledgermq_protocol::stable_claim::StableClaim;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Replica;
 use crate::connection::{CloseReason, Connection};
 
 /// Time for which a member without a leader keeps its clients. An election takes less.
@@ -56,18 +55,14 @@ impl Stable {
         clients.values().for_each(|connection| connection.close(CloseReason::NotLeader));
         clients.len()
     }
-}
 
-impl Replica {
-    /// Whether this replica leads, or can pass requests on to a leader. That stays true during an
-    /// election, because requests wait for the new leader.
-    pub fn reaches_leader(&self) -> bool {
-        let (role, mut led_at) = (self.leader(), self.stable.led_at.lock());
-        if role.leader.is_some() {
+    /// Records whether the replica knows a leader now. Returns whether it does, or did until an
+    /// election that may still run.
+    pub fn note_leader(&self, knows_leader: bool) -> bool {
+        let mut led_at = self.led_at.lock();
+        if knows_leader {
             *led_at = Some(Instant::now());
         }
-        let is_usable =
-            (self.is_in_service() || self.is_removed()) && self.log.handle.lineage().replaced_by().is_none();
-        is_usable && !role.alone && led_at.is_some_and(|at| at.elapsed() < ELECTION_GRACE)
+        led_at.is_some_and(|at| at.elapsed() < ELECTION_GRACE)
     }
 }

@@ -6,9 +6,10 @@
 //!                                               ▲         ├─ broker 1 … n, which found the cluster
 //!     dev restart-node, drill ── control socket ┘         └─ cluster.json, once all groups serve
 //! ```
-//! Each server is a separate process, so that it can receive a real SIGKILL. A crashed server starts
-//! again at once, except during a fault drill (`ledgermq drill`), which restarts its victims itself.
-//! When a drill fails or dies, `ledgermq dev` restarts the processes that the drill left stopped.
+//! Each server is a separate process, so that it can receive a real SIGKILL. A crashed server
+//! starts again at once, except during a fault drill (`ledgermq drill`), which restarts its victims
+//! itself. When a drill fails or dies, `ledgermq dev` restarts the processes that the drill left
+//! stopped.
 
 pub(crate) mod add_node;
 mod certificates;

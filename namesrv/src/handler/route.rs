@@ -17,7 +17,8 @@ use crate::server::{Peer, Server};
 
 pub(super) fn route(server: &Server, peer: &Peer, request: &RemotingCommand) -> Result<RemotingCommand, Refusal> {
     let RouteInfo { topic, .. } = request.header()?;
-    // Only LedgerMQ's clients and nodes ask for terms. They find a new leader faster than a balancer.
+    // Only LedgerMQ's clients and nodes ask for terms. They find a new leader faster than a
+    // balancer.
     let extended = request.ext.get(field::ROUTE_TERMS) == Some("true");
     let leaders = if extended { LeaderAddress::Own } else { LeaderAddress::Stable };
     let table = server.table.read();

@@ -1,4 +1,5 @@
-//! For each official client, an ordered producer and two push consumers, and the gaps that they see.
+//! For each official client, an ordered producer and two push consumers, and the gaps that they
+//! see.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

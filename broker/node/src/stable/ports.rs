@@ -36,7 +36,8 @@ impl Ports {
     /// Listens for `address`. A former port stays open until no client's route can have it.
     pub(super) async fn follow(&mut self, address: Option<&StableAddress>) -> io::Result<()> {
         let opened = address.map_or(Ok(()), |address| self.keep_open(address));
-        // The name servers drop the address a few seconds after this replica, and pulls stay parked.
+        // The name servers drop the address a few seconds after this replica, and pulls stay
+        // parked.
         let is_old = |_: &u16, (_, named_at): &mut (Stoppable, Instant)| named_at.elapsed() >= 2 * ROUTE_LIFETIME;
         let mut old = Vec::from_iter(self.open.extract_if(.., is_old).map(|(_, (servers, _))| servers));
         Stoppable::stop_all(old.iter_mut().collect()).await;

@@ -173,7 +173,7 @@ async fn one_client_at_two_ports_is_no_twin() {
     clients[1].beat("c", "g", "T", "*", 1).await;
     let mut twin = cluster.leader_client().await;
     twin.beat("c", "g", "T", "*", 1).await;
-    clients[1].beat("c", "g", "T", "*", 1).await;
+    clients[1].ask(heartbeat_request("c", "g", "T", "*", 1)).await;
     assert!(consumers.problems(1)[0].contains("two clients"));
     cluster.stop().await;
 }

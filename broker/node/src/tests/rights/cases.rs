@@ -271,7 +271,7 @@ fn cluster() -> Vec<Case> {
         case("Node", fields(code::LEDGER_MAY_LEAD, "")),
         case("Node", fields(code::LEDGER_NODE_REPORT, "")).answered(Answer::INVALID_PARAMETER),
         case("Node", fields(code::LEDGER_ROOM, "")),
-        case("Node", fields(code::LEDGER_SUBSCRIPTION, "")),
+        case("Node", fields(code::LEDGER_SUBSCRIPTION, "")).answered(Answer::INVALID_PARAMETER),
         case("Node", fields(code::LEDGER_WHICH_GROUP, "")),
         case("Node", fields(code::LEDGER_GRPC_REPORT, "")).answered(Answer::INVALID_PARAMETER),
         case(CLUSTER_GET, fields(code::LEDGER_GRPC_CLIENTS, "")),
