@@ -3,6 +3,7 @@
 #   docker compose up                 the first start compiles LedgerMQ: 20 minutes on two cores
 #   docker compose run --rm drill     hands leaderships over under load, and counts lost messages
 #   docker compose run --rm drill --kill-by-hand    also tells you which container to kill
+#   docker compose --profile haproxy up             adds stable addresses: see docs/failover.md
 #   docker compose down --volumes     deletes the cluster with all its messages
 #
 # Clients on this host use the name server 127.0.0.1:9876. Clients in the compose network use
@@ -116,10 +117,40 @@ services:
     entrypoint: [ledgermq, drill, failover, --namesrv, "namesrv:9876"]
     working_dir: /nodes/drills
     volumes: ["drills:/nodes/drills"]
-    depends_on:
+    depends_on: &all-brokers
       broker-1: { condition: service_healthy }
       broker-2: { condition: service_healthy }
       broker-3: { condition: service_healthy }
+
+  # The profile `haproxy` turns the stable addresses on, writes HAProxy's config, and runs HAProxy.
+  stable-address:
+    <<: *ledgermq
+    profiles: [haproxy]
+    command: admin --namesrv namesrv:9876 stable-address set haproxy --listener external=127.0.0.1
+    depends_on: *all-brokers
+  haproxy-config:
+    <<: *ledgermq
+    profiles: [haproxy]
+    command: admin --namesrv namesrv:9876 stable-address haproxy --resolve --output /nodes/haproxy/haproxy.cfg
+    volumes: ["haproxy:/nodes/haproxy"]
+    depends_on:
+      stable-address: { condition: service_completed_successfully }
+  haproxy:
+    <<: *ledgermq
+    image: haproxy:2.6
+    pull_policy: if_not_present
+    profiles: [haproxy]
+    entrypoint: [haproxy, -db, -f, /config/haproxy.cfg]
+    # HAProxy would wait for its connections to end, which those of consumers never do.
+    stop_grace_period: 2s
+    restart: unless-stopped
+    ports: [
+      "127.0.0.1:13911:13911", "127.0.0.1:13921:13921", "127.0.0.1:13931:13931",
+      "127.0.0.1:13909:13909", "127.0.0.1:13919:13919", "127.0.0.1:13929:13929", # VIP
+    ]
+    volumes: ["haproxy:/config:ro"]
+    depends_on:
+      haproxy-config: { condition: service_completed_successfully }
 
 volumes:
   node-1:
@@ -129,3 +160,4 @@ volumes:
   mark-2:
   mark-3:
   drills:
+  haproxy:

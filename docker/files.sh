@@ -49,6 +49,6 @@ done >"$doc/ledgermq/SYSTEM-LIBRARIES"
 echo 'hosts: files dns' >"$files/etc/nsswitch.conf"
 
 # An empty volume inherits the owner of its mount point.
-for name in 1 2 3 mark drills secrets; do
+for name in 1 2 3 mark drills secrets haproxy; do
     mkdir -p "$volumes/$name"
 done

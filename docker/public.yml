@@ -41,7 +41,7 @@ services:
     command: >-
       admin secrets /nodes/secrets --mark-file /nodes/mark/drawn
       --adopted /nodes/1/broker.toml,/nodes/2/broker.toml,/nodes/3/broker.toml
-      --hosts namesrv,broker-1,broker-2,broker-3,${LEDGERMQ_HOST:?set it in .env}
+      --hosts namesrv,broker-1,broker-2,broker-3,haproxy,${LEDGERMQ_HOST:?set it in .env}
     volumes: [
       "secrets:/nodes/secrets", "mark-secrets:/nodes/mark",
       "node-1:/nodes/1:ro", "node-2:/nodes/2:ro", "node-3:/nodes/3:ro",
@@ -94,6 +94,16 @@ services:
     ]
 
   drill: *tool
+
+  stable-address:
+    <<: *tool
+    command: admin --namesrv namesrv:9876 stable-address set haproxy --listener external=${LEDGERMQ_HOST}
+  haproxy-config: *tool
+  haproxy:
+    ports: [
+      "${LEDGERMQ_HOST}:13911:13911", "${LEDGERMQ_HOST}:13921:13921", "${LEDGERMQ_HOST}:13931:13931",
+      "${LEDGERMQ_HOST}:13909:13909", "${LEDGERMQ_HOST}:13919:13919", "${LEDGERMQ_HOST}:13929:13929", # VIP
+    ]
 
   # Only for `docker compose run`.
   admin:

@@ -22,6 +22,7 @@ cd "$(dirname "$0")/.."
 
 if [ $# -eq 0 ]; then
     setup_compose
+    setup_servers haproxy
     find_program
     # Use the same build as tests/src/java.rs, so that the peers are built only once.
     peers="$CARGO_TARGET_DIR/debug/java-peers-5.5.1"
@@ -66,7 +67,7 @@ compose() {
     if docker compose version >/dev/null 2>&1; then docker compose "$@"; else docker-compose "$@"; fi
 }
 up() { compose up --detach --no-build "$@" >"$work/up.log" 2>&1 || { cat "$work/up.log"; fail "compose up failed"; }; }
-delete_cluster() { quietly compose --profile drill down --volumes --remove-orphans --timeout 0; }
+delete_cluster() { quietly compose --profile drill --profile haproxy down --volumes --remove-orphans --timeout 0; }
 container() { compose ps --quiet "$1"; }
 is_healthy() { [ "$(docker inspect --format '{{.State.Health.Status}}' "$(container "$1")")" = healthy ]; }
 healthy() {
@@ -227,6 +228,26 @@ serves_only_users() {
 create_shop
 serves_only_users
 say "at $LEDGERMQ_HOST a user sends over TLS, and a client without a user is refused"
+
+# This client never polls its routes again, so only the stable addresses can lead it to a new leader.
+build_haproxy_image
+COMPOSE_PROFILES=haproxy up
+until_done "the stable addresses to work" uses_stable_addresses admin
+admin acl allow shop Pub Topic:Stable
+admin topic create Stable --queues 1
+"$java/bin/java" "${java_options[@]}" io.ledgermq.peer.Produce --process stable --namesrv "$LEDGERMQ_HOST:9876" \
+    --topic Stable --group shop --mode ordered --keys 3 --poll-ms 3600000 --defaults 1 --pause-ms 20 \
+    --user shop --password password-of-shop <"$work/leash" >"$work/stable.jsonl" 2>"$work/stable.err" &
+producer=$!
+exec 9>"$work/leash"
+has_sent() { [ "$(grep -c '"type":"ok"' "$work/stable.jsonl")" -ge "$1" ]; }
+until_done "sends through HAProxy" has_sent 30
+docker pause "$(container broker-1)" >/dev/null
+until_done "sends beside a frozen broker" has_sent $(($(grep -c '"type":"ok"' "$work/stable.jsonl") + 30))
+docker unpause "$(container broker-1)" >/dev/null
+exec 9>&-
+wait "$producer" || { cat "$work/stable.err"; fail "the producer behind HAProxy failed"; }
+say "with the profile haproxy, the Java client follows a new leader without a new route"
 delete_cluster
 
 # The last compose files with a service `birth`. Their volumes must survive a `git pull`.

@@ -72,6 +72,19 @@ build_image() {
         { cat "$work/build.log"; fail "the image cannot be built"; }
 }
 
+# Builds a stand-in for the image haproxy:2.6 from this machine's HAProxy, so that nothing is pulled.
+build_haproxy_image() {
+    local root="$work/haproxy-image" haproxy library
+    haproxy=$(command -v haproxy)
+    install -D "$haproxy" "$root/usr/local/sbin/haproxy"
+    for library in $(ldd "$haproxy" | grep -o '/[^ ]*'); do install -D "$library" "$root$library"; done
+    tar --create --directory "$root" . |
+        docker import --change 'ENV PATH=/usr/local/sbin' --change 'USER 99' - haproxy:2.6 >/dev/null
+}
+
+# uses_stable_addresses ADMIN...: whether the routes have the stable addresses of all three groups.
+uses_stable_addresses() { [ "$("$@" stable-address | grep -c 'in use')" -eq 3 ]; }
+
 # sends_by_grpc ENDPOINTS TOPIC OPTION...: sends over gRPC, and reads the messages back. The options
 # name the cluster and the user.
 sends_by_grpc() {
