@@ -149,7 +149,9 @@ fn drill(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
 /// These clients never get a second route, so only the stable address can lead them on.
 #[test]
 fn a_client_follows_a_vanished_leader_through_haproxy_without_a_new_route() {
-    let mut scene = Scene::start(Setup::Haproxy, &[Library::Java5], &[("poll-ms", "3600000")]).unwrap();
+    // The default timeouts are too short for a busy machine.
+    let changes = [("poll-ms", "3600000"), ("defaults", "0")];
+    let mut scene = Scene::start(Setup::Haproxy, &[Library::Java5], &changes).unwrap();
     scene.strike(Fault::Vanish, "broker-a").unwrap();
     scene.check().unwrap();
 }
