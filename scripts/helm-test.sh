@@ -19,8 +19,9 @@ chart=deploy/helm/ledgermq
 
 if [ $# -eq 0 ]; then
     setup_kubernetes
+    setup_servers haproxy
     helm lint --quiet --strict "$chart"
-    helm lint --quiet --strict "$chart" --set external.enabled=true,serviceMonitor.enabled=true
+    helm lint --quiet --strict "$chart" --set external.enabled=true,serviceMonitor.enabled=true,haproxy.enabled=true
     says "replicas is below" helm template "$chart" --set replicas=2 || fail "fewer pods than seeds are accepted"
     says "replica'? .*not allowed" helm template "$chart" --set replica=5 || fail "a misspelt value is accepted"
     says "node ports suffice" helm template "$chart" --set external.enabled=true,replicas=10 ||
@@ -128,9 +129,10 @@ trap finish EXIT
 start_docker --bridge none --iptables=false
 build_image "$program" ledgermq:first
 docker tag ledgermq:first ledgermq:second
+build_haproxy_image
 isolate_machine
 start_control_plane
-start_machine ledgermq:first ledgermq:second
+start_machine ledgermq:first ledgermq:second haproxy:2.6
 add_volumes 12
 kubectl create namespace mq >/dev/null
 kubectl label namespace mq pod-security.kubernetes.io/enforce=restricted >/dev/null
@@ -180,6 +182,11 @@ says "username cannot be null" env -u LEDGERMQ_PASSWORD "$program" produce --nam
 sends_by_grpc "$machine:30981" ByPublicName --namesrv "$machine:30976" --user shop \
     --tls-ca "$work/public-ca.crt" --tls-server-name mq.example.com
 
+upgrade --set haproxy.enabled=true >/dev/null
+until_done "the stable addresses to work" uses_stable_addresses admin 0
+kubectl wait --for condition=Ready pod/ledgermq-haproxy-{0,1} --timeout "${patience}s" >/dev/null
+balancers=$(uids haproxy-0 haproxy-1)
+
 say "upgrading while a client inside and a client outside send"
 kubectl create --filename - >/dev/null <<END
 apiVersion: v1
@@ -213,6 +220,8 @@ touch "$work/enough"
 for producer in "${producers[@]}"; do wait "$producer" || fail "a send failed during the upgrade"; done
 [ "$(field pod/ledgermq-0 .status.podIP)" != "$address" ] || fail "the upgrade has not given ledgermq-0 a new address"
 [ "$(secrets)" = "$kept" ] || fail "the upgrade has changed a generated Secret"
+until_done "HAProxy to find the pods' new addresses" uses_stable_addresses admin 0
+[ "$(uids haproxy-0 haproxy-1)" = "$balancers" ] || fail "the upgrade has restarted HAProxy"
 nothing_is_lost "upgraded in $((SECONDS - from)) s without a failed send"
 
 before=$(uids 0 1 2)
@@ -225,7 +234,7 @@ says retension_ms field pod/ledgermq-0 .metadata.annotations && fail "an old pod
 # The manual warns of this case, and promises that a rollback repairs it.
 kubectl delete pod ledgermq-1 >/dev/null
 until_done "the deleted pod to return with the bad setting" says "retension_ms" kubectl logs ledgermq-1
-helm rollback ledgermq 3 >/dev/null
+helm rollback ledgermq 4 >/dev/null
 rolled_out
 nothing_is_lost "a misspelt setting was refused, then forced on two pods, and rolled back"
 
@@ -270,7 +279,7 @@ rolled_out
 nothing_is_lost "ledgermq-0 has replaced its lost member, and the upgrade has finished"
 
 cp "$work/ca.crt" "$work/first-ca.crt"
-issue_certificate "DNS:*.ledgermq-nodes.$domain,DNS:*.ledgermq-namesrvs.$domain,DNS:ledgermq-namesrv.$domain,IP:$machine"
+issue_certificate "DNS:ledgermq-stable.$domain,DNS:*.ledgermq-nodes.$domain,DNS:*.ledgermq-namesrvs.$domain,DNS:ledgermq-namesrv.$domain,IP:$machine"
 cat "$work/first-ca.crt" "$work/own-ca.crt" >"$work/ca.crt"
 kubectl create secret generic own --from-file "$work/ca.crt,$work/tls.crt,$work/tls.key" >/dev/null
 upgrade --set secrets.tls=own >/dev/null
@@ -298,7 +307,8 @@ nothing_is_lost "the fourth node was removed, and then stopped"
 helm uninstall ledgermq --cascade foreground --wait --timeout "${patience}s" >/dev/null
 until_done "the pods to end" says "No resources" kubectl get pods --selector app.kubernetes.io/component=node
 cp "$work/first-ca.crt" "$work/ca.crt"
-helm install ledgermq "$chart" --set image.tag=second,spread.machines=preferred,resources.requests.cpu=50m \
+helm install ledgermq "$chart" --set haproxy.enabled=true,image.tag=second,spread.machines=preferred,resources.requests.cpu=50m \
     --set "external.enabled=true,tls.extraHosts={$machine},birth.segmentMiB=16,tls.mode=required" >/dev/null
 rolled_out
+until_done "the stable addresses to work with TLS required" uses_stable_addresses admin 0
 nothing_is_lost "uninstalled, and installed again with TLS required"

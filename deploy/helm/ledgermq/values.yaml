@@ -92,6 +92,19 @@ external:
   # else for the name of the StatefulSet with `-namesrv` or `-grpc`.
   annotations: {}
 
+# Stable addresses for Remoting clients inside Kubernetes. With them, RocketMQ's Java client 5 follows
+# a new leader in two seconds instead of thirty. See docs/kubernetes.md#stable-addresses.
+haproxy:
+  enabled: false
+  image: haproxy:2.6
+  replicas: 2
+  # The numbers of Raft groups and of nodes up to which the cluster can grow without new HAProxy pods.
+  groups: 8
+  nodes: 8
+  resources:
+    requests: { cpu: 100m, memory: 64Mi }
+    limits: { memory: 512Mi }
+
 rollout:
   # Whether an upgrade stops while a Raft group lacks a member. Turn this off only for an upgrade
   # that repairs the missing member. Helm skips the first check by itself if no node is ready.

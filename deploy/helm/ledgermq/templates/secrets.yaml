@@ -35,6 +35,9 @@ data:
 {{- $short := printf "%s.%s" $service $.Release.Namespace }}
 {{- $hosts = concat $hosts (list $service $short (printf "%s.svc" $short) (printf "%s.%s" $service $domain)) }}
 {{- end }}
+{{- if (.Values.haproxy | default dict).enabled }}
+{{- $hosts = append $hosts (printf "%s-stable.%s" $name $domain) }}
+{{- end }}
 {{- $hosts = concat $hosts .Values.tls.extraHosts }}
 {{- $stored := lookup "v1" "Secret" .Release.Namespace (printf "%s-tls" $name) }}
 {{- $data := dig "data" dict $stored }}
