@@ -1,4 +1,4 @@
-"""The clusters that grpc-compare.py and java-failover.py measure, and the requests that steer them."""
+"""The clusters that compare.py, grpc-compare.py and java-failover.py measure, and the requests that steer them."""
 
 import json
 import os
@@ -82,9 +82,9 @@ def ask_leader(namesrv: str, broker_name: str, code: int, fields: Mapping[str, o
     )
 
 
-def create_topic(namesrv: str, broker_name: str, topic: str) -> None:
-    """Creates a topic on one broker name, and waits until the topic's route shows that broker name."""
-    queues = {"readQueueNums": QUEUES, "writeQueueNums": QUEUES, "perm": 6}
+def create_topic(namesrv: str, broker_name: str, topic: str, count: int = QUEUES) -> None:
+    """Creates `count` queues of a topic on one broker name, and waits until the topic's route shows that broker name."""
+    queues = {"readQueueNums": count, "writeQueueNums": count, "perm": 6}
     required = {"defaultTopic": DEFAULT_TOPIC, "topicFilterType": "SINGLE_TAG", "topicSysFlag": 0, "order": False}
     ask_leader(namesrv, broker_name, CREATE_TOPIC, {"topic": topic, **queues, **required})
     until(f"the route of {topic}", lambda: broker_name in leaders(namesrv, topic))
@@ -111,9 +111,13 @@ def kill_process(pid: int) -> None:
     os.kill(pid, signal.SIGKILL)
 
 
+def build_folder(name: str) -> Path:
+    return Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ledgermq/target")) / name
+
+
 def maven_build(project: str, name: str, *options: str) -> Path:
     """Builds the Maven project in a folder of the repository, and returns the folder of the build."""
-    build = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ledgermq/target")) / name
+    build = build_folder(name)
     maven = ["mvn", "--batch-mode", "--quiet", "--file", f"{REPO / project}/pom.xml", f"-Dpeers.build={build}"]
     subprocess.run([*maven, *options, "process-classes"], check=True, stdout=sys.stderr)
     return build
@@ -124,14 +128,14 @@ class LedgerMq:
 
     name = "LedgerMQ"
 
-    def __init__(self, program: str, groups: int, folder: Path, port: int) -> None:
+    def __init__(self, program: str, groups: int, folder: Path, port: int, *options: str) -> None:
         self.program, self.groups, self.dir, self.namesrv = program, groups, folder / "cluster", f"127.0.0.1:{port}"
         dev = [*TIED, program, "dev", "--dir", str(self.dir), "--groups", str(groups), "--base-port", str(port)]
         # Releases before 0.3.0 restart nothing, and lack the option.
         if b"--no-restart" in subprocess.check_output([program, "dev", "--help"]):
             dev.append("--no-restart")
         with open(folder / "dev.log", "wb") as log:
-            self.dev = subprocess.Popen(dev, stdout=log, stderr=log)
+            self.dev = subprocess.Popen([*dev, *options], stdout=log, stderr=log)
 
     def cluster_file(self) -> Any:  # noqa: ANN401
         return until("the start of the cluster", lambda: json.loads((self.dir / "cluster.json").read_text()))
@@ -143,15 +147,21 @@ class LedgerMq:
         file = self.cluster_file()
         return [*file["namesrv_pids"], *(node["pid"] for node in file["nodes"])]
 
-    def calls(self, method: str) -> dict[int, int]:
-        """Returns, for each node, how many calls of a gRPC method it has got from clients."""
-        counts = {}
+    def metric(self, series: str) -> dict[int, list[int]]:
+        """Returns, for each node, the values of the series whose name and labels match a regular expression."""
+        values = {}
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         for node in self.cluster_file()["nodes"]:
             with direct.open(f"http://{node['http']}/metrics", timeout=PATIENCE_S) as page:
-                series = rf'^ledgermq_grpc_calls_total{{.*call="{method}".*}} (\d+)$'
-                counts[node["id"]] = sum(map(int, re.findall(series, page.read().decode(), re.MULTILINE)))
-        return counts
+                values[node["id"]] = list(
+                    map(int, re.findall(rf"^{series} (\d+)$", page.read().decode(), re.MULTILINE))
+                )
+        return values
+
+    def calls(self, method: str) -> dict[int, int]:
+        """Returns, for each node, how many calls of a gRPC method it has got from clients."""
+        counts = self.metric(rf'ledgermq_grpc_calls_total{{.*call="{method}".*}}')
+        return {node: sum(values) for node, values in counts.items()}
 
     def node_of(self, address: str) -> int:
         return next(int(node["id"]) for node in self.cluster_file()["nodes"] if address in node["groups"].values())
@@ -180,6 +190,42 @@ class LedgerMq:
         self.dev.wait(60)
 
 
+def write_properties(file: Path, settings: Mapping[str, object]) -> None:
+    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+
+
+def dledger_settings(home: Path, namesrv: str, peers: Mapping[int, str], node: int) -> dict[str, object]:
+    """Returns the config of one RocketMQ broker. `peers` has the DLedger address of each node of the group."""
+    return {
+        "brokerName": "broker-a",
+        "brokerIP1": peers[node].split(":")[0],
+        "namesrvAddr": namesrv,
+        "storePathRootDir": home / "store",
+        "storePathCommitLog": home / "store/commitlog",
+        "enableDLegerCommitLog": "true",
+        "dLegerGroup": "broker-a",
+        "dLegerPeers": ";".join(f"n{peer}-{address}" for peer, address in peers.items()),
+        "dLegerSelfId": f"n{node}",
+        # The value of RocketMQ's own example for DLedger.
+        "sendMessageThreadPoolNums": 16,
+    }
+
+
+def start_rocketmq(
+    build: Path, home: Path, host: str, heap: str, main_class: str, *options: str
+) -> "subprocess.Popen[bytes]":
+    """Starts a server from `RocketMqProxies.build`. The server listens only on `host`, and writes only into `home`."""
+    home.mkdir(exist_ok=True)
+    jvm = ["java", f"-Xms{heap}", f"-Xmx{heap}", "-XX:+UseG1GC", FIXED_JIT, "-Djava.net.preferIPv4Stack=true"]
+    jvm += [f"--add-opens=java.base/{it}=ALL-UNNAMED" for it in ("java.nio", "sun.nio.ch", "jdk.internal.ref")]
+    jvm += [f"-Duser.home={home}", f"-Djava.io.tmpdir={home}", "-XX:-UsePerfData"]
+    jvm += [f"-Drmq.logback.configurationFile={REPO / RocketMqProxies.PROJECT}/logback.xml"]
+    command = [*TIED, *jvm, "-cp", f"{build}/lib/*", f"org.apache.rocketmq.{main_class}", *options]
+    variables = {"ROCKETMQ_HOME": str(home), "LD_PRELOAD": str(build / "bind.so"), "BIND_ADDRESS": host}
+    with open(home / "output.log", "ab") as log:
+        return subprocess.Popen(command, env=os.environ | variables, stdout=log, stderr=log)
+
+
 class RocketMqProxies:
     """Apache RocketMQ: a name server, and three proxies in local mode, each with a DLedger broker inside.
 
@@ -200,7 +246,7 @@ class RocketMqProxies:
 
     def __init__(self, build: Path, folder: Path) -> None:
         self.built, self.folder = build, folder
-        self.name_server = self.java("namesrv", "127.0.0.1", "256m", "namesrv.NamesrvStartup")
+        self.name_server = start_rocketmq(build, folder / "namesrv", "127.0.0.1", "256m", "namesrv.NamesrvStartup")
         self.proxies: dict[int, subprocess.Popen[bytes]] = {}
         for node in self.HOSTS:
             self.configure(node)
@@ -209,20 +255,8 @@ class RocketMqProxies:
     def configure(self, node: int) -> None:
         home = self.folder / f"node-{node}"
         home.mkdir()
-        broker = {
-            "brokerName": "broker-a",
-            "brokerIP1": self.HOSTS[node],
-            "namesrvAddr": self.namesrv,
-            "storePathRootDir": home / "store",
-            "storePathCommitLog": home / "store/commitlog",
-            "enableDLegerCommitLog": "true",
-            "dLegerGroup": "broker-a",
-            "dLegerPeers": ";".join(f"n{peer}-{host}:40911" for peer, host in self.HOSTS.items()),
-            "dLegerSelfId": f"n{node}",
-            # The value of RocketMQ's own example for DLedger.
-            "sendMessageThreadPoolNums": 16,
-        }
-        (home / "broker.conf").write_text("".join(f"{key}={value}\n" for key, value in broker.items()))
+        peers = {peer: f"{host}:40911" for peer, host in self.HOSTS.items()}
+        write_properties(home / "broker.conf", dledger_settings(home, self.namesrv, peers, node))
         proxy = {
             "proxyMode": "local",
             "namesrvAddr": self.namesrv,
@@ -232,17 +266,6 @@ class RocketMqProxies:
             "enablePrintJstack": False,
         }
         (home / "proxy.json").write_text(json.dumps(proxy))
-
-    def java(self, name: str, host: str, heap: str, main_class: str, *options: str) -> "subprocess.Popen[bytes]":
-        home = self.folder / name
-        home.mkdir(exist_ok=True)
-        jvm = ["java", f"-Xms{heap}", f"-Xmx{heap}", "-XX:+UseG1GC", FIXED_JIT, "-Djava.net.preferIPv4Stack=true"]
-        jvm += [f"--add-opens=java.base/{it}=ALL-UNNAMED" for it in ("java.nio", "sun.nio.ch", "jdk.internal.ref")]
-        jvm += [f"-Duser.home={home}", f"-Drmq.logback.configurationFile={REPO / self.PROJECT}/logback.xml"]
-        command = [*TIED, *jvm, "-cp", f"{self.built}/lib/*", f"org.apache.rocketmq.{main_class}", *options]
-        variables = {"ROCKETMQ_HOME": str(home), "LD_PRELOAD": str(self.built / "bind.so"), "BIND_ADDRESS": host}
-        with open(home / "output.log", "ab") as log:
-            return subprocess.Popen(command, env=os.environ | variables, stdout=log, stderr=log)
 
     def access_points(self) -> list[str]:
         return [f"{host}:8081" for host in self.HOSTS.values()]
@@ -258,8 +281,11 @@ class RocketMqProxies:
         self.proxies[node].wait()
 
     def restart(self, node: int) -> None:
-        config = str(self.folder / f"node-{node}/proxy.json")
-        self.proxies[node] = self.java(f"node-{node}", self.HOSTS[node], "2g", "proxy.ProxyStartup", "-pc", config)
+        home = self.folder / f"node-{node}"
+        config = str(home / "proxy.json")
+        self.proxies[node] = start_rocketmq(
+            self.built, home, self.HOSTS[node], "2g", "proxy.ProxyStartup", "-pc", config
+        )
 
     def stop(self) -> None:
         for process in (*self.proxies.values(), self.name_server):

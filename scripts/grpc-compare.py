@@ -7,7 +7,6 @@ accepted every receipt. docs/internals/grpc-comparison.md explains the method.
 """
 
 import argparse
-import contextlib
 import functools
 import itertools
 import json
@@ -27,9 +26,9 @@ from pathlib import Path
 
 import clusters
 from clusters import DEFAULT_TOPIC, LedgerMq, RocketMqProxies, until
+from processes import Figures, JavaConsole, compiler_threads, processor_s, say, set_niceness
 
 System = LedgerMq | RocketMqProxies
-Figures = dict[str, float]
 
 BROKER_NAME = "broker-a"
 NODES = 3
@@ -62,17 +61,12 @@ class Plan:
     hold_s: int
 
 
-def say(text: str) -> None:
-    print(f"{time.strftime('%T')} {text}", file=sys.stderr, flush=True)
-
-
-class Java:
+class Java(JavaConsole):
     """A program of tests/grpc/bench. Its topic and its consumer group have its name, in lower case."""
 
     def __init__(self, program: str, build: Path, system: System, folder: Path) -> None:
         topic = program.lower()
         clusters.await_topic_on_followers(system.namesrv, topic)
-        self.log = folder / f"{topic}.log"
         command = [
             "java",
             "-Xms1g",
@@ -83,48 +77,7 @@ class Java:
         ]
         command += ["-Drocketmq.log.level=ERROR", "-cp", f"{build}/classes:{build}/lib/*"]
         command += [f"io.ledgermq.bench.{program}", ";".join(system.access_points()), topic]
-        with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(
-                [*clusters.TIED, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
-            )
-        self.answer()
-
-    def ask(self, command: str) -> Figures:
-        print(command, file=self.process.stdin, flush=True)
-        return self.answer()
-
-    def answer(self) -> Figures:
-        line = self.process.stdout.readline() if self.process.stdout else ""
-        if not line:
-            lines = [line for line in self.log.read_text().splitlines() if not line.startswith("\t")]
-            sys.exit("\n".join(["error: the Java client has ended:", *lines[-20:]]))
-        return dict(json.loads(line))
-
-    def stop(self) -> None:
-        self.process.communicate()
-
-
-def processor_s(tasks: list[Path]) -> float:
-    """Returns the user and system time of the processes or threads with these folders in /proc."""
-    fields = [(task / "stat").read_text().rsplit(")", 1)[1].split() for task in tasks]
-    return sum(int(stat[11]) + int(stat[12]) for stat in fields) / os.sysconf("SC_CLK_TCK")
-
-
-def compiler_threads(pids: list[int]) -> list[Path]:
-    """Returns the folders in /proc of the JIT compiler threads of the processes."""
-    found = []
-    for thread in (thread for pid in pids for thread in Path(f"/proc/{pid}/task").iterdir()):
-        # Another thread may end while the list is read.
-        with contextlib.suppress(OSError):
-            found += [thread] if "CompilerThre" in (thread / "comm").read_text() else []
-    return found
-
-
-def set_niceness(threads: list[Path], niceness: int) -> None:
-    """Changes the priority of threads. Without root, the priority stays as it is."""
-    with contextlib.suppress(PermissionError):
-        for thread in threads:
-            os.setpriority(os.PRIO_PROCESS, int(thread.name), niceness)
+        super().__init__(command, folder / f"{topic}.log")
 
 
 def await_all_nodes(system: System) -> int:

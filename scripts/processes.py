@@ -1,0 +1,66 @@
+"""The Java programs that compare.py and grpc-compare.py steer, and the processor time of processes."""
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import clusters
+
+Figures = dict[str, float]
+
+
+def say(text: str) -> None:
+    print(f"{time.strftime('%T')} {text}", file=sys.stderr, flush=True)
+
+
+class JavaConsole:
+    """A Java program that answers each line of input with one JSON object, as Console.java describes."""
+
+    def __init__(self, command: list[str], log_file: Path) -> None:
+        self.log = log_file
+        with open(self.log, "wb") as log:
+            self.process = subprocess.Popen(
+                [*clusters.TIED, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
+            )
+        self.answer()
+
+    def ask(self, command: str) -> Figures:
+        print(command, file=self.process.stdin, flush=True)
+        return self.answer()
+
+    def answer(self) -> Figures:
+        line = self.process.stdout.readline() if self.process.stdout else ""
+        if not line:
+            lines = [line for line in self.log.read_text().splitlines() if not line.startswith("\t")]
+            sys.exit("\n".join(["error: the Java client has ended:", *lines[-20:]]))
+        return dict(json.loads(line))
+
+    def stop(self) -> None:
+        self.process.communicate()
+
+
+def processor_s(tasks: list[Path]) -> float:
+    """Returns the user and system time of the processes or threads with these folders in /proc."""
+    fields = [(task / "stat").read_text().rsplit(")", 1)[1].split() for task in tasks]
+    return sum(int(stat[11]) + int(stat[12]) for stat in fields) / os.sysconf("SC_CLK_TCK")
+
+
+def compiler_threads(pids: list[int]) -> list[Path]:
+    """Returns the folders in /proc of the JIT compiler threads of the processes."""
+    found = []
+    for thread in (thread for pid in pids for thread in Path(f"/proc/{pid}/task").iterdir()):
+        # Another thread may end while the list is read.
+        with contextlib.suppress(OSError):
+            found += [thread] if "CompilerThre" in (thread / "comm").read_text() else []
+    return found
+
+
+def set_niceness(threads: list[Path], niceness: int) -> None:
+    """Changes the priority of threads. Without root, the priority stays as it is."""
+    with contextlib.suppress(PermissionError):
+        for thread in threads:
+            os.setpriority(os.PRIO_PROCESS, int(thread.name), niceness)
