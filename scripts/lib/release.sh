@@ -41,10 +41,12 @@ release_source() (
 # locked_rocksdb FOLDER: the version of librocksdb-sys in the Cargo.lock of this folder.
 locked_rocksdb() { grep -x -A 1 'name = "librocksdb-sys"' "$1/Cargo.lock"; }
 
-# release_program REVISION: prints the path of its ledgermq, which is built if it is missing.
+# release_program REVISION [release]: prints the path of its ledgermq, which is built if it is
+# missing. The default profile compiles sooner, but only `release` is fit for measurements.
 release_program() (
     folder=$(release_source "$1") || exit
-    program="${folder%/source}/ledgermq"
+    program="${folder%/source}/ledgermq" profile=debug options=(--workspace --bins --examples)
+    if [ "${2:-}" = release ]; then program+=-release profile=release options=(--release -p ledgermq); fi
     if [ ! -x "$program" ]; then
         say "building ledgermq of $1: this takes some minutes, but only once"
         # All revisions share one target folder. Another build must not replace the program before it is copied.
@@ -55,9 +57,9 @@ release_program() (
         setup_rocksdb
         target="$releases/target"
         CARGO_TARGET_DIR=$target setup_clone
-        CARGO_TARGET_DIR=$target cargo build --locked --workspace --bins --examples ||
+        CARGO_TARGET_DIR=$target cargo build --locked "${options[@]}" ||
             fail "$1 does not build; its sources are in $folder"
-        cp "$target/debug/ledgermq" "$program.part" && mv "$program.part" "$program" || exit
+        cp "$target/$profile/ledgermq" "$program.part" && mv "$program.part" "$program" || exit
     fi >&2
     say "$program"
 )
