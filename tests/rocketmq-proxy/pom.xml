@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Apache RocketMQ's name server, broker and gRPC proxy, for scripts/grpc-compare.py. -->
+<!-- Apache RocketMQ's name server, broker and gRPC proxy, for scripts/compare.py and scripts/grpc-compare.py. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.ledgermq</groupId>

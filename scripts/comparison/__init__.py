@@ -1,0 +1,5 @@
+"""The parts of scripts/compare.py.
+
+programs -> systems -> turns -> results -> tables, chart
+(build)     (start)    (measure) (the JSON) (show)
+"""

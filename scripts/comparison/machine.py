@@ -1,0 +1,29 @@
+"""Names the commit and the machine of a run."""
+
+import os
+import platform
+import re
+import subprocess
+from pathlib import Path
+
+import clusters
+
+
+def commit() -> str:
+    describe = ["git", "describe", "--always", "--abbrev=8", "--exclude=*", "--dirty= with uncommitted changes"]
+    done = subprocess.run(describe, cwd=clusters.REPO, capture_output=True, text=True, check=False)
+    return done.stdout.strip() or "unknown"
+
+
+def file_system(folder: Path) -> str:
+    # With several mounts on one folder, the last mount is the visible one.
+    return subprocess.check_output(["findmnt", "-no", "FSTYPE", "--target", folder], text=True).split()[-1]
+
+
+def description(folder: Path) -> str:
+    model = re.search(r"^model name\s*: (.*)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    processors = f"{len(os.sched_getaffinity(0))} processors ({model[1] if model else platform.machine()})"
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    linux = platform.release().split("-")[0]
+    java = subprocess.check_output(["java", "--version"], text=True).split()[1]
+    return f"{processors}, {memory_gib:.0f} GiB of memory, {file_system(folder)}, Linux {linux}, Java {java}"

@@ -1,0 +1,253 @@
+"""Starts each system with three replicas on loopback, and describes the system for the report."""
+
+import hashlib
+import json
+import socket
+import subprocess
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+import clusters
+
+from . import programs
+from .results import QUEUES, REPLICAS, Limits, Result
+
+HOST = "127.0.0.1"
+NODES = range(1, REPLICAS + 1)
+
+# The topic of the generator's drivers.
+TOPIC = "compare"
+
+# The library behind each of the generator's drivers.
+CLIENTS = {"rocketmq": "rocketmq-client", "kafka": "kafka-clients", "nats": "jnats"}
+
+
+class System(ABC):
+    """A cluster under test. The constructor builds the programs, so that no build runs beside a measurement."""
+
+    driver: str
+    is_jvm = False
+
+    def __init__(self, name: str, version: str, setup: str, acknowledges_from: str, acknowledgement: str) -> None:
+        library = CLIENTS[self.driver]
+        self.result = Result(
+            name=name,
+            version=version,
+            client=f"{library} {programs.jar_version(programs.generator(), library)}",
+            setup=setup,
+            acknowledges_from=acknowledges_from,
+            acknowledgement=acknowledgement,
+            warm_up_failed=0,
+            log_bytes_per_message=0,
+            loads={},
+            ladder={},
+        )
+        self.name = name
+        self.address = ""
+        self.pids: list[int] = []
+
+    @abstractmethod
+    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+        """Starts the servers on the 100 ports from `port`, and sets the client's address. `cleanup` ends them."""
+
+    def adopt(self, server: "subprocess.Popen[bytes]", cleanup: ExitStack) -> None:
+        # SIGKILL saves the time of an orderly stop. The data is deleted anyway.
+        cleanup.callback(server.wait)
+        cleanup.callback(server.kill)
+        self.pids.append(server.pid)
+
+    def spawn(self, command: list[str], home: Path, cleanup: ExitStack) -> None:
+        with open(home / "output.log", "ab") as log:
+            self.adopt(subprocess.Popen([*clusters.TIED, *command], stdout=log, stderr=log), cleanup)
+
+    def require_running(self) -> None:
+        """Exits if a server has ended. Two replicas would go on, with figures that look too good."""
+        for pid in self.pids:
+            stat = Path(f"/proc/{pid}/stat")
+            if not stat.exists() or stat.read_text().rsplit(") ", 1)[1].startswith("Z"):
+                sys.exit(f"error: a process of {self.name} has ended")
+
+    def await_start(self, check: Callable[[], object]) -> None:
+        def has_started() -> bool:
+            self.require_running()
+            return bool(check())
+
+        clusters.until(f"the start of {self.name}", has_started)
+
+    def await_ports(self, ports: list[int]) -> None:
+        def all_listen() -> bool:
+            for port in ports:
+                socket.create_connection((HOST, port), timeout=3).close()
+            return True
+
+        self.await_start(all_listen)
+
+
+class LedgerMq(System):
+    driver = "rocketmq"
+    GROUPS = 3
+    SEGMENTS_KEPT = 2
+
+    def __init__(self, name: str, program: Path, segment_mib: int) -> None:
+        programs.require_release_build(program)
+        self.program, self.segment_mib = str(program), segment_mib
+        version = subprocess.check_output([program, "--version"], text=True).split()[1]
+        digest = hashlib.sha256(program.read_bytes()).hexdigest()[:8]
+        setup = (
+            f"`ledgermq dev`: {self.GROUPS} Raft groups, {QUEUES} queues in all. Each group keeps "
+            f"{self.SEGMENTS_KEPT} segments of {segment_mib} MiB. The program's SHA-256 begins with {digest}"
+        )
+        super().__init__(name, version, setup, "disks", "A majority has synced the message")
+
+    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+        retention_bytes = self.SEGMENTS_KEPT * self.segment_mib << 20
+        options = ["--segment-mib", str(self.segment_mib), "--set", f"retention_bytes={retention_bytes}"]
+        self.cluster = clusters.LedgerMq(self.program, self.GROUPS, folder, port, *options)
+        cleanup.callback(self.cluster.stop)
+        # The supervisor is watched during the start. It serves no message, so its time does not count later.
+        self.pids = [self.cluster.dev.pid]
+        self.await_start((self.cluster.dir / "cluster.json").exists)
+        self.address, self.pids = self.cluster.namesrv, self.cluster.pids()
+        self.await_start(lambda: len(clusters.leaders(self.address, clusters.DEFAULT_TOPIC)) == self.GROUPS)
+        for group in clusters.leaders(self.address, clusters.DEFAULT_TOPIC):
+            clusters.create_topic(self.address, group, TOPIC, QUEUES // self.GROUPS)
+
+    def log_bytes(self, kind: str) -> list[int]:
+        """Returns the metric `ledgermq_log_KIND_bytes` of each replica of each group."""
+        return [size for node in self.cluster.metric(f"ledgermq_log_{kind}_bytes{{.*}}").values() for size in node]
+
+    def reuses_segments(self) -> bool:
+        """Whether retention has freed two segments of each log. The next segments are then reused files."""
+        sizes = zip(self.log_bytes("end"), self.log_bytes("retained"), strict=True)
+        # The two metrics are read at different times, so the threshold lies between one and two segments.
+        return min(end - retained for end, retained in sizes) > 1.5 * (self.segment_mib << 20)
+
+    def measure_limits(self) -> Limits:
+        bench = [self.program, "bench", "produce", "--json", "--dir", str(self.cluster.dir), "--topic", TOPIC]
+        bench += ["--warm-up", "0", "--duration", "0.1", "--rate", "100"]
+        done = subprocess.run([*clusters.TIED, *bench], capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            sys.exit(f"error: `ledgermq bench` could not measure the machine:\n{done.stderr}")
+        limits = json.loads(done.stdout)["limits"]
+        disk = {writes["bytes"]: writes for writes in limits["disk"]}
+        return Limits(
+            sync_4_kib_us=disk[4 << 10]["latency"]["p50_us"],
+            round_trip_us=limits["loopback"]["p50_us"],
+            disk_mb_per_second=disk[1 << 20]["megabytes_per_second"],
+        )
+
+
+class RocketMq(System):
+    driver = "rocketmq"
+    is_jvm = True
+
+    def __init__(self) -> None:
+        self.build = clusters.RocketMqProxies.build()
+        version = programs.jar_version(self.build, "rocketmq-broker")
+        setup = f"One DLedger group, {QUEUES} queues, 16 send threads, heaps of 1 GiB"
+        meaning = "A majority has the message in memory. DLedger has no setting that waits for a sync"
+        super().__init__("RocketMQ", version, setup, "page caches", meaning)
+
+    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+        def run(home: Path, heap: str, main_class: str, settings: dict[str, object]) -> None:
+            home.mkdir()
+            clusters.write_properties(home / "config", settings)
+            options = ["-c", str(home / "config")]
+            self.adopt(clusters.start_rocketmq(self.build, home, HOST, heap, main_class, *options), cleanup)
+
+        self.address = f"{HOST}:{port}"
+        run(folder / "namesrv", "256m", "namesrv.NamesrvStartup", {"listenPort": port})
+        peers = {node: f"{HOST}:{port + node}" for node in NODES}
+        for node in NODES:
+            home = folder / f"node-{node}"
+            # A broker also listens two ports below its own.
+            settings = clusters.dledger_settings(home, self.address, peers, node) | {"listenPort": port + 10 * node}
+            run(home, "1g", "broker.BrokerStartup", settings)
+
+        def all_registered() -> bool:
+            addresses = clusters.members(self.address, clusters.DEFAULT_TOPIC)["broker-a"]
+            return "0" in addresses and len(set(addresses.values())) == REPLICAS
+
+        self.await_start(all_registered)
+        clusters.create_topic(self.address, "broker-a", TOPIC, QUEUES)
+
+
+class Kafka(System):
+    driver = "kafka"
+    is_jvm = True
+
+    # Any UUID in Base64 will do, if all nodes have the same.
+    CLUSTER_ID = "TGVkZ2VyTVEgY29tcGFyZQ"
+
+    def __init__(self) -> None:
+        self.build = programs.kafka()
+        version = programs.jar_version(self.build, "kafka_2.13")
+        setup = f"KRaft, {QUEUES} partitions, `acks=all`, `min.insync.replicas=2`, `linger.ms=0`, "
+        setup += "`batch.size=65536`, heaps of 1 GiB"
+        super().__init__("Kafka", version, setup, "page caches", "All in-sync replicas have the message in memory")
+
+    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+        self.address = f"{HOST}:{port + 1}"
+        java = ["java", "-XX:-UsePerfData", f"-Djava.io.tmpdir={folder}", "-cp", f"{self.build}/lib/*"]
+        java += ["-Djava.net.preferIPv4Stack=true", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+        # Kafka's own start script chooses this heap and this collector.
+        tuning = [
+            "-Xms1g",
+            "-Xmx1g",
+            "-XX:+UseG1GC",
+            "-XX:MaxGCPauseMillis=20",
+            "-XX:InitiatingHeapOccupancyPercent=35",
+        ]
+        homes = [folder / f"node-{node}" for node in NODES]
+        for node, home in zip(NODES, homes, strict=True):
+            home.mkdir()
+            clusters.write_properties(home / "config", self.settings(home, port, node))
+            storage = ["kafka.tools.StorageTool", "format", "-t", self.CLUSTER_ID, "-c", str(home / "config")]
+            subprocess.run([*java, "-XX:TieredStopAtLevel=1", *storage], check=True, stdout=subprocess.DEVNULL)
+        for home in homes:
+            self.spawn([*java, *tuning, clusters.FIXED_JIT, "kafka.Kafka", str(home / "config")], home, cleanup)
+        self.await_ports([port + node for node in NODES])
+
+    @staticmethod
+    def settings(home: Path, port: int, node: int) -> dict[str, object]:
+        return {
+            "process.roles": "broker,controller",
+            "node.id": node,
+            "listeners": f"PLAINTEXT://{HOST}:{port + node},CONTROLLER://{HOST}:{port + 10 + node}",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": ",".join(f"{peer}@{HOST}:{port + 10 + peer}" for peer in NODES),
+            "log.dirs": home / "data",
+            "num.partitions": QUEUES,
+            "min.insync.replicas": 2,
+            # A topic that a send creates would have one replica.
+            "auto.create.topics.enable": "false",
+        }
+
+
+class Nats(System):
+    driver = "nats"
+
+    def __init__(self) -> None:
+        self.program = programs.nats_server()
+        setup = "JetStream, one file stream, `sync_interval: always`. A stream is one Raft group, without partitions"
+        super().__init__("NATS", programs.NATS_VERSION, setup, "disks", "A majority has synced the message")
+
+    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+        self.address = f"{HOST}:{port + 1}"
+        routes = [f"nats://{HOST}:{port + 10 + node}" for node in NODES]
+        for node in NODES:
+            home = folder / f"node-{node}"
+            home.mkdir()
+            settings = {
+                # The driver derives the address of the stream's leader from this name.
+                "server_name": str(port + node),
+                "listen": f"{HOST}:{port + node}",
+                "jetstream": {"store_dir": str(home / "data"), "sync_interval": "always"},
+                "cluster": {"name": "compare", "listen": f"{HOST}:{port + 10 + node}", "routes": routes},
+            }
+            (home / "config").write_text(json.dumps(settings, indent=1, ensure_ascii=False))
+            self.spawn([str(self.program), "-c", str(home / "config")], home, cleanup)
+        self.await_ports([port + node for node in NODES])

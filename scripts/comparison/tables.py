@@ -1,0 +1,141 @@
+"""Writes a run as Markdown: its figures, their ratios and the method."""
+
+from .results import BODY_BYTES, KEEP_UP_SHARE, REPLICAS, Figure, Result, Run, Turn, keeps_up, median, title
+
+PEERS = ("rocketmq", "kafka", "nats")
+
+HEADINGS = {"64x1": "64 × 1: 64 synchronous senders", "16x32": "16 × 32: 16 senders of batches of 32"}
+
+COLUMNS: dict[Figure, str] = {
+    "per_second": "Messages/s",
+    "p50_ms": "p50 ms",
+    "p99_ms": "p99 ms",
+    "server_us": "Server µs",
+    "client_us": "Client µs",
+}
+
+
+def markdown(run: Run) -> str:
+    loads = [load for load in HEADINGS if load in run["plan"]["loads"]]
+    parts = ["# Sends, side by side", *origin(run)]
+    for load in loads:
+        parts += [f"## {HEADINGS[load]}", load_table(run, load)]
+    if loads and "ledgermq" in run["systems"]:
+        parts += ratios(run, loads)
+    if any(result["ladder"] for result in run["systems"].values()):
+        parts += ["## Latency over rate", ladder_table(run)]
+    parts += ["## Systems", systems_table(run), "## Method", method(run)]
+    return "\n\n".join(parts) + "\n"
+
+
+def origin(run: Run) -> list[str]:
+    lines = [f"Measured on {run['date']}, in a clone at commit {run['commit']}. The machine has {run['machine']}."]
+    if limits := run["limits"]:
+        lines.append(
+            f"A write and sync of 4 KiB took {limits['sync_4_kib_us']} µs, and a loopback round trip "
+            f"{limits['round_trip_us']} µs. The disk took {limits['disk_mb_per_second']:.0f} MB/s in synced writes of 1 MiB."
+        )
+    return lines
+
+
+def load_table(run: Run, load: str) -> str:
+    rows = []
+    for result in run["systems"].values():
+        turns = result["loads"][load]
+        figures = [with_range(turns, figure) for figure in COLUMNS]
+        jit = f"{median(turns, 'jit_percent'):.0f}"
+        rows.append([title(result), result["acknowledges_from"], *figures, jit, failed(turns)])
+    return table(["System", "Acknowledges from"], [*COLUMNS.values(), "JIT %", "Failed"], rows)
+
+
+def ladder_table(run: Run) -> str:
+    rows = []
+    for result in run["systems"].values():
+        for rate, turns in result["ladder"].items():
+            figures = [with_range(turns, figure) for figure in COLUMNS]
+            remark = "" if keeps_up(turns, int(rate)) else ", too high"
+            rows.append([title(result), f"{int(rate):,}{remark}", *figures, failed(turns)])
+    return table(["System"], ["Offered/s", *COLUMNS.values(), "Failed"], rows)
+
+
+def ratios(run: Run, loads: list[str]) -> list[str]:
+    """Divides LedgerMQ's medians by those of each other system, and by the disk's limit."""
+    ours = run["systems"]["ledgermq"]
+    others = {key: result for key, result in run["systems"].items() if key != "ledgermq"}
+
+    def ratio(other: Result, load: str, figure: Figure) -> str:
+        theirs = median(other["loads"][load], figure)
+        return f"{median(ours['loads'][load], figure) / theirs:#.3g}" if theirs else "-"
+
+    parts = []
+    if others:
+        figures: dict[Figure, str] = {"per_second": "rate", "server_us": "server time"}
+        columns = [f"{load.replace('x', ' × ')}: {name}" for load in loads for name in figures.values()]
+        rows = [
+            [title(other), *(ratio(other, load, figure) for load in loads for figure in figures)]
+            for other in others.values()
+        ]
+        parts.append(table(["LedgerMQ divided by"], columns, rows))
+    facts = []
+    peers = [others[key] for key in PEERS if key in others]
+    for load in loads if peers else []:
+        fastest = max(peers, key=lambda peer: median(peer["loads"][load], "per_second"))
+        times = ratio(fastest, load, "per_second")
+        facts.append(
+            f"- {load.replace('x', ' × ')}: LedgerMQ has {times} times the rate of the fastest peer, {fastest['name']}."
+        )
+    if run["limits"] and "16x32" in loads:
+        written_mb = median(ours["loads"]["16x32"], "per_second") * ours["log_bytes_per_message"] * REPLICAS / 1e6
+        share = 100 * written_mb / run["limits"]["disk_mb_per_second"]
+        facts.append(
+            f"- 16 × 32: LedgerMQ's replicas write {written_mb:.0f} MB/s of log, {share:.0f} % of the disk's limit."
+        )
+    parts += ["\n".join(facts)] if facts else []
+    return ["## Ratios", *parts] if parts else []
+
+
+def systems_table(run: Run) -> str:
+    rows = [
+        [title(result), result["client"], result["setup"], result["acknowledgement"], f"{result['warm_up_failed']:,}"]
+        for result in run["systems"].values()
+    ]
+    return table(["System", "Java client", "Set-up", "An acknowledgement means"], ["Failed in warm-up"], rows)
+
+
+def method(run: Run) -> str:
+    plan = run["plan"]
+    return f"""\
+- One machine runs the {REPLICAS} replicas of a system and the client. Bodies have {BODY_BYTES:,} random bytes.
+- The systems run one after the other. Two LedgerMQ programs stay up together, and alternate their turns.
+- LedgerMQ is measured after retention has started, so its disk use is bounded and its logs reuse their
+  segments. The other systems keep all messages.
+- Each load has {plan["warm_up_s"]:g} s of warm-up. RocketMQ and Kafka get {plan["jvm_warm_up_s"]:g} s more before their first load.
+- A figure is the median of {plan["turns"]} turns of {plan["window_s"]:g} s, with the range in brackets. A turn of the ladder is half as long.
+- A batch is one call of RocketMQ's client. The clients of Kafka and NATS start 32 sends, and wait for all.
+  A latency covers the whole batch.
+- The ladder sends single messages asynchronously, and counts each latency from the message's due time.
+  A rate is too high if the system acknowledges less than {100 * KEEP_UP_SHARE:.0f} % of it. The system then leaves the ladder.
+- Server µs is the processor time of all nodes and name servers per message. Client µs is that of the Java client.
+  Neither includes the JIT compilers. JIT % is the compilers' share of the servers' time.
+- Failed counts the messages without an acknowledgement, in all turns. Only Kafka's client retries, as its
+  default idempotence requires."""
+
+
+def with_range(turns: list[Turn], figure: Figure) -> str:
+    values = [turn[figure] for turn in turns]
+    return f"{number(median(turns, figure))} ({number(min(values))}–{number(max(values))})"
+
+
+def number(value: float) -> str:
+    """Shows at least three digits."""
+    return f"{value:,.{0 if value >= 100 else 1 if value >= 10 else 2}f}"
+
+
+def failed(turns: list[Turn]) -> str:
+    return f"{sum(turn['failed'] for turn in turns):,}"
+
+
+def table(text_columns: list[str], number_columns: list[str], rows: list[list[str]]) -> str:
+    rule = "|" + "---|" * len(text_columns) + "---:|" * len(number_columns)
+    head, *body = (f"| {' | '.join(row)} |" for row in [text_columns + number_columns, *rows])
+    return "\n".join([head, rule, *body])
