@@ -1,24 +1,21 @@
 //! Feeds committed frames to the state machine in rounds: one atomic write per round, after which
 //! readers are woken. Frames that arrive during a round form the next round, so rounds grow with
-//! the load.
+//! the load. Each group has its own apply thread.
 //!
 //! The raft loop hands over only frames that are committed and locally durable (invariant R6). The
 //! state machine sees each frame once, except in the replay that it requests at startup.
 
 mod checkpoints;
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Receiver;
 
 use self::checkpoints::Checkpoints;
 use crate::background;
 use crate::background::AbortOnPanic;
-use crate::group::{ApplyTask, Flush, PublishedState, Restore};
+use crate::group::{ApplyTask, Flush, Restore};
 use crate::inbox::ApplyRequest;
 use crate::log::meta::FirstFrame;
 use crate::log::view::{LogView, ViewError};
@@ -26,7 +23,7 @@ use crate::plant::{self, Bug};
 use crate::queue::{QueueReceiver, RecvError};
 use crate::seam::{AppliedState, ApplyError, FlushJob, StateMachine};
 use crate::snapshot::Checkpoint;
-use crate::types::{Frame, FrameKind, FramePos, GroupId, LogPos, Slot};
+use crate::types::{Frame, FrameKind, FramePos, GroupId, LogPos};
 
 /// Interval at which an idle apply thread checks whether a flush is due.
 const IDLE_FLUSH: Duration = Duration::from_secs(1);
@@ -295,141 +292,72 @@ impl<M: StateMachine> Applier<M> {
     }
 }
 
-/// A group as the apply thread holds it.
-pub(crate) struct AppliedGroup<M> {
-    applier: Applier<M>,
-    published: Arc<PublishedState>,
-    /// The frames of the next batch.
-    round: ApplyTask,
-    checkpoints: Checkpoints,
-}
-
-/// A change of the groups that the apply thread serves: see [`ApplyRequest::ChangeGroups`].
-pub(crate) enum ApplyChange<M> {
-    Open(Slot, Box<AppliedGroup<M>>),
-    /// Hand the group back.
-    Close(Slot, Sender<AppliedGroup<M>>),
-}
-
-impl<M: StateMachine> AppliedGroup<M> {
-    pub(crate) fn new(applier: Applier<M>, published: Arc<PublishedState>) -> Self {
-        let round = ApplyTask { frames: Vec::new(), restore: None };
-        AppliedGroup { applier, published, round, checkpoints: Checkpoints::default() }
-    }
-
-    /// Waits for the group's helper threads, and makes everything applied durable.
-    pub(crate) fn close(mut self) -> Result<(), ApplyError> {
-        self.checkpoints.give_up();
-        self.applier.flush()
-    }
-
-    /// Collects a finished flush, advances the checkpoint, and applies the gathered frames. Returns
-    /// whether there is progress to report.
-    fn go_on(&mut self) -> Result<bool, ApplyError> {
-        let has_flushed = self.applier.has_flushed();
-        if has_flushed {
-            self.applier.end_flush()?;
-        }
-        self.checkpoints.go_on(&mut self.applier)?;
-        let has_frames = !self.round.frames.is_empty();
-        if has_frames {
-            self.applier.run(&self.round)?;
-            self.round.frames.clear();
-        }
-        Ok(has_flushed || has_frames)
-    }
-}
-
-/// Returns a group for which the raft loop has sent a request.
-fn opened<M>(groups: &mut BTreeMap<Slot, AppliedGroup<M>>, slot: Slot) -> &mut AppliedGroup<M> {
-    groups.get_mut(&slot).expect("the raft loop closes a group before the apply thread does")
-}
-
-/// Runs the node's apply thread: applies the frames of all groups in the order in which the raft
-/// loop hands them over. Returns on a stop request, or with the first group that fails.
+/// Serves `requests` until their queue is closed. `report` is called with the applied position, and
+/// the position from which the state machine needs the log.
 pub(crate) fn run<M: StateMachine>(
+    applier: &mut Applier<M>,
     requests: &QueueReceiver<ApplyRequest>,
-    changes: &Receiver<ApplyChange<M>>,
-    mut report: impl FnMut(Slot, FramePos, LogPos),
-) -> Result<(), (GroupId, ApplyError)> {
-    let mut groups: BTreeMap<Slot, AppliedGroup<M>> = BTreeMap::new();
-    let mut report = |slot: Slot, AppliedGroup { applier, published, .. }: &AppliedGroup<M>| {
-        published.applied.store(applier.applied.index, Ordering::Release);
-        report(slot, applier.applied, applier.machine.keep_from());
-    };
+    mut report: impl FnMut(FramePos, LogPos),
+) -> Result<(), ApplyError> {
+    let mut report = |applier: &Applier<M>| report(applier.applied, applier.machine.keep_from());
+    let mut round = ApplyTask { frames: Vec::new(), restore: None };
+    let mut checkpoints = Checkpoints::default();
     loop {
-        // Check for due flushes here too. A flush can become due while another one runs, and an
+        // Check for a due flush here too. A flush can become due while another one runs, and an
         // idle group applies no further batch that would start it.
-        for (slot, group) in &mut groups {
-            let applier = &mut group.applier;
-            if !applier.is_flushing() && applier.begin_due_flush().map_err(|error| (applier.group, error))? {
-                report(*slot, group);
-            }
+        if !applier.is_flushing() && applier.begin_due_flush()? {
+            report(applier);
         }
-        let waits = groups.values().any(|group| group.applier.is_flushing() || group.checkpoints.is_ordered());
+        let waits = applier.is_flushing() || checkpoints.is_ordered();
         let request = match requests.recv(Some(if waits { FLUSH_POLL_INTERVAL } else { IDLE_FLUSH })) {
-            Ok(first) => gather(first, requests, &mut groups),
+            Ok(first) => gather(first, requests, &mut round).map(Ok),
             Err(error) => Some(Err(error)),
         };
-        for (slot, group) in &mut groups {
-            if group.go_on().map_err(|error| (group.applier.group, error))? {
-                report(*slot, group);
-            }
+        if applier.has_flushed() {
+            applier.end_flush()?;
+            report(applier);
         }
-        let Some(request) = request else { continue };
+        checkpoints.go_on(applier)?;
+        if !round.frames.is_empty() {
+            applier.run(&round)?;
+            round.frames.clear();
+            report(applier);
+        }
         match request {
-            Ok(ApplyRequest::Apply(slot, task)) => {
-                let group = opened(&mut groups, slot);
+            Some(Ok(ApplyRequest::Apply(restore))) => {
                 // Cancel any pending checkpoint: restoring a snapshot replaces the state that it
                 // would copy.
-                group.checkpoints.give_up();
-                group.applier.run(&task).map_err(|error| (group.applier.group, error))?;
-                report(slot, group);
+                checkpoints.give_up();
+                applier.run(&restore)?;
+                report(applier);
             }
-            Ok(ApplyRequest::Checkpoint(slot, snapshot_source, first, done)) => {
-                let AppliedGroup { applier, checkpoints, .. } = opened(&mut groups, slot);
-                checkpoints.order(applier, snapshot_source, first, done).map_err(|error| (applier.group, error))?;
+            Some(Ok(ApplyRequest::Checkpoint(snapshot_source, first, done))) => {
+                checkpoints.order(applier, snapshot_source, first, done)?;
             }
-            Ok(ApplyRequest::DropCheckpoint(slot, snapshot_source)) => {
-                let AppliedGroup { applier, checkpoints, .. } = opened(&mut groups, slot);
-                checkpoints.remove(applier, snapshot_source).map_err(|error| (applier.group, error))?;
-            }
-            Ok(ApplyRequest::Digest(slot, answer)) => {
-                // The handle of a closed group gets no answer.
-                let Some(AppliedGroup { applier, .. }) = groups.get(&slot) else { continue };
+            Some(Ok(ApplyRequest::DropCheckpoint(snapshot_source))) => checkpoints.remove(applier, snapshot_source)?,
+            Some(Ok(ApplyRequest::Digest(answer))) => {
                 let digest = applier.machine.digest().map(|digest| (applier.applied.index, digest));
                 // Ignore a send error: the requester may have gone away.
                 let _ = answer.send(digest.map_err(|error| error.to_string()));
             }
-            Ok(ApplyRequest::ChangeGroups) => match changes.try_recv().expect("a change precedes its request") {
-                ApplyChange::Open(slot, group) => drop(groups.insert(slot, *group)),
-                ApplyChange::Close(slot, back) => drop(back.send(groups.remove(&slot).expect("a group closes once"))),
-            },
-            Err(RecvError::Late) => {}
-            Ok(ApplyRequest::Stop) | Err(RecvError::Ended) => {
-                groups.values_mut().for_each(|group| group.checkpoints.give_up());
+            None | Some(Err(RecvError::Late)) => {}
+            Some(Err(RecvError::Ended)) => {
+                checkpoints.give_up();
                 return Ok(());
             }
         }
     }
 }
 
-/// Collects queued frames into one batch per group, up to [`ROUND_BYTES_MAX`]. Stops at a request
-/// of another kind and returns it, to be handled after those frames.
-fn gather<M>(
-    first: ApplyRequest,
-    requests: &QueueReceiver<ApplyRequest>,
-    groups: &mut BTreeMap<Slot, AppliedGroup<M>>,
-) -> Option<Result<ApplyRequest, RecvError>> {
+/// Collects queued frames into `round`, up to [`ROUND_BYTES_MAX`]. Stops at a request of another
+/// kind and returns it, to be handled after those frames.
+fn gather(first: ApplyRequest, requests: &QueueReceiver<ApplyRequest>, round: &mut ApplyTask) -> Option<ApplyRequest> {
     let mut bytes = 0;
     let mut next = Some(first);
     while let Some(request) = next {
-        let ApplyRequest::Apply(slot, task) = request else { return Some(Ok(request)) };
-        if task.restore.is_some() {
-            return Some(Ok(ApplyRequest::Apply(slot, task)));
-        }
-        bytes += task.frames.iter().map(|(frame, _)| u64::from(frame.at.len)).sum::<u64>();
-        opened(groups, slot).round.frames.extend(task.frames);
+        let ApplyRequest::Apply(ApplyTask { frames, restore: None }) = request else { return Some(request) };
+        bytes += frames.iter().map(|(frame, _)| u64::from(frame.at.len)).sum::<u64>();
+        round.frames.extend(frames);
         next = if bytes < ROUND_BYTES_MAX { requests.try_recv() } else { None };
     }
     None

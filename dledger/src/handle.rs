@@ -281,7 +281,7 @@ impl<S: Stamper> GroupHandle<S> {
     pub async fn digest(&self) -> Result<(u64, u64), String> {
         let (answer, wait) = oneshot::channel();
         let stopping = || "the node is stopping".to_owned();
-        self.apply.send(ApplyRequest::Digest(self.slot, answer)).map_err(|_| stopping())?;
+        self.apply.send(ApplyRequest::Digest(answer)).map_err(|_| stopping())?;
         wait.await.map_err(|_| stopping())?
     }
 

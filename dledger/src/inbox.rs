@@ -171,17 +171,13 @@ impl ApplyWakeFlag {
     }
 }
 
-/// A request to the apply thread.
+/// A request to a group's apply thread.
 pub(crate) enum ApplyRequest {
-    Apply(Slot, ApplyTask),
-    Digest(Slot, oneshot::Sender<Result<(u64, u64), String>>),
+    Apply(ApplyTask),
+    Digest(oneshot::Sender<Result<(u64, u64), String>>),
     /// Make a checkpoint and pass its description to the callback.
-    Checkpoint(Slot, Arc<SnapshotSource>, FirstFrame, CheckpointDone),
-    DropCheckpoint(Slot, Arc<SnapshotSource>),
-    /// Open or close a group. The change is in a second queue, whose type names the state
-    /// machine.
-    ChangeGroups,
-    Stop,
+    Checkpoint(Arc<SnapshotSource>, FirstFrame, CheckpointDone),
+    DropCheckpoint(Arc<SnapshotSource>),
 }
 
 /// A callback that receives a finished checkpoint, or `None`. It may run on the apply thread and

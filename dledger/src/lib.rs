@@ -33,6 +33,7 @@
 //! entry, program                Raft entries as frames; the release and the level of this program
 //! log                           the files: segments, index, meta file, recovery
 //! seam, fs                      the traits for the layer above and for the file system
+//! worker                        a thread that serves one group
 //! background, doorbell, queue   tools for threads
 //! faults, plant                 injected faults and planted bugs
 //! histogram, types              plain values
@@ -68,6 +69,7 @@ mod snapshot_worker;
 mod storage;
 mod transport;
 mod types;
+mod worker;
 
 pub use apply::{Applier, FlushBy, ReplayError};
 pub use faults::{FAULT_TIME_MAX, Fault, Faults};

@@ -1,22 +1,20 @@
-//! The log-io thread, one per disk. It writes the queued jobs of all groups and syncs each group's
-//! log once. New jobs queue up during a sync, so the batch size adapts to the disk.
+//! The log-io thread, one per group, so that no group waits for another group's sync. It writes the
+//! queued jobs and syncs the log once. New jobs queue up during a sync, so the batch size adapts to
+//! the disk.
 //!
 //! A write or sync error ends the process before another message is sent. After a failed fsync the
 //! page cache shows data that the disk does not have, and a retry would succeed without having
 //! written it.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
-
-use crossbeam_channel::Sender;
 
 use crate::faults::Faults;
 use crate::group::WriteTask;
 use crate::log::meta::FirstFrame;
 use crate::log::writer::LogWriter;
 use crate::queue::{QueueReceiver, RecvError};
-use crate::types::{FramePos, GroupId, Slot};
+use crate::types::FramePos;
 
 /// Maximum frame bytes between two syncs of a group. Recovery treats a hole within this span as a
 /// torn write job.
@@ -30,16 +28,10 @@ pub const ASYNC_BYTES_MAX: u64 = 4 << 20;
 
 /// A request to the log-io thread.
 pub(crate) enum IoRequest {
-    /// Take over the log of a group.
-    Open(Slot, Box<LogWriter>),
     /// Write a job.
-    Write(Slot, Box<WriteTask>),
+    Write(Box<WriteTask>),
     /// Remove the log before this frame.
-    RemoveBefore(Slot, FirstFrame),
-    /// Finish the group's earlier requests, then hand its log back.
-    Close(Slot, Sender<LogWriter>),
-    /// Finish all earlier requests, then end the thread.
-    Stop,
+    RemoveBefore(FirstFrame),
 }
 
 /// Writes and syncs one group's jobs in order. Returns the last job's number and the last durable
@@ -104,82 +96,42 @@ impl SyncDeadline {
     }
 }
 
-/// One group's log, and the requests that wait for it.
-struct OpenLog {
-    writer: LogWriter,
-    waiting: Vec<WriteTask>,
-    removal: Option<FirstFrame>,
-    unsynced: SyncDeadline,
-}
-
-impl OpenLog {
-    /// Carries out the waiting jobs, and any sync that is due.
-    fn write(&mut self, faults: &Faults, report: impl FnOnce(u64, FramePos)) -> io::Result<()> {
-        if !self.waiting.is_empty() {
-            faults.before_write()?;
-        }
-        if let Some((number, durable)) = carry_out(&mut self.writer, &self.waiting)? {
-            report(number, durable);
-        }
-        self.waiting.clear();
-        self.unsynced.note(&self.writer);
-        if self.unsynced.0.is_some_and(|at| at <= Instant::now()) {
-            self.writer.sync()?;
-            self.unsynced = SyncDeadline::default();
-        }
-        Ok(())
-    }
-
-    fn group(&self) -> GroupId {
-        self.writer.meta().identity.group
-    }
-}
-
-/// Runs until [`IoRequest::Stop`]. `report` is called with the group's slot, the job number and the
-/// last durable frame. An error names the group whose disk failed.
+/// Serves `requests` until their queue is closed. `report` is called with the job number and the
+/// last durable frame.
 pub(crate) fn run(
+    writer: &mut LogWriter,
     requests: &QueueReceiver<IoRequest>,
     faults: &Faults,
-    mut report: impl FnMut(Slot, u64, FramePos),
-) -> Result<(), (GroupId, io::Error)> {
-    const IS_OPEN: &str = "the raft loop closes a group before log-io does";
-    let mut logs: BTreeMap<Slot, OpenLog> = BTreeMap::new();
-    let mut closing = Vec::new();
-    let mut stop = false;
-    while !stop {
-        let due = logs.values().filter_map(|log| log.unsynced.0).min();
-        let first = match requests.recv(due.map(|at| at.saturating_duration_since(Instant::now()))) {
+    mut report: impl FnMut(u64, FramePos),
+) -> io::Result<()> {
+    let (mut tasks, mut unsynced) = (Vec::new(), SyncDeadline::default());
+    loop {
+        let first = match requests.recv(unsynced.0.map(|at| at.saturating_duration_since(Instant::now()))) {
             Ok(first) => Some(first),
             Err(RecvError::Late) => None,
-            Err(RecvError::Ended) => break,
+            Err(RecvError::Ended) => return Ok(()),
         };
+        let mut removal = None;
         for request in first.into_iter().chain(std::iter::from_fn(|| requests.try_recv())) {
             match request {
-                IoRequest::Open(slot, writer) => {
-                    let unsynced = SyncDeadline::default();
-                    logs.insert(slot, OpenLog { writer: *writer, waiting: Vec::new(), removal: None, unsynced });
-                }
-                IoRequest::Write(slot, task) => logs.get_mut(&slot).expect(IS_OPEN).waiting.push(*task),
-                IoRequest::RemoveBefore(slot, first) => logs.get_mut(&slot).expect(IS_OPEN).removal = Some(first),
-                IoRequest::Close(slot, back) => closing.push((slot, back)),
-                IoRequest::Stop => stop = true,
+                IoRequest::Write(task) => tasks.push(*task),
+                IoRequest::RemoveBefore(first) => removal = Some(first),
             }
         }
-        for (slot, log) in &mut logs {
-            log.write(faults, |number, durable| report(*slot, number, durable))
-                .map_err(|error| (log.group(), error))?;
+        if !tasks.is_empty() {
+            faults.before_write()?;
         }
-        // Remove files only after the jobs are reported, so that commits do not wait for the
-        // removal.
-        for log in logs.values_mut() {
-            if let Some(first) = log.removal.take() {
-                log.writer.remove_before(first).map_err(|error| (log.group(), error))?;
-            }
+        if let Some((number, durable)) = carry_out(writer, &tasks)? {
+            report(number, durable);
         }
-        for (slot, back) in closing.drain(..) {
-            // The send cannot fail, because the closing thread waits for the log.
-            let _ = back.send(logs.remove(&slot).expect(IS_OPEN).writer);
+        tasks.clear();
+        unsynced.note(writer);
+        if unsynced.0.take_if(|at| *at <= Instant::now()).is_some() {
+            writer.sync()?;
+        }
+        // Remove files only after the jobs are reported, so that commits do not wait for that.
+        if let Some(first) = removal {
+            writer.remove_before(first)?;
         }
     }
-    Ok(())
 }

@@ -1,7 +1,8 @@
-//! A node, whose groups share one raft loop, one log-io thread, one apply thread and one peer
-//! runtime. It starts the threads, and stops them in an order that leaves everything durable.
+//! A node, whose groups share one raft loop and one peer runtime. It starts the threads, and stops
+//! them in an order that leaves everything durable.
 
 mod groups;
+mod workers;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -16,20 +17,17 @@ use tokio::runtime::Runtime;
 use uuid::Uuid;
 
 use self::groups::{OpenGroups, Shared};
-use crate::apply::{self, ApplyChange};
 use crate::background::AbortOnPanic;
 use crate::doorbell::{Doorbell, Inbox};
 use crate::faults::Faults;
 use crate::fs::Fs;
 use crate::group::GroupTuning;
 use crate::handle::GroupHandle;
-use crate::inbox::{ApplyRequest, ApplyWakeFlag, LoopEvent};
+use crate::inbox::LoopEvent;
 use crate::log::meta::Meta;
 use crate::log::view::LogView;
-use crate::log_io::{self, IoRequest};
 use crate::peer::handshake::GROUPS_MAX;
 use crate::peer::{CertificateExpiry, ClusterKeys, LocalNode, PeerTls, PeerTlsError, PeerTlsFiles, SideProtocol};
-use crate::queue::{QueueReceiver, queue};
 use crate::raft_loop::{Channels, REQUESTS_MAX, RaftLoop};
 use crate::replica::OpenError;
 use crate::scrub::{self, Scrub, ScrubTargets};
@@ -152,7 +150,7 @@ pub enum NodeError {
 /// A running node.
 pub struct Node<S: Stamper, M: StateMachine> {
     groups: Groups<S, M>,
-    /// The raft loop, log-io, apply and the scrubber.
+    /// The raft loop and the scrubber.
     threads: Vec<JoinHandle<()>>,
     /// Stops the scrubber when dropped.
     stop_scrub: Sender<()>,
@@ -201,10 +199,8 @@ impl<S: Stamper, M: StateMachine> Node<S, M> {
         // Sending an event must never block, so this queue has no count limit. The groups' limits
         // on unwritten and unapplied bytes bound it.
         let (events, events_in) = crossbeam_channel::unbounded();
-        // The number of a node's groups bounds these two queues.
+        // The number of a node's groups bounds this queue.
         let (loop_changes, changes) = crossbeam_channel::unbounded();
-        let (apply_changes, apply_changes_in) = crossbeam_channel::unbounded();
-        let ((log_io, log_io_in), (apply, apply_in)) = (queue(), queue());
         let (stop_scrub, scrub_stopped) = crossbeam_channel::bounded(0);
         let events = Inbox::new(events, bell.clone());
         let throttle = Arc::new(Throttle::new(COPY_RATE_DEFAULT));
@@ -223,20 +219,13 @@ impl<S: Stamper, M: StateMachine> Node<S, M> {
             requests: Inbox::bounded(requests, bell.clone(), REQUESTS_MAX),
             events: events.clone(),
             loop_changes: Inbox::new(loop_changes, bell.clone()),
-            log_io: log_io.clone(),
-            apply: apply.clone(),
-            apply_changes,
+            faults: Arc::clone(&faults),
             open: Mutex::new(Some(OpenGroups::default())),
         };
 
         let links = Links::new(local, events.clone(), runtime.handle().clone(), bell)?;
-        let apply_wanted = Arc::new(ApplyWakeFlag::default());
-        let mut threads = vec![
-            start_log_io(log_io_in, Arc::clone(&faults), events.clone())?,
-            start_apply(apply_in, apply_changes_in, Arc::clone(&apply_wanted), events.clone())?,
-            start_scrub(Arc::clone(&shared.scrubbed), scrub, scrub_stopped, events)?,
-        ];
-        let channels = Channels { requests: requests_in, events: events_in, changes, log_io, apply, apply_wanted };
+        let mut threads = vec![start_scrub(Arc::clone(&shared.scrubbed), scrub, scrub_stopped, events)?];
+        let channels = Channels { requests: requests_in, events: events_in, changes };
         threads.push(Builder::new().name("raft-loop".into()).spawn(move || {
             let _guard = AbortOnPanic;
             let raft_loop = RaftLoop::new(channels, links, throttle, faults, started);
@@ -283,11 +272,8 @@ impl<S: Stamper, M: StateMachine> Node<S, M> {
         /// shutdown.
         const PEERS_END_WITHIN: Duration = Duration::from_secs(5);
         let closing = self.groups.take_all();
-        let Shared { events, log_io, apply, .. } = &*self.groups.0;
         // A failed send means that the thread has already ended, which the join below reports.
-        let _ = events.try_send(LoopEvent::Stop);
-        let _ = log_io.send(IoRequest::Stop);
-        let _ = apply.send(ApplyRequest::Stop);
+        let _ = self.groups.0.events.try_send(LoopEvent::Stop);
         drop(self.stop_scrub);
         for thread in self.threads {
             let name = thread.thread().name().unwrap_or_default().to_owned();
@@ -304,40 +290,6 @@ impl<S: Stamper, M: StateMachine> Node<S, M> {
 fn connector(runtime: &Runtime, local: &Arc<LocalNode>) -> Connector {
     let (runtime, local) = (runtime.handle().clone(), Arc::clone(local));
     Arc::new(move |address| runtime.block_on(transport::connect_for_files(&local, address)))
-}
-
-fn start_log_io(
-    requests: QueueReceiver<IoRequest>,
-    faults: Arc<Faults>,
-    events: Inbox<LoopEvent>,
-) -> io::Result<JoinHandle<()>> {
-    Builder::new().name("log-io".into()).spawn(move || {
-        let _guard = AbortOnPanic;
-        let report = |slot, number, durable| drop(events.try_send(LoopEvent::Written { slot, number, durable }));
-        log_io::run(&requests, &faults, report).unwrap_or_else(|(group, error)| {
-            fatal(&format!("the log of group {group} cannot be written: {error}; check the disk, then start again"))
-        });
-    })
-}
-
-fn start_apply<M: StateMachine>(
-    requests: QueueReceiver<ApplyRequest>,
-    changes: Receiver<ApplyChange<M>>,
-    ring_wanted: Arc<ApplyWakeFlag>,
-    events: Inbox<LoopEvent>,
-) -> io::Result<JoinHandle<()>> {
-    Builder::new().name("apply".into()).spawn(move || {
-        let _guard = AbortOnPanic;
-        let report = |slot, at, keep_from| {
-            let _ = events.put(LoopEvent::Applied { slot, at, keep_from });
-            if ring_wanted.is_set() {
-                events.ring();
-            }
-        };
-        apply::run(&requests, &changes, report).unwrap_or_else(|(group, error)| {
-            fatal(&format!("the state machine of group {group} cannot continue: {error}"))
-        });
-    })
 }
 
 fn start_scrub(

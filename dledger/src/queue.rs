@@ -1,4 +1,4 @@
-//! A queue from the raft loop to the log-io or apply thread.
+//! A queue from the raft loop to a group's log-io or apply thread.
 //!
 //! The receiver sleeps at once when the queue is empty, and is woken only while it sleeps. Common
 //! channel crates spin and yield first, which causes needless context switches when threads
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Creates a queue and returns its two ends.
 pub(crate) fn queue<T>() -> (QueueSender<T>, QueueReceiver<T>) {
-    let state = State { items: VecDeque::new(), asleep: false, senders: 1, received: true };
+    let state = State { items: VecDeque::new(), asleep: false, is_closed: false, received: true };
     let shared = Arc::new(Shared { state: Mutex::new(state), arrived: Condvar::new() });
     (QueueSender(Arc::clone(&shared)), QueueReceiver(shared))
 }
@@ -25,7 +25,8 @@ struct State<T> {
     items: VecDeque<T>,
     /// Whether the receiver waits to be woken.
     asleep: bool,
-    senders: usize,
+    /// Whether the receiver is to end once it has taken the queued items.
+    is_closed: bool,
     /// Whether the receiver still exists.
     received: bool,
 }
@@ -49,7 +50,8 @@ impl<T> Shared<T> {
 pub(crate) struct QueueSender<T>(Arc<Shared<T>>);
 
 impl<T> QueueSender<T> {
-    /// Queues an item and wakes the receiver. Returns the item if the receiver is gone.
+    /// Queues an item and wakes the receiver. Returns the item if the queue is closed or the
+    /// receiver is gone.
     pub(crate) fn send(&self, item: T) -> Result<(), T> {
         self.put(item)?;
         self.wake();
@@ -59,7 +61,7 @@ impl<T> QueueSender<T> {
     /// Like [`QueueSender::send`], but leaves the receiver asleep until [`QueueSender::wake`].
     pub(crate) fn put(&self, item: T) -> Result<(), T> {
         let mut state = self.0.lock();
-        if !state.received {
+        if state.is_closed || !state.received {
             return Err(item);
         }
         state.items.push_back(item);
@@ -70,22 +72,18 @@ impl<T> QueueSender<T> {
     pub(crate) fn wake(&self) {
         self.0.wake(self.0.lock());
     }
+
+    /// Refuses further items from all senders. The receiver still gets the queued ones.
+    pub(crate) fn close(&self) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        self.0.wake(state);
+    }
 }
 
 impl<T> Clone for QueueSender<T> {
     fn clone(&self) -> Self {
-        self.0.lock().senders += 1;
         QueueSender(Arc::clone(&self.0))
-    }
-}
-
-impl<T> Drop for QueueSender<T> {
-    fn drop(&mut self) {
-        let mut state = self.0.lock();
-        state.senders -= 1;
-        if state.senders == 0 {
-            self.0.wake(state);
-        }
     }
 }
 
@@ -94,7 +92,7 @@ impl<T> Drop for QueueSender<T> {
 pub(crate) enum RecvError {
     /// Nothing was received from the queue before the timeout expired.
     Late,
-    /// The queue is empty and all senders are gone.
+    /// The queue is empty and closed.
     Ended,
 }
 
@@ -111,7 +109,7 @@ impl<T> QueueReceiver<T> {
                 state.asleep = false;
                 return Ok(item);
             }
-            if state.senders == 0 {
+            if state.is_closed {
                 return Err(RecvError::Ended);
             }
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
@@ -163,7 +161,7 @@ mod tests {
                 std::thread::yield_now();
             }
         }
-        drop(sender);
+        sender.close();
         assert_eq!(thread.join().unwrap(), (0..100_000).collect::<Vec<_>>());
     }
 
@@ -177,16 +175,15 @@ mod tests {
         assert_eq!(thread.join().unwrap(), [Ok(1), Ok(2)]);
     }
 
-    /// A waiting receiver must notice that all senders are gone, and a sender that the receiver is
+    /// A waiting receiver must notice that the queue is closed, and a sender that the receiver is
     /// gone.
     #[test]
     fn an_end_that_is_gone_is_noticed() {
         let (sender, receiver) = queue::<u32>();
         assert_eq!(receiver.recv(Some(Duration::from_millis(1))), Err(RecvError::Late));
-        let other = sender.clone();
-        drop(sender);
         let thread = std::thread::spawn(move || receiver.recv(None));
-        drop(other);
+        sender.close();
+        assert_eq!(sender.send(1), Err(1));
         assert_eq!(thread.join().unwrap(), Err(RecvError::Ended));
         let (sender, receiver) = queue();
         drop(receiver);

@@ -8,26 +8,26 @@
 //! peer sockets --------/                           \--> peer sockets, completions, role watches
 //! ```
 
+mod work_queues;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{Receiver, Sender};
 use tokio::sync::{oneshot, watch};
 
+pub(crate) use self::work_queues::WorkQueues;
 use crate::faults::Faults;
 use crate::group::copying::Copies;
 use crate::group::{
-    ApplyTask, Clock, GroupCore, GroupError, MEMBERS_MAX, Outputs, PublishedState, ReadError, ReadTicket, Role,
-    RoleView, TICK,
+    Clock, GroupCore, GroupError, MEMBERS_MAX, Outputs, PublishedState, ReadError, ReadTicket, Role, RoleView, TICK,
 };
-use crate::inbox::{ApplyRequest, ApplyWakeFlag, LoopEvent, LoopInput, QueuedBytes};
+use crate::inbox::{LoopEvent, LoopInput, QueuedBytes};
 use crate::log::meta::Identity;
 use crate::log::{Lineage, Meta};
-use crate::log_io::IoRequest;
 use crate::peer::LocalGroup;
-use crate::queue::QueueSender;
 use crate::seam::{Completions, Membership, Stamper};
 use crate::snapshot::pull::PullFailure;
 use crate::snapshot::throttle::Throttle;
@@ -45,12 +45,6 @@ const REQUESTS_PER_ROUND: usize = 8_192;
 /// busy.
 pub(crate) const REQUESTS_MAX: usize = 65_536;
 
-/// Maximum time for which a follower collects committed frames before it wakes the apply thread. No
-/// client waits for them there, and each applied batch costs a wake-up and a store write.
-const APPLY_LATE: Duration = Duration::from_millis(5);
-/// Bytes of collected committed frames at which a follower wakes the apply thread at once.
-const APPLY_LATE_BYTES: u64 = 1 << 20;
-
 /// Campaign delay that spreads leaders across nodes, in ticks. It is multiplied by the number of
 /// groups that this node leads, minus the fewest that any other node leads.
 const STAND_BACK: usize = 2;
@@ -66,6 +60,7 @@ fn stand_back(own: usize, others: impl Iterator<Item = usize>) -> usize {
 pub(crate) struct GroupSlot<S: Stamper> {
     pub(crate) core: GroupCore<S>,
     pub(crate) completions: Box<dyn Completions<S>>,
+    pub(crate) queues: WorkQueues,
     pub(crate) published: Arc<PublishedState>,
     pub(crate) queued_bytes: Arc<QueuedBytes>,
     pub(crate) role: watch::Sender<RoleView>,
@@ -154,9 +149,6 @@ pub(crate) struct Channels<S: Stamper> {
     pub(crate) requests: Receiver<LoopInput<S>>,
     pub(crate) events: Receiver<LoopEvent>,
     pub(crate) changes: Receiver<LoopChange<S>>,
-    pub(crate) log_io: QueueSender<IoRequest>,
-    pub(crate) apply: QueueSender<ApplyRequest>,
-    pub(crate) apply_wanted: Arc<ApplyWakeFlag>,
 }
 
 type WaitingReads = HashMap<ReadTicket, oneshot::Sender<Result<u64, ReadError>>>;
@@ -174,31 +166,7 @@ pub(crate) struct RaftLoop<S: Stamper> {
     reads: WaitingReads,
     next_read: ReadTicket,
     outputs: Outputs<S>,
-    late: LateApply,
     stopping: bool,
-}
-
-/// Tracks the tasks that were queued for the apply thread without waking that thread.
-#[derive(Default)]
-struct LateApply {
-    bytes: u64,
-    /// Deadline by which the apply thread must be woken.
-    due: Option<Instant>,
-    /// Whether a queued apply task belongs to a group that this node leads, so that clients may be
-    /// waiting for it.
-    wanted: bool,
-}
-
-impl LateApply {
-    fn put(&mut self, task: &ApplyTask, wanted: bool) {
-        self.bytes += task.frames.iter().map(|(frame, _)| u64::from(frame.at.len)).sum::<u64>();
-        self.wanted |= wanted;
-        self.due.get_or_insert_with(|| Instant::now() + APPLY_LATE);
-    }
-
-    fn is_due(&self, wanted: bool) -> bool {
-        self.due.is_some_and(|due| wanted || self.wanted || self.bytes >= APPLY_LATE_BYTES || Instant::now() >= due)
-    }
 }
 
 impl<S: Stamper> RaftLoop<S> {
@@ -221,7 +189,6 @@ impl<S: Stamper> RaftLoop<S> {
             reads: HashMap::new(),
             next_read: 0,
             outputs: Outputs::default(),
-            late: LateApply::default(),
             stopping: false,
         }
     }
@@ -240,7 +207,7 @@ impl<S: Stamper> RaftLoop<S> {
                 .flatten()
                 .min();
             let deadline = wake.map_or(self.next_tick, |at| self.next_tick.min(self.started + at));
-            let deadline = self.late.due.map_or(deadline, |due| deadline.min(due));
+            let deadline = self.slots.values().filter_map(|slot| slot.queues.apply_due()).fold(deadline, Instant::min);
             self.links.wait(deadline.saturating_duration_since(Instant::now()));
             self.change_groups();
             let now = self.clock();
@@ -303,15 +270,15 @@ impl<S: Stamper> RaftLoop<S> {
         Clock { wall_ms: now.wall_ms.saturating_add_signed(self.faults.clock_off_ms()), ..now }
     }
 
-    /// Wakes the apply thread if its queued work is due. If a Raft group is waiting for the apply
-    /// thread, also asks that thread to wake the raft loop when it makes progress.
+    /// Wakes the apply threads whose queued work is due.
     fn ask_apply(&mut self) {
-        let wanted = self.slots.values().any(|slot| slot.core.waits_for_apply());
-        self.channels.apply_wanted.set(wanted);
-        if self.late.is_due(wanted) {
-            self.late = LateApply::default();
-            self.channels.apply.wake();
+        let (now, mut wanted) = (Instant::now(), false);
+        for slot in self.slots.values_mut() {
+            let waits = slot.core.waits_for_apply();
+            slot.queues.wake_apply(waits, now);
+            wanted |= waits;
         }
+        // A report from before that request has not woken this loop.
         if wanted && !self.channels.events.is_empty() {
             self.links.bell().ring();
         }
@@ -503,26 +470,11 @@ impl<S: Stamper> RaftLoop<S> {
                 }
             }
             self.links.flush();
-            for task in out.writes.drain(..) {
-                // The send cannot fail, because log-io ends only after this loop.
-                let _ = self.channels.log_io.send(IoRequest::Write(slot, Box::new(task)));
-            }
-            if let Some(first) = out.remove_before.take() {
-                let _ = self.channels.log_io.send(IoRequest::RemoveBefore(slot, first));
-            }
-            // Clients wait for applied entries only on a leader, so only a leader's apply tasks are
-            // urgent.
+            group.queues.write(&mut out.writes, out.remove_before.take());
             let leads = matches!(group.core.role().role, Role::Leader { .. });
-            for task in out.applies.drain(..) {
-                if task.restore.is_some() {
-                    let _ = self.channels.apply.send(ApplyRequest::Apply(slot, task));
-                    continue;
-                }
-                self.late.put(&task, leads);
-                let _ = self.channels.apply.put(ApplyRequest::Apply(slot, task));
-            }
+            out.applies.drain(..).for_each(|task| group.queues.queue_apply(task, leads));
             if let Some(order) = out.checkpoint.take() {
-                let _ = self.channels.apply.send(group.snapshots.checkpoint(slot, order));
+                let _ = group.queues.apply.send(group.snapshots.checkpoint(slot, order));
             }
             if std::mem::take(&mut out.cancel_pull) {
                 group.snapshots.cancel_pull();

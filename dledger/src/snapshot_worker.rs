@@ -135,11 +135,10 @@ impl SnapshotWork {
     /// Converts a checkpoint order into a request for the apply thread.
     pub(crate) fn checkpoint(&self, slot: Slot, order: CheckpointOrder) -> ApplyRequest {
         let snapshot_source = Arc::clone(&self.snapshot_source);
-        let CheckpointOrder::Make(first) = order else { return ApplyRequest::DropCheckpoint(slot, snapshot_source) };
+        let CheckpointOrder::Make(first) = order else { return ApplyRequest::DropCheckpoint(snapshot_source) };
         let (events, group) = (self.events.clone(), self.meta.identity.group);
         let (to_publish, alive) = (Arc::clone(&snapshot_source), self.threads.0.clone());
         ApplyRequest::Checkpoint(
-            slot,
             snapshot_source,
             first,
             Box::new(move |checkpoint| {

@@ -33,6 +33,11 @@ impl Strace {
     /// Attaches to `pid` and injects `what` (in strace's syntax, such as `delay_exit=500000`) into
     /// `syscalls`. Returns once all threads are traced.
     pub fn attach(pid: u32, syscalls: &str, what: &str) -> Result<Strace> {
+        Strace::attach_at(pid, syscalls, what, &[])
+    }
+
+    /// Like [`Strace::attach`]. If `files` names any, only the calls on those files are affected.
+    pub fn attach_at(pid: u32, syscalls: &str, what: &str, files: &[PathBuf]) -> Result<Strace> {
         program::require("strace", "strace")?;
         program::require("setpriv", "util-linux")?;
         let dir = tempfile::Builder::new().prefix("ledgermq-strace-").tempdir()?;
@@ -41,6 +46,7 @@ impl Strace {
             .args(["--pdeathsig", "KILL", "--", "strace", "-f", "-p", &pid.to_string()])
             .args(["-e", &format!("trace={syscalls}"), "-e", &format!("inject={syscalls}:{what}"), "-o"])
             .arg(&calls)
+            .args(files.iter().flat_map(|file| [Path::new("-P"), file]))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&words)?)

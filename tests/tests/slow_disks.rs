@@ -1,4 +1,5 @@
-//! A leader dies while strace delays every `fdatasync` of the survivors.
+//! Slow disks, as strace makes them: one group's syncs hang, or a leader dies while every sync of
+//! the survivors is delayed.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,9 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, report};
+use ledgermq_tests::cluster::{Cluster, Node, PATIENCE, await_that, report};
 use ledgermq_tests::drill::{self, Drill};
-use ledgermq_tests::fault::Strace;
+use ledgermq_tests::fault::{ALL_SYNCS, Strace};
 use ledgermq_tests::load::QUEUES;
 use ledgermq_tests::program;
 use ledgermq_tests::wire::{self, Connection, code};
@@ -21,7 +22,7 @@ fn replace(cluster: &Cluster, leader: u64, delay: Duration) -> Result<()> {
     let injection = format!("delay_exit={}", delay.as_micros());
     let survivors = cluster.nodes()?.into_iter().filter(|node| node.id != leader);
     let straces: Vec<Strace> =
-        survivors.map(|node| Strace::attach(node.pid, "fdatasync", &injection)).collect::<Result<_>>()?;
+        survivors.map(|node| Strace::attach(node.pid, ALL_SYNCS, &injection)).collect::<Result<_>>()?;
     for strace in &straces {
         await_that("a sync is delayed", PATIENCE, || Ok(strace.injected()? > 0))?;
     }
@@ -74,6 +75,32 @@ fn kill_leaders(name: &'static str, groups: usize) -> Result<()> {
     drill.judge().map(drop)
 }
 
+/// A group must store messages while the syncs of another group's log hang on every node.
+#[test]
+fn a_hanging_sync_delays_no_other_group() {
+    const HANG: Duration = Duration::from_secs(1_800);
+    let cluster = Cluster::start_alone_with(&["--groups", "3"]).unwrap();
+    let fields = wire::send_fields("tests", "neighbours", 0, "");
+    program::run(&mut cluster.admin(&["topic", "create", "neighbours"]).unwrap()).unwrap();
+    let connect = |broker| Connection::open(&cluster.await_leading(broker).unwrap()).unwrap();
+    let mut hanging = connect("broker-a");
+    let hang = |node: Node| {
+        let log = node.data_dir.join("broker-a/log").canonicalize().unwrap();
+        let files: Vec<_> = log.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
+        Strace::attach_at(node.pid, ALL_SYNCS, &format!("delay_exit={}", HANG.as_micros()), &files).unwrap()
+    };
+    let straces: Vec<Strace> = cluster.nodes().unwrap().into_iter().map(hang).collect();
+    hanging.write(&wire::frame(code::SEND_V2, 1, &fields, b"waits")).unwrap();
+    for strace in &straces {
+        await_that("a sync hangs", PATIENCE, || Ok(strace.injected()? > 0)).unwrap();
+    }
+    for broker in ["broker-b", "broker-c"] {
+        let is_stored = || Ok(connect(broker).call(code::SEND_V2, &fields, b"passes")?.success("a send").is_ok());
+        await_that("another group stores a message", PATIENCE, is_stored).unwrap();
+    }
+    straces.into_iter().try_for_each(Strace::detach).unwrap();
+}
+
 /// A cluster on slow disks must still elect a new leader.
 #[test]
 #[ignore = "drill: a series of faults"]
@@ -81,9 +108,9 @@ fn slow_survivors_replace_the_leader_of_one_group() {
     kill_leaders("slow-one-group", 1).unwrap();
 }
 
-/// A cluster on slow disks must elect new leaders also when three groups share each disk.
+/// A cluster on slow disks must elect new leaders also when eight groups share each disk.
 #[test]
 #[ignore = "drill: a series of faults"]
-fn slow_survivors_replace_a_leader_among_three_groups() {
-    kill_leaders("slow-three-groups", 3).unwrap();
+fn slow_survivors_replace_a_leader_among_eight_groups() {
+    kill_leaders("slow-eight-groups", 8).unwrap();
 }

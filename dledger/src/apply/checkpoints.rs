@@ -1,5 +1,5 @@
 //! Creates and removes one group's checkpoints on helper threads. A state may have a million files,
-//! and the apply thread, which serves all groups of the node, must not block on them.
+//! and the apply thread must not block on them.
 //!
 //! ```text
 //! apply thread:   order ---------- rounds go on ---------- freeze content ----- rounds go on ---->

@@ -24,7 +24,7 @@ use crate::seam::Stamper;
 const APPLY_AHEAD_MAX: u64 = 16 << 20;
 
 /// Minimum interval between two writes of the commit index to the meta file, as a multiple of the
-/// disk's latency. On a slow disk, each such write delays the votes and entries of all groups.
+/// disk's latency. On a slow disk, each such write delays the group's votes and entries.
 const JOBS_PER_HINT: u32 = 10;
 
 impl<S: Stamper> GroupCore<S> {

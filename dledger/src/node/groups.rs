@@ -4,7 +4,7 @@
 //! open:   recover (caller) --> log-io, apply --> raft loop --> snapshot server, scrubber
 //! close:  refuse proposals --> raft loop --> log-io, apply --> flush, sync, meta file (caller)
 //! ```
-//! All slow work runs on the caller's thread. The shared threads only take a group over or hand it
+//! All slow work runs on the caller's thread. The raft loop only takes a group over or hands it
 //! back, so the other groups never pause.
 
 use std::collections::HashMap;
@@ -16,27 +16,26 @@ use std::sync::atomic::Ordering;
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::workers::{IdleWorkers, Workers};
 use super::{GroupSetup, MemberAddress, NodeError};
-use crate::apply::{AppliedGroup, ApplyChange, FlushBy};
+use crate::apply::FlushBy;
 use crate::doorbell::Inbox;
+use crate::faults::Faults;
 use crate::fs::Fs;
 use crate::group::PublishedState;
 use crate::group::copying::Copies;
 use crate::handle::GroupHandle;
-use crate::inbox::{ApplyRequest, LoopEvent, LoopInput, QueuedBytes};
+use crate::inbox::{LoopEvent, LoopInput, QueuedBytes};
 use crate::log::meta::{Meta, MetaFile};
 use crate::log::segment::SegmentSupply;
 use crate::log::staged::left_over;
-use crate::log::writer::LogWriter;
-use crate::log_io::IoRequest;
 use crate::peer::handshake::GROUPS_MAX;
 use crate::peer::{LocalGroup, LocalNode};
-use crate::queue::QueueSender;
 use crate::raft_loop::{GroupSlot, LoopChange, clock};
 use crate::replica::{self, OpenReplica, Supply};
 use crate::scrub::{ScrubTarget, ScrubTargets};
@@ -86,35 +85,41 @@ pub(super) struct Shared<S: Stamper, M: StateMachine> {
     pub(super) requests: Inbox<LoopInput<S>>,
     pub(super) events: Inbox<LoopEvent>,
     pub(super) loop_changes: Inbox<LoopChange<S>>,
-    pub(super) log_io: QueueSender<IoRequest>,
-    pub(super) apply: QueueSender<ApplyRequest>,
-    pub(super) apply_changes: Sender<ApplyChange<M>>,
+    pub(super) faults: Arc<Faults>,
     /// `None` once the node stops. The lock is held for a whole opening or closing. Until the node
     /// stops, its threads run, so no send to them fails.
-    pub(super) open: Mutex<Option<OpenGroups>>,
+    pub(super) open: Mutex<Option<OpenGroups<M>>>,
 }
 
-#[derive(Default)]
-pub(super) struct OpenGroups {
-    groups: HashMap<GroupId, (Slot, Arc<QueuedBytes>)>,
+pub(super) struct OpenGroups<M> {
+    groups: HashMap<GroupId, OpenGroup<M>>,
     next_slot: Slot,
+}
+
+impl<M> Default for OpenGroups<M> {
+    fn default() -> Self {
+        OpenGroups { groups: HashMap::new(), next_slot: 0 }
+    }
+}
+
+struct OpenGroup<M> {
+    slot: Slot,
+    queued_bytes: Arc<QueuedBytes>,
+    workers: Workers<M>,
 }
 
 /// A recovered replica that no thread drives yet.
 struct Recovered<S: Stamper, M> {
     handle: GroupHandle<S>,
     driven: GroupSlot<S>,
-    writer: LogWriter,
-    applied: AppliedGroup<M>,
+    workers: IdleWorkers<M>,
 }
 
-/// A replica that has left the raft loop. The other threads hand their parts back when they have
-/// finished its work.
+/// A replica that has left the raft loop. Its own threads may still have work.
 pub(super) struct Closing<S: Stamper, M> {
     driven: GroupSlot<S>,
     meta: Meta,
-    writer: Receiver<LogWriter>,
-    applied: Receiver<AppliedGroup<M>>,
+    workers: Workers<M>,
 }
 
 impl<S: Stamper, M: StateMachine> Clone for Groups<S, M> {
@@ -139,7 +144,7 @@ impl<S: Stamper, M: StateMachine> Groups<S, M> {
     /// # Errors
     /// [`NodeError`]: the node is as it was.
     pub fn open(&self, setup: GroupSetup<S, M>) -> Result<GroupHandle<S>, NodeError> {
-        // All groups of the node would wait while `log-io` fills a new replica's first segment.
+        // `log-io` would fill a new replica's first segment at full speed, which slows all groups.
         if let Some(meta) = MetaFile::peek(&self.0.fs, &setup.dir).ok().filter(|meta| meta.run == 0)
             && let Err(error) = stock_spares(&self.0.fs, &setup.dir, &meta)
         {
@@ -160,8 +165,8 @@ impl<S: Stamper, M: StateMachine> Groups<S, M> {
     pub fn close(&self, group: GroupId) -> Result<(), NodeError> {
         let mut open = self.0.open.lock();
         let groups = &mut open.as_mut().ok_or(NodeError::Stopped)?.groups;
-        let (slot, queued_bytes) = groups.remove(&group).ok_or(NodeError::NotOpen { group })?;
-        let snapshots = self.0.take_out(group, slot, &queued_bytes).make_durable()?;
+        let open_group = groups.remove(&group).ok_or(NodeError::NotOpen { group })?;
+        let snapshots = self.0.take_out(group, open_group).make_durable()?;
         if let Err(error) = snapshots.close() {
             tracing::warn!(%group, %error, "cannot remove the checkpoint of a closed replica");
         }
@@ -204,15 +209,13 @@ impl<S: Stamper, M: StateMachine> Groups<S, M> {
                 .collect::<Result<_, _>>()
         })?;
         check(recovered.iter().map(|it| it.driven.local_group()).collect())?;
-        let handles = self.0.put_in(recovered);
-        groups.extend(handles.iter().map(|it| (it.group, (it.slot, Arc::clone(&it.queued_bytes)))));
-        Ok(handles)
+        Ok(self.0.put_in(recovered, groups)?)
     }
 
     /// Takes all groups out of the threads, and refuses every later opening.
     pub(super) fn take_all(&self) -> Vec<Closing<S, M>> {
         let groups = self.0.open.lock().take().unwrap_or_default().groups;
-        groups.into_iter().map(|(group, (slot, queued_bytes))| self.0.take_out(group, slot, &queued_bytes)).collect()
+        groups.into_iter().map(|(group, open_group)| self.0.take_out(group, open_group)).collect()
     }
 }
 
@@ -241,6 +244,10 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
         published.commit.store(core.commit_index(), Ordering::Release);
         let (membership, membership_watch) = watch::channel(Arc::new(core.membership().clone()));
         let (role, role_watch) = watch::channel(core.role());
+        let log_counters = replica.writer.counters();
+        replica.applier.flush_by(FlushBy::Thread, flush);
+        let workers = IdleWorkers::new(replica.writer, replica.applier, Arc::clone(&published));
+        let queues = workers.queues();
         let handle = GroupHandle {
             slot,
             group,
@@ -248,14 +255,14 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
             lineage: Arc::clone(&replica.lineage),
             follows_crash: replica.follows_crash,
             input: self.requests.clone(),
-            apply: self.apply.clone(),
+            apply: queues.apply.clone(),
             queued_bytes: Arc::default(),
             published: Arc::clone(&published),
             started: self.started,
             role: role_watch,
             membership: membership_watch,
             view: replica.view,
-            log_counters: replica.writer.counters(),
+            log_counters,
             snapshots: Arc::default(),
             measures: core.measures(),
         };
@@ -275,7 +282,8 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
         let driven = GroupSlot {
             core,
             completions,
-            published: Arc::clone(&published),
+            queues,
+            published,
             queued_bytes: Arc::clone(&handle.queued_bytes),
             role,
             membership,
@@ -284,21 +292,26 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
             copies: Copies::default(),
             lineage: replica.lineage,
         };
-        replica.applier.flush_by(FlushBy::Thread, flush);
-        Ok(Recovered { handle, driven, writer: replica.writer, applied: AppliedGroup::new(replica.applier, published) })
+        Ok(Recovered { handle, driven, workers })
     }
 
-    /// Hands the replicas to the node's threads. The raft loop gives work to log-io and apply, so
-    /// those two get their parts first.
-    fn put_in(&self, recovered: Vec<Recovered<S, M>>) -> Vec<GroupHandle<S>> {
-        let (mut handles, mut slots, mut sources) = (Vec::new(), Vec::new(), Vec::new());
-        for Recovered { handle, driven, writer, applied } in recovered {
-            let _ = self.log_io.send(IoRequest::Open(handle.slot, Box::new(writer)));
-            self.change_apply(ApplyChange::Open(handle.slot, Box::new(applied)));
+    /// Starts the replicas' threads, hands the replicas to the node's threads, and adds them to
+    /// `groups`.
+    fn put_in(
+        &self,
+        recovered: Vec<Recovered<S, M>>,
+        groups: &mut HashMap<GroupId, OpenGroup<M>>,
+    ) -> io::Result<Vec<GroupHandle<S>>> {
+        let (mut handles, mut slots, mut sources, mut started) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for Recovered { handle, driven, workers } in recovered {
+            let (slot, queued_bytes) = (handle.slot, Arc::clone(&handle.queued_bytes));
+            let workers = workers.start(slot, &self.events, &self.faults)?;
+            started.push((handle.group, OpenGroup { slot, queued_bytes, workers }));
             sources.push(Arc::clone(&driven.snapshots.snapshot_source));
-            slots.push((handle.slot, driven));
+            slots.push((slot, driven));
             handles.push(handle);
         }
+        groups.extend(started);
         let (done, is_done) = bounded(1);
         let _ = self.loop_changes.try_send(LoopChange::Open(slots, done));
         is_done.recv().expect(THREADS_RUN);
@@ -307,11 +320,11 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
             let target = ScrubTarget { view: handle.view.clone(), published: Arc::clone(&handle.published) };
             self.scrubbed.lock().insert(handle.slot, target);
         }
-        handles
+        Ok(handles)
     }
 
-    /// Takes a replica out of the node's threads, in the opposite order.
-    fn take_out(&self, group: GroupId, slot: Slot, queued_bytes: &QueuedBytes) -> Closing<S, M> {
+    /// Takes a replica out of the node's threads.
+    fn take_out(&self, group: GroupId, OpenGroup { slot, queued_bytes, workers }: OpenGroup<M>) -> Closing<S, M> {
         // Only the open group can answer a proposal, so it must get all that were accepted.
         queued_bytes.close();
         while !queued_bytes.is_empty() {
@@ -323,16 +336,7 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
         let (back, from_loop) = bounded(1);
         let _ = self.loop_changes.try_send(LoopChange::Close(slot, back));
         let (driven, meta) = from_loop.recv().expect(THREADS_RUN);
-        let (back, writer) = bounded(1);
-        let _ = self.log_io.send(IoRequest::Close(slot, back));
-        let (back, applied) = bounded(1);
-        self.change_apply(ApplyChange::Close(slot, back));
-        Closing { driven, meta, writer, applied }
-    }
-
-    fn change_apply(&self, change: ApplyChange<M>) {
-        let _ = self.apply_changes.send(change);
-        let _ = self.apply.send(ApplyRequest::ChangeGroups);
+        Closing { driven, meta, workers }
     }
 }
 
@@ -344,8 +348,8 @@ impl<S: Stamper, M: StateMachine> Closing<S, M> {
     pub(super) fn make_durable(self) -> Result<SnapshotWork, NodeError> {
         let group = self.meta.identity.group;
         let unclean = |what: &dyn std::fmt::Display| NodeError::Stop(format!("group {group}: {what}"));
-        let writer = self.writer.recv().expect(THREADS_RUN);
-        self.applied.recv().expect(THREADS_RUN).close().map_err(|error| unclean(&error))?;
+        let writer = self.workers.log_io.finish();
+        self.workers.apply.finish().flush().map_err(|error| unclean(&error))?;
         writer.close(&self.meta).map_err(|error| unclean(&error))?;
         Ok(self.driven.snapshots)
     }

@@ -188,7 +188,7 @@ impl BrokerMachine {
     }
 
     /// Whether a flush now would free disk space. False while a flush or a write of the key index
-    /// is running: waiting for those would block the apply thread, which serves all Raft groups.
+    /// is running: waiting for those would block the apply thread.
     pub(super) fn can_free_space(&self) -> bool {
         self.live.kept.pos > self.released && self.flushing.is_none() && !self.index.is_writing()
     }

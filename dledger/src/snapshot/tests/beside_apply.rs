@@ -7,10 +7,10 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::{GROUP, bed, snapshot_source};
-use crate::apply::{self, AppliedGroup, Applier, ApplyChange, FlushBy};
+use crate::apply::{self, Applier, FlushBy};
 use crate::group::{ApplyTask, Flush};
 use crate::inbox::ApplyRequest;
-use crate::queue::{QueueSender, queue};
+use crate::queue::queue;
 use crate::seam::{AppliedState, ApplyError, CheckpointJob, Membership, StateMachine};
 use crate::types::{Frame, FrameKind, FramePos};
 
@@ -58,16 +58,8 @@ impl StateMachine for Slow {
     }
 }
 
-/// Queues the opening of a group in slot 0, and returns the apply thread's queue of changes.
-fn open(requests: &QueueSender<ApplyRequest>, applier: Applier<Slow>) -> Receiver<ApplyChange<Slow>> {
-    let (change, changes) = unbounded();
-    change.send(ApplyChange::Open(0, Box::new(AppliedGroup::new(applier, Arc::default())))).unwrap();
-    assert!(requests.send(ApplyRequest::ChangeGroups).is_ok());
-    changes
-}
-
-/// Making a checkpoint must not block the apply thread, which serves all groups. The files of
-/// 50,000 queues would take seconds.
+/// Making a checkpoint must not block the apply thread. The files of 50,000 queues would take
+/// seconds.
 #[test]
 fn rounds_go_on_while_a_checkpoint_is_made() {
     let mut bed = bed(1, 200);
@@ -77,23 +69,22 @@ fn rounds_go_on_while_a_checkpoint_is_made() {
     let mut applier = Applier::new(GROUP, Slow { at: manifest.tail, is_flush_due: false, begun, may_end });
     applier.flush_by(FlushBy::Thread, Flush::Sync);
     let ((requests, requested), (report, reports), (done, made)) = (queue(), unbounded(), unbounded());
-    let changes = open(&requests, applier);
-    let applying = std::thread::spawn(move || apply::run(&requested, &changes, |_, at, _| report.send(at).unwrap()));
+    let applying = std::thread::spawn(move || apply::run(&mut applier, &requested, |at, _| report.send(at).unwrap()));
     let ask = |request| assert!(requests.send(request).is_ok());
 
     let done = Box::new(move |checkpoint| drop(done.send(checkpoint)));
-    ask(ApplyRequest::Checkpoint(0, Arc::clone(&snapshot_source), manifest.first, done));
+    ask(ApplyRequest::Checkpoint(Arc::clone(&snapshot_source), manifest.first, done));
     has_begun.recv_timeout(PATIENCE).unwrap();
     assert_eq!(bed.fs.list(snapshot_source.folder()).unwrap(), [""; 0], "the former checkpoint is removed first");
     let next = FramePos { index: manifest.tail.index + 1, ..manifest.tail };
     let frame = Frame { at: next, kind: FrameKind::Noop, records: 0, payload: bytes::Bytes::new() };
-    ask(ApplyRequest::Apply(0, ApplyTask { frames: vec![(frame, None)], restore: None }));
+    ask(ApplyRequest::Apply(ApplyTask { frames: vec![(frame, None)], restore: None }));
     while reports.recv_timeout(PATIENCE).expect("the round is applied") != next {}
     end.send(()).unwrap();
     assert_eq!(made.recv_timeout(PATIENCE).unwrap().unwrap().at, manifest.tail);
 
-    ask(ApplyRequest::DropCheckpoint(0, Arc::clone(&snapshot_source)));
-    ask(ApplyRequest::Stop);
+    ask(ApplyRequest::DropCheckpoint(Arc::clone(&snapshot_source)));
+    requests.close();
     assert!(applying.join().unwrap().is_ok());
     assert!(!bed.fs.try_exists(snapshot_source.folder()).unwrap());
 }
@@ -106,38 +97,35 @@ fn rounds_go_on_before_a_checkpoint_is_removed() {
     let (snapshot_source, manifest) = snapshot_source(&mut bed);
     let snapshot_source = Arc::new(snapshot_source);
     let ((begun, has_begun), (end, may_end)) = (bounded(1), bounded(1));
-    let applier = Applier::new(GROUP, Slow { at: manifest.tail, is_flush_due: false, begun, may_end });
+    let mut applier = Applier::new(GROUP, Slow { at: manifest.tail, is_flush_due: false, begun, may_end });
     let ((requests, requested), (report, reports)) = (queue(), unbounded());
-    let changes = open(&requests, applier);
-    let applying = std::thread::spawn(move || apply::run(&requested, &changes, |_, at, _| report.send(at).unwrap()));
+    let applying = std::thread::spawn(move || apply::run(&mut applier, &requested, |at, _| report.send(at).unwrap()));
     let ask = |request| assert!(requests.send(request).is_ok());
 
-    ask(ApplyRequest::Checkpoint(0, Arc::clone(&snapshot_source), manifest.first, Box::new(|_| ())));
+    ask(ApplyRequest::Checkpoint(Arc::clone(&snapshot_source), manifest.first, Box::new(|_| ())));
     has_begun.recv_timeout(PATIENCE).unwrap();
-    ask(ApplyRequest::DropCheckpoint(0, Arc::clone(&snapshot_source)));
+    ask(ApplyRequest::DropCheckpoint(Arc::clone(&snapshot_source)));
     let next = FramePos { index: manifest.tail.index + 1, ..manifest.tail };
     let frame = Frame { at: next, kind: FrameKind::Noop, records: 0, payload: bytes::Bytes::new() };
-    ask(ApplyRequest::Apply(0, ApplyTask { frames: vec![(frame, None)], restore: None }));
+    ask(ApplyRequest::Apply(ApplyTask { frames: vec![(frame, None)], restore: None }));
     while reports.recv_timeout(PATIENCE).expect("the round is applied") != next {}
     assert!(bed.fs.try_exists(snapshot_source.folder()).unwrap(), "the apply thread has removed the folder");
 
     end.send(()).unwrap();
-    ask(ApplyRequest::Stop);
+    requests.close();
     assert!(applying.join().unwrap().is_ok());
     assert!(!bed.fs.try_exists(snapshot_source.folder()).unwrap());
 }
 
-/// A due flush of the state must run even if no further entries are applied and the apply thread is
-/// never idle. Otherwise a quiet group would keep its old segments while other groups keep the
-/// apply thread busy.
+/// A due flush of the state must run even if no further entries are applied. Otherwise a quiet
+/// group would keep its old segments.
 #[test]
-fn a_due_flush_waits_for_no_round_and_no_idle_thread() {
+fn a_due_flush_waits_for_no_round() {
     let ((begun, _), (_, may_end)) = (bounded(1), bounded(1));
     let machine = Slow { at: bed(1, 1).writer.tail(), is_flush_due: true, begun, may_end };
     let (requests, requested) = queue();
-    let changes = open(&requests, Applier::new(GROUP, machine));
-    assert!(requests.send(ApplyRequest::Stop).is_ok());
+    requests.close();
     let mut flushes = 0;
-    apply::run(&requested, &changes, |_, _, _| flushes += 1).unwrap();
+    apply::run(&mut Applier::new(GROUP, machine), &requested, |_, _| flushes += 1).unwrap();
     assert_eq!(flushes, 1);
 }
