@@ -138,6 +138,8 @@ impl BrokerHost {
             flush_bytes: rng.random_range(4_000..100_000),
             index_run_keys: rng.random_range(20..2_000),
             index_in_background: false,
+            buffered_queues_max: 6,
+            buffered_units_max: 5,
             ..MachineConfig::new("/data/group/gen-0/cq".into())
         };
         BrokerHost {

@@ -21,6 +21,7 @@ mod machine;
 mod member_filters;
 mod open_files;
 mod pops;
+mod queue_tails;
 mod recovery;
 mod retention;
 mod round;

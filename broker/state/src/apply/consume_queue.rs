@@ -5,12 +5,12 @@
 //! cq/<topic>@<incarnation>/<queue>      unit n at byte n * 20, big-endian:
 //!   u64 physical offset | u32 record size | i64 tag hash
 //! ```
-//! The apply thread writes each changed queue once per batch of applied entries; pulls read the
-//! files. The files can be rebuilt from the log byte for byte, so only [`ConsumeQueues::sync`]
-//! syncs them. The in-memory tables define where a queue ends, not the file length: a crash may
-//! leave stale bytes after the end.
+//! The apply thread appends, and pulls read. The newest units wait in memory
+//! ([`super::queue_tails`]). The files can be rebuilt from the log byte for byte, so only
+//! [`ConsumeQueues::sync`] syncs them. The in-memory tables define where a queue ends, not the file
+//! length: a crash may leave stale bytes after the end.
 //!
-//! A file is created with its queue's first message and grows by appending. When retention deletes
+//! A file is created with its queue's first write and grows by appending. When retention deletes
 //! messages, a hole is punched into the front of the file, so unit n stays at byte n * 20.
 
 use std::io;
@@ -24,6 +24,7 @@ use rustix::io::Errno;
 use thiserror::Error;
 
 use super::open_files::OpenFiles;
+use super::queue_tails::Tails;
 use crate::stamp::{Refusal, unreadable};
 use crate::tables::{Topic, TopicKey};
 
@@ -125,15 +126,18 @@ struct Shared {
     dir: RwLock<PathBuf>,
     /// Cache of open files. The lock is held while a file is opened, never during a read or write.
     open: Mutex<OpenFiles>,
+    /// Only the apply thread changes the tails, so its writes to the files block no reader. A tail
+    /// is removed only after its file has the entries.
+    tails: RwLock<Tails>,
 }
 
 impl ConsumeQueues {
     /// Opens the ConsumeQueues in `dir`, creating the folder if needed. At most `open_files_max`
     /// files stay open.
-    pub(super) fn open(fs: Arc<dyn Fs>, dir: PathBuf, open_files_max: usize) -> Result<Self, QueueError> {
+    pub(super) fn open(fs: Arc<dyn Fs>, dir: PathBuf, open_files_max: usize, tails: Tails) -> Result<Self, QueueError> {
         fs.create_dir_all(&dir).map_err(|error| failed("create the folder of", &dir, error))?;
         let open = Mutex::new(OpenFiles::new(open_files_max));
-        Ok(ConsumeQueues { shared: Arc::new(Shared { fs, dir: RwLock::new(dir), open }) })
+        Ok(ConsumeQueues { shared: Arc::new(Shared { fs, dir: RwLock::new(dir), open, tails: RwLock::new(tails) }) })
     }
 
     /// Returns the file system that holds the queue files.
@@ -148,6 +152,7 @@ impl ConsumeQueues {
         let mut open = self.shared.open.lock();
         *self.shared.dir.write() = dir;
         open.close_all();
+        self.shared.tails.write().clear();
     }
 
     /// Hard-links a queue's file under `to` and returns the link's relative name. The link keeps
@@ -226,10 +231,32 @@ impl ConsumeQueues {
         })
     }
 
-    /// Writes encoded ConsumeQueue entries, starting at queue offset `first`.
-    pub(super) fn write(&self, topic: &TopicKey, queue: u32, first: u64, units: &[u8]) -> Result<(), QueueError> {
+    /// Adds encoded ConsumeQueue entries to the end of a queue, which is the offset `first`.
+    pub(super) fn append(&self, topic: &TopicKey, queue: u32, first: u64, units: &[u8]) -> Result<(), QueueError> {
+        if self.shared.tails.write().append(topic, queue, first, units) {
+            return Ok(());
+        }
+        match self.shared.tails.read().get(topic, queue) {
+            Some(tail) => self.write(topic, queue, tail.first, &[&tail.units, units])?,
+            None => return self.write(topic, queue, first, &[units]),
+        }
+        self.shared.tails.write().remove(topic, queue);
+        Ok(())
+    }
+
+    /// Writes all appended entries to the files.
+    pub(super) fn write_tails(&self) -> Result<(), QueueError> {
+        for (topic, queue, tail) in self.shared.tails.read().iter() {
+            self.write(topic, queue, tail.first, &[&tail.units])?;
+        }
+        self.shared.tails.write().clear();
+        Ok(())
+    }
+
+    /// Writes encoded ConsumeQueue entries to the file, starting at queue offset `first`.
+    fn write(&self, topic: &TopicKey, queue: u32, first: u64, units: &[&[u8]]) -> Result<(), QueueError> {
         let file = self.file(topic, queue, true)?.expect("a file that is missing is created");
-        file.write_at(&[units], first * UNIT_LEN as u64)
+        file.write_at(units, first * UNIT_LEN as u64)
             .map_err(|error| failed("write", &self.shared.path(topic, queue), error))
     }
 
@@ -238,7 +265,7 @@ impl ConsumeQueues {
     /// # Errors
     /// [`QueueError`] when the disk fails.
     pub fn mend(&self, topic: &TopicKey, queue: u32, offset: u64, unit: &Unit) -> Result<(), QueueError> {
-        self.write(topic, queue, offset, &unit.encode())
+        self.write(topic, queue, offset, &[&unit.encode()])
     }
 
     /// Fills `bytes` with encoded ConsumeQueue entries, starting at queue offset `from`.
@@ -249,6 +276,7 @@ impl ConsumeQueues {
         from: u64,
         bytes: &mut [u8],
     ) -> Result<(), QueueError> {
+        let bytes = self.shared.tails.read().read(topic, queue, from, bytes);
         if bytes.is_empty() {
             return Ok(());
         }
@@ -282,7 +310,7 @@ impl ConsumeQueues {
         }
     }
 
-    /// Makes all earlier writes durable, including new directory entries.
+    /// Makes the files durable, including new directory entries. Call [`Self::write_tails`] first.
     pub(super) fn sync(&self) -> Result<(), QueueError> {
         let dir = &self.shared.dir();
         self.shared.fs.sync_fs(dir).map_err(|error| failed("sync the folder of", dir, error))

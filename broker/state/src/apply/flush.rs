@@ -60,7 +60,8 @@ impl BrokerMachine {
             self.index.finish_run(&mut self.batch).map_err(|error| self.store_failed(at, &error))?;
         }
         let runs_from = self.index.forget_before(kept.pos, &mut self.batch);
-        self.write_batch(at)?;
+        self.queues.write_tails().map_err(|error| queue_failed(at, &error))?;
+        self.store_applied()?;
         // A checkpoint needs the queue files unchanged until it has hard-linked them. Until then,
         // leave removing files and punching holes to a later flush.
         let is_linking = Arc::get_mut(&mut self.linking).is_none();

@@ -349,6 +349,8 @@ pub fn transition(command: &[u8], records: &[u8]) -> Bytes {
 pub fn config() -> MachineConfig {
     MachineConfig {
         open_files_max: 3,
+        buffered_queues_max: 5,
+        buffered_units_max: 4,
         index_run_bytes: 3000,
         index_run_keys: 60,
         index_in_background: false,

@@ -1,5 +1,6 @@
 //! [`BrokerMachine`]: the broker's implementation of [`StateMachine`].
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -39,6 +40,12 @@ pub struct MachineConfig {
     pub queues_dir: PathBuf,
     /// Maximum number of ConsumeQueue files open at a time. Default 1024.
     pub open_files_max: usize,
+    /// Maximum number of queues whose newest ConsumeQueue entries, or whose rows in the store, wait
+    /// in memory. It bounds the work of a flush on the apply thread. Default 2,048.
+    pub buffered_queues_max: usize,
+    /// Maximum number of one queue's ConsumeQueue entries that wait in memory. Default 200, which is
+    /// about a page.
+    pub buffered_units_max: usize,
     /// Bytes of log per run (sorted batch) of the key index, the same on all replicas. Default 64
     /// MiB.
     pub index_run_bytes: u64,
@@ -62,6 +69,8 @@ impl MachineConfig {
         MachineConfig {
             queues_dir,
             open_files_max: Self::OPEN_FILES_MAX,
+            buffered_queues_max: 2_048,
+            buffered_units_max: 200,
             index_run_bytes: RUN_BYTES,
             index_run_keys: RUN_KEYS,
             index_in_background: true,
@@ -76,6 +85,10 @@ impl MachineConfig {
 /// Queue files are not part of the store's atomic batches. A restart therefore replays the log from
 /// the point at which they were last durable. The replay rewrites ConsumeQueue entries and index
 /// keys (same bytes, same place) and skips changes that the store already has.
+///
+/// Plain messages change only the ends of their queues and the applied position. The store gets
+/// those rows with its next other change, or at the next flush. After a crash it is then at an
+/// earlier entry, as after any batch that was not flushed.
 pub struct BrokerMachine {
     pub(super) kv: Arc<dyn Kv>,
     pub(super) timers: TimerRows,
@@ -83,12 +96,17 @@ pub struct BrokerMachine {
     pub(super) index: IndexWriter,
     pub(super) tables: Arc<Tables>,
     pub(super) live: LiveState,
-    /// The last applied entry and the Raft membership, as written to the key-value store.
+    /// The last applied entry and the Raft membership.
     pub(super) applied: AppliedState,
+    /// Raft index of the last entry whose changes the key-value store has.
+    pub(super) stored: u64,
+    /// Queues whose ends have changed since that entry.
+    pub(super) stale_rows: BTreeSet<(u32, TopicKey)>,
+    pub(super) stale_rows_max: usize,
     /// Raft index up to which the queue files are durable.
     pub(super) queues_synced: u64,
-    /// Raft index at which the last batch of applied entries ended. The queue files are written up
-    /// to here.
+    /// Raft index at which the last batch of applied entries ended. The queue files are complete
+    /// up to here, once their tails are written.
     pub(super) position: u64,
     /// Raft index of the last applied frame.
     pub(super) last_frame: u64,
@@ -254,33 +272,44 @@ impl BrokerMachine {
         Ok(())
     }
 
-    /// Adds the changes of the current batch of applied entries to the store's write batch.
-    fn fill_batch(&mut self) {
+    /// Adds the changes of the current batch of applied entries to the store's write batch. The
+    /// queues' ends are only marked as stale.
+    fn fill_batch(&mut self, membership: Option<&Membership>) {
         for (n, effect) in self.live.effects.iter().enumerate() {
             effects::put(&mut self.batch, effect, &self.live.effects[..n], &self.tables);
         }
         self.live.timers.fill(&mut self.batch);
         let touched = self.touched.iter().map(|advance| (advance.topic.key(), advance.queue));
         let raised = self.raised.iter().skip(self.raised_before).map(|(key, queue)| (key, *queue));
-        for (key, queue) in touched.chain(raised) {
-            let live = self.live.topics.get(&key.name);
-            let Some(live) = live.filter(|live| live.topic.key() == key) else { continue };
-            let ends = rows::queue_ends(live.min[queue as usize], live.next[queue as usize]);
-            self.batch.put(Family::Queues, &rows::queue_key(key, queue), &ends);
-        }
-    }
-
-    fn put_applied(&mut self, applied: FramePos, membership: Option<&Membership>) {
+        self.stale_rows.extend(touched.chain(raised).map(|(key, queue)| (queue, key.clone())));
         if let Some(membership) = membership {
             let row = MembershipRow::from(membership).encode_to_vec();
             self.batch.put(Family::Meta, rows::meta::MEMBERSHIP, &row);
             self.applied.membership = Some(membership.clone());
         }
-        let LiveState { last_store_ms, topics_version, groups_version, .. } = self.live;
-        let row = AppliedRow { last_store_ms, topics_version, groups_version, ..AppliedRow::new(applied) };
-        let row = row.with_waiting(self.live.timers.counts());
-        self.batch.put(Family::Meta, rows::meta::APPLIED, &row.encode_to_vec());
-        self.applied.at = applied;
+    }
+
+    /// Completes the store's write batch with the stale rows and the applied position, and writes
+    /// it.
+    pub(super) fn store_applied(&mut self) -> Result<(), ApplyError> {
+        let applied = self.applied.at;
+        for (queue, key) in std::mem::take(&mut self.stale_rows) {
+            let live = self.live.topics.get(&key.name);
+            let Some(live) = live.filter(|live| *live.topic.key() == key) else { continue };
+            let ends = rows::queue_ends(live.min[queue as usize], live.next[queue as usize]);
+            self.batch.put(Family::Queues, &rows::queue_key(&key, queue), &ends);
+        }
+        if plant::on(Bug::AppliedApart) {
+            self.write_batch(applied.index)?;
+        }
+        if self.stored < applied.index {
+            let LiveState { last_store_ms, topics_version, groups_version, .. } = self.live;
+            let row = AppliedRow { last_store_ms, topics_version, groups_version, ..AppliedRow::new(applied) };
+            let row = row.with_waiting(self.live.timers.counts());
+            self.batch.put(Family::Meta, rows::meta::APPLIED, &row.encode_to_vec());
+            self.stored = applied.index;
+        }
+        self.write_batch(applied.index)
     }
 
     fn publish(&mut self) {
@@ -358,13 +387,13 @@ impl BrokerMachine {
     fn write_derived(&mut self, at: u64) -> Result<Vec<super::key_index::Run>, ApplyError> {
         for advance in &self.touched {
             self.queues
-                .write(advance.topic.key(), advance.queue, advance.first, &advance.units)
+                .append(advance.topic.key(), advance.queue, advance.first, &advance.units)
                 .map_err(|error| queue_failed(at, &error))?;
         }
         self.index.store_runs(&mut self.batch).map_err(|error| self.store_failed(at, &error))
     }
 
-    pub(super) fn write_batch(&mut self, at: u64) -> Result<(), ApplyError> {
+    fn write_batch(&mut self, at: u64) -> Result<(), ApplyError> {
         let written = if self.batch.is_empty() { Ok(()) } else { self.kv.write(&self.batch) };
         self.batch.clear();
         written.map_err(|error| self.store_failed(at, &error))
@@ -429,12 +458,11 @@ impl StateMachine for BrokerMachine {
             self.position = at;
             return Ok(());
         }
-        self.fill_batch();
-        if plant::on(Bug::AppliedApart) {
-            self.write_batch(at)?;
+        self.fill_batch(membership);
+        self.applied.at = applied;
+        if !self.batch.is_empty() || self.stale_rows.len() >= self.stale_rows_max {
+            self.store_applied()?;
         }
-        self.put_applied(applied, membership);
-        self.write_batch(at)?;
         self.position = at;
         self.publish();
         self.index.publish(runs);

@@ -1,7 +1,7 @@
 //! Opens the state machine: loads applied state from the store. The rest is replayed from the log
 //! (see [`BrokerMachine`]).
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use super::index_writer::IndexWriter;
 use super::key_index::{KeyIndex, Run};
 use super::live::{LiveState, LiveTopic};
 use super::machine::{BrokerMachine, MachineConfig};
+use super::queue_tails::Tails;
 use super::timers::{LiveTimers, TimerRows};
 use crate::command::{Genesis, GroupSettings, SetMemberFilters};
 use crate::plant::{self, Bug};
@@ -62,13 +63,14 @@ impl BrokerMachine {
         };
         let tables = Arc::new(Tables::default());
         let live = load(&*kv, &tables, &applied)?;
-        let queues = ConsumeQueues::open(fs, config.queues_dir.clone(), config.open_files_max)?;
+        let tails = Tails::new(config.buffered_queues_max, config.buffered_units_max);
+        let queues = ConsumeQueues::open(fs, config.queues_dir.clone(), config.open_files_max, tails)?;
         queues.remove_all_except(live.topics.values().map(|live| live.topic.key()))?;
         let index = KeyIndex::new(kv.clone(), load_runs(&*kv)?);
         let applied = rows::applied_state(&applied, membership);
         let (run_bytes, run_keys) = (config.index_run_bytes, config.index_run_keys);
         let index = IndexWriter::new(index, run_bytes, run_keys, config.index_in_background, synced);
-        Ok(Self::new(kv, queues, index, tables, live, applied, queues_synced, config.flush_bytes))
+        Ok(Self::new(kv, queues, index, tables, live, applied, queues_synced, config))
     }
 
     #[allow(clippy::too_many_arguments, reason = "the parts of a machine, put together in one place")]
@@ -80,7 +82,7 @@ impl BrokerMachine {
         live: LiveState,
         applied: AppliedState,
         queues_synced: u64,
-        flush_bytes: u64,
+        config: &MachineConfig,
     ) -> Self {
         let position = replay_from(queues_synced, &index);
         let mut machine = BrokerMachine {
@@ -90,6 +92,9 @@ impl BrokerMachine {
             index,
             tables,
             live,
+            stored: applied.at.index,
+            stale_rows: BTreeSet::new(),
+            stale_rows_max: config.buffered_queues_max,
             applied,
             queues_synced,
             position,
@@ -102,7 +107,7 @@ impl BrokerMachine {
             linking: Arc::default(),
             flushing: None,
             unflushed_bytes: 0,
-            flush_bytes,
+            flush_bytes: config.flush_bytes,
             batch: WriteBatch::default(),
             observer: None,
             reopen: None,

@@ -80,6 +80,8 @@ impl BrokerMachine {
         self.timers.move_to(Arc::clone(&kv));
         self.kv = kv;
         self.live = live;
+        self.stored = applied.at.index;
+        self.stale_rows.clear();
         self.applied = applied;
         (self.queues_synced, self.position, self.last_frame) = (queues_synced, position, last_frame);
         self.released = released;

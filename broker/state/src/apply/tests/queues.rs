@@ -9,7 +9,7 @@ use ledgermq_protocol::message::record::{PHYSICAL_OFFSET_AT, QUEUE_ID_AT, QUEUE_
 
 use super::super::consume_queue::QueueError;
 use super::super::harness::*;
-use super::super::{Boundary, Unit};
+use super::super::{Boundary, UNIT_LEN, Unit};
 use crate::stamp::AutoCreate;
 use crate::store::{Kv, SimKv};
 
@@ -54,12 +54,63 @@ fn a_file_per_queue_and_incarnation() {
         send(&long, 0, &["1"], "", AutoCreate::Plain { queues: 1 }),
     ]);
     log.apply_all(&mut machine);
+    machine.flush().unwrap();
     let records: Vec<_> = log.records().map(|r| (r.physical_offset() as u64, r.len() as u32)).collect();
     let content = fs.contents(Path::new("/data/gen-1/cq/A@3/2")).unwrap();
     let unit = |n: usize| Unit { physical_offset: records[n].0, size: records[n].1, tags_code: 2_598_919 }.encode();
     assert_eq!(content, [unit(0), unit(1)].concat());
     assert!(fs.paths().iter().all(|path| path.components().all(|part| part.as_os_str().len() <= 255)));
     assert_eq!(fs.paths().len(), 2, "{:?}", fs.paths());
+}
+
+/// Single sends must share the writes to a queue's file, and a read must not notice where an entry
+/// is.
+#[test]
+fn the_newest_units_wait_in_memory() {
+    let (fs, kv) = (SimFs::new(), Arc::new(SimKv::new(1)) as Arc<dyn Kv>);
+    let mut machine = open(&fs, &kv);
+    let mut log = Log::born(&mut machine);
+    let in_file = || fs.contents(Path::new("/data/gen-1/cq/A@3/0")).map_or(0, |bytes| bytes.len() / UNIT_LEN);
+    let per_write = config().buffered_units_max + 1;
+    for count in 1..=2 * per_write + 2 {
+        log.propose(vec![send("A", 0, &["x"], "", from_template(1))]);
+        log.apply_all(&mut machine);
+        assert_eq!(in_file(), count - count % per_write);
+        let topic = machine.tables().topic("A").unwrap();
+        let positions: Vec<u64> = log.records().map(|record| record.physical_offset() as u64).collect();
+        for (from, end) in (0..count).flat_map(|from| (from..=count).map(move |end| (from, end))) {
+            let units = machine.queues().read(&topic, 0, from as u64, end - from).unwrap();
+            assert!(units.iter().map(|unit| unit.physical_offset).eq(positions[from..end].iter().copied()));
+        }
+    }
+    machine.flush().unwrap();
+    assert_eq!(in_file(), 2 * per_write + 2);
+}
+
+/// Plain messages must cost no write to the store. The store must never be ahead of its queues'
+/// ends, or a restart would give a used offset to a new message.
+#[test]
+fn the_ends_of_queues_reach_the_store_with_its_next_other_change() {
+    let (fs, kv) = (SimFs::new(), Arc::new(SimKv::new(1)) as Arc<dyn Kv>);
+    let mut machine = open(&fs, &kv);
+    let mut log = Log::born(&mut machine);
+    let stored = || {
+        let reopened = open(&SimFs::new(), &kv);
+        (reopened.applied().at.index, reopened.tables().topic("A").unwrap().next_offset(0))
+    };
+    let mut send_to = |topic| {
+        log.propose(vec![send(topic, 0, &["x"], "", from_template(1))]);
+        log.apply_all(&mut machine);
+        log.last_index()
+    };
+    let created = send_to("A");
+    send_to("A");
+    assert_eq!(stored(), (created, 1));
+    let created_another = send_to("B");
+    assert_eq!(stored(), (created_another, 2));
+    let last = send_to("A");
+    machine.flush().unwrap();
+    assert_eq!(stored(), (last, 3));
 }
 
 /// Thousands of queues must not take thousands of descriptors.
@@ -136,6 +187,7 @@ fn the_digest_reads_the_queue_files() {
     let mut log = Log::born(&mut machine);
     log.propose(vec![send("A", 0, &["1", "2"], "", from_template(1))]);
     log.apply_all(&mut machine);
+    machine.flush().unwrap();
     let before = machine.digest().unwrap();
     fs.flip_bit(Path::new("/data/gen-1/cq/A@3/0"), 25, 0);
     assert_ne!(machine.digest().unwrap(), before);
