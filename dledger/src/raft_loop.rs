@@ -469,7 +469,6 @@ impl<S: Stamper> RaftLoop<S> {
                     tracing::debug!(group = %id, peer, "message dropped: no connection, or its queue is full");
                 }
             }
-            self.links.flush();
             group.queues.write(&mut out.writes, out.remove_before.take());
             let leads = matches!(group.core.role().role, Role::Leader { .. });
             out.applies.drain(..).for_each(|task| group.queues.queue_apply(task, leads));
@@ -490,6 +489,8 @@ impl<S: Stamper> RaftLoop<S> {
             group.published.set_catch_up_index(group.core.catch_up_index());
             group.answer(out, &mut self.reads);
         }
+        // The messages of all groups to one peer share one write.
+        self.links.flush();
         Ok(())
     }
 }

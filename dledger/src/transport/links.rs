@@ -377,7 +377,13 @@ impl Links {
             return false;
         };
         let lane = if message.is_bulk() { Lane::Bulk } else { Lane::Control };
-        peer.lanes[lane as usize].queue(message)
+        let lane = &mut peer.lanes[lane as usize];
+        let is_queued = lane.queue(message);
+        // Many groups together could otherwise fill the queue before the socket gets a byte.
+        if lane.fills_a_write() {
+            self.flush();
+        }
+        is_queued
     }
 
     /// Writes the queued messages, as far as the sockets accept them.

@@ -138,6 +138,11 @@ impl OutgoingLane {
         true
     }
 
+    /// Whether one `writev` can take no more than the queued messages.
+    pub(super) fn fills_a_write(&self) -> bool {
+        self.pieces.len() >= SLICES_MAX
+    }
+
     /// Like [`OutgoingLane::flush`], but does nothing while the socket is known to be full. The
     /// socket wakes the loop when it is writable again.
     ///
