@@ -18,6 +18,7 @@ mod change;
 pub(crate) mod copying;
 mod doubt;
 mod election;
+pub(crate) mod gathering;
 mod health;
 mod leadership;
 mod level;
@@ -60,6 +61,7 @@ use crate::storage::{GroupStorage, LogStart, StorageFailure};
 use crate::types::{FramePos, GroupId, LogPos, RaftId};
 
 pub use change::{ChangeError, MemberChange, PROMOTE_LAG_MAX, StepError};
+pub use gathering::ROUND_INTERVAL_MAX;
 pub use measures::{ElectionReason, Measures};
 pub use members::{ADDRESS_MAX, MEMBERS_MAX};
 pub(crate) use members::{at_birth, encode as encode_members};
@@ -249,6 +251,7 @@ pub struct GroupCore<S: Stamper> {
     /// A command that the application issues without a client request. It is proposed before
     /// anything else.
     own_command: Option<Bytes>,
+    gathering: gathering::Gathering,
     /// Target of a requested leadership transfer, and the deadline for appending the proposals
     /// queued before it.
     transfer_to: Option<(RaftId, Duration)>,
@@ -393,6 +396,7 @@ impl<S: Stamper> GroupCore<S> {
             catch_up: catch_up::CatchUp::default(),
             notice_at: None,
             own_command: None,
+            gathering: gathering::Gathering::default(),
             transfer_to: None,
             tuning,
         };
@@ -653,11 +657,10 @@ impl<S: Stamper> GroupCore<S> {
         self.snapshot_applied(&at);
     }
 
-    /// Whether progress depends on the apply thread: a starting leadership, queued proposals,
-    /// reads, a membership change, a snapshot, or committed entries that wait in the log.
+    /// Whether progress depends on the apply thread: a starting leadership, reads, a membership
+    /// change, a snapshot, or a lag that holds back proposals or committed entries.
     pub(crate) fn waits_for_apply(&self) -> bool {
         matches!(self.leadership, Leadership::Waiting { .. })
-            || !self.queue.is_empty()
             || !self.reads.is_empty()
             || !self.conf_indexes.is_empty()
             || !self.membership.voters_outgoing.is_empty()
@@ -747,7 +750,10 @@ impl<S: Stamper> GroupCore<S> {
     /// Returns the time at which [`GroupCore::poll`] must be called even if no input arrives.
     pub fn wake_at(&self) -> Option<Duration> {
         let transfer = self.transfer_to.map(|(_, until)| until);
-        [self.notice_at, self.pending_until, self.reads.wake_at(), transfer].into_iter().flatten().min()
+        [self.notice_at, self.pending_until, self.reads.wake_at(), transfer, self.gathers_until()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn placement(&self, failure: StorageFailure) -> GroupError {

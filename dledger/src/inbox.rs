@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::time::Instant;
 
 use tokio::sync::oneshot;
 
@@ -99,6 +100,8 @@ pub(crate) enum LoopEvent {
         slot: Slot,
         number: u64,
         durable: FramePos,
+        /// When log-io has queued this event.
+        at: Instant,
     },
     Applied {
         slot: Slot,

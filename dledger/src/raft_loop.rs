@@ -21,6 +21,7 @@ use tokio::sync::{oneshot, watch};
 pub(crate) use self::work_queues::WorkQueues;
 use crate::faults::Faults;
 use crate::group::copying::Copies;
+use crate::group::gathering::WakeDelay;
 use crate::group::{
     Clock, GroupCore, GroupError, MEMBERS_MAX, Outputs, PublishedState, ReadError, ReadTicket, Role, RoleView, TICK,
 };
@@ -166,6 +167,7 @@ pub(crate) struct RaftLoop<S: Stamper> {
     reads: WaitingReads,
     next_read: ReadTicket,
     outputs: Outputs<S>,
+    wake_delay: WakeDelay,
     stopping: bool,
 }
 
@@ -189,6 +191,7 @@ impl<S: Stamper> RaftLoop<S> {
             reads: HashMap::new(),
             next_read: 0,
             outputs: Outputs::default(),
+            wake_delay: WakeDelay::default(),
             stopping: false,
         }
     }
@@ -322,7 +325,10 @@ impl<S: Stamper> RaftLoop<S> {
         let mut again = false;
         while let Ok(event) = self.channels.events.try_recv() {
             match event {
-                LoopEvent::Written { slot, number, durable } => self.tell(slot, |core| core.written(number, durable)),
+                LoopEvent::Written { slot, number, durable, at } => {
+                    self.wake_delay.record(at.elapsed());
+                    self.tell(slot, |core| core.written(number, durable));
+                }
                 LoopEvent::Applied { slot, at, keep_from } => self.tell(slot, |core| {
                     core.applied(at);
                     core.keep_log_from(keep_from);
@@ -453,6 +459,7 @@ impl<S: Stamper> RaftLoop<S> {
         let (now, mute) = (self.clock(), self.faults.is_mute());
         for (&slot, group) in &mut self.slots {
             group.core.copy_to_learners(&mut group.copies, |bytes| self.throttle.take(bytes, Instant::now()));
+            group.core.set_round_interval(self.wake_delay.round_interval());
             group.core.poll(now, &mut self.outputs)?;
             let out = &mut self.outputs;
             if let Some(membership) = out.membership.take() {

@@ -2,7 +2,9 @@
 //! writes and syncs in separate steps, and apply runs the state machine. They run production code;
 //! only their timing is random.
 
-use ledgermq_dledger::group::{Clock, Outputs, Role};
+use std::time::Duration;
+
+use ledgermq_dledger::group::{Clock, Outputs, ROUND_INTERVAL_MAX, Role};
 use ledgermq_dledger::log::Layout;
 use ledgermq_dledger::{ApplyError, RaftId, StateMachine as _, log_io};
 use rand::Rng;
@@ -26,6 +28,11 @@ impl<H: Host> World<H> {
         let live = self.live(id);
         if live.members_before != *live.core.membership() {
             live.members_before = live.core.membership().clone();
+        }
+        if self.plan.buggify {
+            // A real node's interval changes with its load. Here the time stands in for that.
+            let interval = Duration::from_micros(self.now % (2 * ROUND_INTERVAL_MAX.as_micros() as u64));
+            self.live(id).core.set_round_interval(interval);
         }
         let polled = self.live(id).core.poll(clock, &mut out);
         if let Err(error) = polled {

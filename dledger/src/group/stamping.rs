@@ -72,7 +72,7 @@ impl<S: Stamper> GroupCore<S> {
             self.raft.store().tail().index,
             "a Ready was not processed before stamping"
         );
-        if self.queue.is_empty() && self.own_command.is_none() {
+        if (self.queue.is_empty() && self.own_command.is_none()) || self.gathers_until().is_some() {
             return false;
         }
 
@@ -202,6 +202,7 @@ impl<S: Stamper> GroupCore<S> {
                 let last = self.raft.raft.raft_log.last_index();
                 assert_eq!(last, self.raft.store().tail().index, "raft-rs assigned unexpected indexes to the entries");
                 self.measuring.stamped(last, self.clock.mono);
+                self.gathering.round_began(self.clock.mono, stamped.pending.len());
                 self.join_pending(stamped.pending);
                 true
             }

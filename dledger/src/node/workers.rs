@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use super::fatal;
 use crate::apply::{self, Applier};
@@ -52,7 +53,9 @@ impl<M: StateMachine> IdleWorkers<M> {
 
         let (written, faults) = (events.clone(), Arc::clone(faults));
         let log_io = Worker::start("log-io", log_io.0, move || {
-            let report = |number, durable| drop(written.try_send(LoopEvent::Written { slot, number, durable }));
+            let report = |number, durable| {
+                drop(written.try_send(LoopEvent::Written { slot, number, durable, at: Instant::now() }))
+            };
             log_io::run(&mut writer, &log_io.1, &faults, report).unwrap_or_else(|error| {
                 fatal(&format!("the log of group {group} cannot be written: {error}; check the disk, then start again"))
             });

@@ -3,11 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ledgermq_dledger::codec::PeerMessage;
-use ledgermq_dledger::group::{ChangeError, CheckpointOrder, ElectionReason, GroupTuning, MemberChange};
+use ledgermq_dledger::group::{
+    ChangeError, CheckpointOrder, ElectionReason, GroupTuning, MemberChange, ROUND_INTERVAL_MAX,
+};
 use ledgermq_dledger::log::{FirstFrame, GroupFormat};
 use ledgermq_dledger::snapshot::Manifest;
-use ledgermq_dledger::{MemberInfo, Outcome, Unfit};
+use ledgermq_dledger::{MemberInfo, Outcome, Proposal, Unfit};
 use raft::eraftpb::MessageType;
 use uuid::Uuid;
 
@@ -83,6 +86,32 @@ fn a_proposal_joins_an_entry_of_its_own_round() {
     let index = all[leader as usize - 1].core.last_index();
     let expected = [(1, Outcome::Answered(index)), (2, Outcome::Answered(index))];
     assert_eq!(all[leader as usize - 1].done, expected);
+}
+
+/// A busy leader must gather proposals into one round, but only for its interval. Neither a client
+/// that sends alone nor a large proposal may wait.
+#[test]
+fn a_busy_leader_gathers_proposals() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut all = three(dir.path(), &GroupTuning::default());
+    let leader = place(elect(&mut all, &[1, 2, 3]));
+    all[leader].core.set_round_interval(Duration::MAX);
+    let answered_after = |all: &mut [One], size_hints: &[usize]| {
+        for &size_hint in size_hints {
+            all[leader].core.propose(Proposal { item: Bytes::from_static(b"xx"), ticket: 0, size_hint });
+        }
+        exchange(all, &[1, 2, 3]);
+        std::mem::take(&mut all[leader].done).len()
+    };
+    assert_eq!([&[1][..], &[1], &[1, 1]].map(|hints| answered_after(&mut all, hints)), [1, 1, 2]);
+
+    let (before, due) = (all[leader].core.last_index(), all[leader].clock.mono + ROUND_INTERVAL_MAX);
+    assert_eq!([&[1], &[1]].map(|hints| answered_after(&mut all, hints)), [0, 0]);
+    assert_eq!((all[leader].core.last_index(), all[leader].core.wake_at()), (before, Some(due)));
+    all[leader].clock.mono = due;
+    assert_eq!(answered_after(&mut all, &[]), 2);
+
+    assert_eq!([&[1], &[1 << 16]].map(|hints| answered_after(&mut all, hints)), [0, 2]);
 }
 
 /// A leader whose disk hangs or whose clock is off must report that it should not lead, and must
