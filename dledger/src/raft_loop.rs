@@ -301,6 +301,7 @@ impl<S: Stamper> RaftLoop<S> {
             overdue
         };
         self.links.tick(now);
+        self.wake_delay.tick();
         for slot in self.slots.values_mut().filter(|slot| !slot.core.is_retired()) {
             if let Some(by) = slot.lineage.replaced_by() {
                 slot.core.retire(by);

@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
-use super::GroupCore;
-use crate::seam::Stamper;
+/// Shortest interval between two rounds. The raft loop sleeps for whole milliseconds, so a shorter
+/// wait would delay the clients of an idle node.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
-/// Longest interval between two rounds, and so the longest wait of a proposal.
+/// Longest interval between two rounds.
 pub const ROUND_INTERVAL_MAX: Duration = Duration::from_millis(5);
 
 /// The interval between two rounds, as a multiple of the mean delay of a wake-up.
@@ -25,7 +26,8 @@ const WAKE_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Queued bytes at which a round starts at once. Its fixed cost is then small beside the copying.
 const ROUND_BYTES_ENOUGH: usize = 64 << 10;
 
-/// The moving mean of the time from waking the raft loop until it runs.
+/// The moving mean of the time until the raft loop takes an event. That time grows while the loop
+/// waits for a processor, or has other work.
 #[derive(Debug, Default)]
 pub(crate) struct WakeDelay(Duration);
 
@@ -34,8 +36,13 @@ impl WakeDelay {
         self.0 = (self.0 * (WAKE_UPS_AVERAGED - 1) + delay.min(WAKE_DELAY_MAX)) / WAKE_UPS_AVERAGED;
     }
 
+    /// Lowers the mean, so that a quiet node forgets its last burst within a second.
+    pub(crate) fn tick(&mut self) {
+        self.0 -= self.0 / 8;
+    }
+
     pub(crate) fn round_interval(&self) -> Duration {
-        self.0 * WAKE_DELAYS_PER_ROUND
+        Some(self.0 * WAKE_DELAYS_PER_ROUND).filter(|interval| *interval >= ROUND_INTERVAL_MIN).unwrap_or_default()
     }
 }
 
@@ -51,18 +58,14 @@ impl Gathering {
     pub(super) fn round_began(&mut self, now: Duration, proposals: usize) {
         self.until = if proposals > 1 { now + self.interval } else { now };
     }
-}
 
-impl<S: Stamper> GroupCore<S> {
-    /// Sets the least time between the starts of two rounds, up to [`ROUND_INTERVAL_MAX`].
-    pub fn set_round_interval(&mut self, interval: Duration) {
-        self.gathering.interval = interval.min(ROUND_INTERVAL_MAX);
+    pub(super) fn set_interval(&mut self, interval: Duration) {
+        self.interval = interval.min(ROUND_INTERVAL_MAX);
     }
 
-    /// Returns the time until which the queued proposals wait, if there are any that do.
-    pub(super) fn gathers_until(&self) -> Option<Duration> {
-        let has_few = !self.queue.is_empty() && self.queue_bytes < ROUND_BYTES_ENOUGH;
-        Some(self.gathering.until).filter(|until| has_few && *until > self.clock.mono)
+    /// Returns the time until which proposals of this total size wait, if they do.
+    pub(super) fn until(&self, now: Duration, queued_bytes: usize) -> Option<Duration> {
+        Some(self.until).filter(|until| *until > now && queued_bytes < ROUND_BYTES_ENOUGH)
     }
 }
 
@@ -78,10 +81,13 @@ mod tests {
             (0..count).for_each(|_| delay.record(wake_up));
             delay.round_interval()
         };
-        let (quick, little) = (Duration::from_micros(10), Duration::from_micros(500));
-        assert!(interval_after(1_000, quick) <= quick * WAKE_DELAYS_PER_ROUND);
-        assert!(interval_after(1, Duration::MAX) < little);
-        assert!(interval_after(100, Duration::from_millis(1)) > ROUND_INTERVAL_MAX);
-        assert!(interval_after(300, quick) < little);
+        let (quick, slow) = (Duration::from_micros(50), Duration::from_micros(500));
+        assert_eq!(interval_after(1_000, quick), Duration::ZERO);
+        assert_eq!(interval_after(1, Duration::MAX), Duration::ZERO);
+        assert!(interval_after(300, slow) > ROUND_INTERVAL_MAX);
+        assert_eq!(interval_after(300, quick), Duration::ZERO);
+        assert!(interval_after(300, slow) > ROUND_INTERVAL_MAX);
+        (0..20).for_each(|_| delay.tick());
+        assert_eq!(delay.round_interval(), Duration::ZERO);
     }
 }

@@ -7,6 +7,8 @@
 //! inside a message. So the predicted position is asserted twice: here and where the entry is
 //! placed in the log.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{Entry, Message, MessageType};
 
@@ -51,6 +53,16 @@ impl<S: Stamper> GroupCore<S> {
     /// Queues the application's initial command, which belongs to no client request.
     pub(super) fn propose_genesis(&mut self, command: Bytes) {
         self.own_command = Some(command);
+    }
+
+    /// Sets the least time between the starts of two rounds, up to [`super::ROUND_INTERVAL_MAX`].
+    pub fn set_round_interval(&mut self, interval: Duration) {
+        self.gathering.set_interval(interval);
+    }
+
+    /// Returns the time until which the queued proposals wait for more, if there are any that do.
+    pub(super) fn gathers_until(&self) -> Option<Duration> {
+        self.gathering.until(self.clock.mono, self.queue_bytes).filter(|_| !self.queue.is_empty())
     }
 
     /// Turns the queued proposals into entries and proposes them, up to the limits for one
