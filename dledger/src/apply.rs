@@ -1,4 +1,4 @@
-//! Feeds committed frames to the state machine in rounds: one atomic write per round, after which
+//! Feeds committed frames to the state machine in rounds: one atomic change per round, after which
 //! readers are woken. Frames that arrive during a round form the next round, so rounds grow with
 //! the load. Each group has its own apply thread.
 //!

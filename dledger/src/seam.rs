@@ -286,9 +286,9 @@ pub trait StateMachine: Send + 'static {
     /// before `commit_round` ends the batch of frames.
     fn apply(&mut self, frame: &Frame) -> Result<(), ApplyError>;
 
-    /// Ends a batch of applied frames. Makes its effects visible in one atomic write with `applied`
-    /// and any new membership, then wakes waiting readers. Also called for batches without an
-    /// `apply` call (no-ops, membership changes).
+    /// Ends a batch of applied frames. Makes its effects visible together with `applied` and any
+    /// new membership, then wakes waiting readers. After a crash, the state must be at the end of
+    /// some batch. Also called for batches without an `apply` call (no-ops, membership changes).
     fn commit_round(&mut self, applied: FramePos, membership: Option<&Membership>) -> Result<(), ApplyError>;
 
     /// Makes everything applied so far durable, both in the store and in other files, so that the

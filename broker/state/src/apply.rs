@@ -1,7 +1,7 @@
 //! The replicated state machine of a group: applies committed entries.
 //!
 //! ```text
-//! committed frame --> BrokerMachine::apply --> effects of a round --> ConsumeQueue files, one batch to the store,
+//! committed frame --> BrokerMachine::apply --> effects of a round --> ConsumeQueues, the store if it is due,
 //!                                                              Tables, then ApplyObserver (long polls, registration)
 //! ```
 //! Runs on the apply thread of every replica. The result depends only on the log's bytes and the

@@ -1,8 +1,8 @@
 //! Applied state in memory, shared with the handlers: topics, subscription groups, queue ends,
 //! consumer offsets, queue locks, and messages that are handed out.
 //!
-//! Only the apply thread writes these tables, once per batch of applied entries, after the batch's
-//! effects are in the store. Handlers and the leader's proposal checks read them. A pull costs one
+//! Only the apply thread writes these tables, once per batch of applied entries, after any write to
+//! the store for that batch. Handlers and the leader's proposal checks read them. A pull costs one
 //! look-up of the topic here and then loads of atomics. Nothing here blocks for longer than a map
 //! operation.
 //!

@@ -2,7 +2,7 @@
 //! same log prefix.
 //!
 //! The digest covers logical content in a fixed order, not file bytes. ConsumeQueue entries are
-//! read back from their files, so a wrongly rebuilt file changes the digest.
+//! read as a pull reads them, so a wrongly rebuilt file changes the digest.
 
 use std::ops::ControlFlow;
 

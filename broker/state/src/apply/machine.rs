@@ -41,10 +41,10 @@ pub struct MachineConfig {
     /// Maximum number of ConsumeQueue files open at a time. Default 1024.
     pub open_files_max: usize,
     /// Maximum number of queues whose newest ConsumeQueue entries, or whose rows in the store, wait
-    /// in memory. It bounds the work of a flush on the apply thread. Default 2,048.
+    /// in memory. It bounds the work of a flush on the apply thread. Default 1,024.
     pub buffered_queues_max: usize,
-    /// Maximum number of one queue's ConsumeQueue entries that wait in memory. Default 200, which is
-    /// about a page.
+    /// Maximum number of one queue's ConsumeQueue entries that wait in memory. Default 200, which
+    /// is about a page.
     pub buffered_units_max: usize,
     /// Bytes of log per run (sorted batch) of the key index, the same on all replicas. Default 64
     /// MiB.
@@ -69,7 +69,7 @@ impl MachineConfig {
         MachineConfig {
             queues_dir,
             open_files_max: Self::OPEN_FILES_MAX,
-            buffered_queues_max: 2_048,
+            buffered_queues_max: Self::OPEN_FILES_MAX,
             buffered_units_max: 200,
             index_run_bytes: RUN_BYTES,
             index_run_keys: RUN_KEYS,

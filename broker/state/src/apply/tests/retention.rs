@@ -150,6 +150,8 @@ fn damaged_units_move_no_start() {
         let fs = SimFs::new();
         let kv: Arc<dyn Kv> = Arc::new(SimKv::new(5));
         let (mut machine, mut log) = filled(&fs, &kv);
+        // Only a unit in a file can be damaged.
+        machine.flush().unwrap();
         machine.read_log(log.view());
         let topic = machine.tables().topic("A").unwrap();
         for offset in offsets {
@@ -209,6 +211,7 @@ fn queues_that_go_or_stay_whole_cost_no_read() {
     let (mut machine, mut log) = filled(&SimFs::new(), &(Arc::new(SimKv::new(0)) as Arc<dyn Kv>));
     log.propose(vec![send("A", 2, &["young"], "", from_template(4))]);
     log.apply_all(&mut machine);
+    machine.flush().unwrap();
     // Close all queue files, so that the test can count the files that retention opens.
     machine.queues.move_to(config().queues_dir);
     give_up_before(&mut log, &mut machine, 60);
