@@ -83,7 +83,7 @@ def median(turns: list[Turn], figure: Figure) -> float:
 
 
 def keeps_up(turns: list[Turn], rate: int) -> bool:
-    return median(turns, "per_second") >= KEEP_UP_SHARE * rate
+    return median(turns, "per_second") >= KEEP_UP_SHARE * rate and median(turns, "failed") == 0
 
 
 def title(result: Result) -> str:

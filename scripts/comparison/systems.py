@@ -5,6 +5,7 @@ import json
 import socket
 import subprocess
 import sys
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -126,6 +127,10 @@ class LedgerMq(System):
         return min(end - retained for end, retained in sizes) > 1.5 * (self.segment_mib << 20)
 
     def measure_limits(self) -> Limits:
+        # A new replica fills its next segment with zeros, which would lower the disk's limits.
+        while any(self.cluster.dir.glob("**/log/spare-*.new")):
+            self.require_running()
+            time.sleep(0.2)
         bench = [self.program, "bench", "produce", "--json", "--dir", str(self.cluster.dir), "--topic", TOPIC]
         bench += ["--warm-up", "0", "--duration", "0.1", "--rate", "100"]
         done = subprocess.run([*clusters.TIED, *bench], capture_output=True, text=True, check=False)

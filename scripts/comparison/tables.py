@@ -108,13 +108,16 @@ def method(run: Run) -> str:
 - One machine runs the {REPLICAS} replicas of a system and the client. Bodies have {BODY_BYTES:,} random bytes.
 - The systems run one after the other. Two LedgerMQ programs stay up together, and alternate their turns.
 - LedgerMQ is measured after retention has started, so its disk use is bounded and its logs reuse their
-  segments. The other systems keep all messages.
-- Each load has {plan["warm_up_s"]:g} s of warm-up. RocketMQ and Kafka get {plan["jvm_warm_up_s"]:g} s more before their first load.
+  segments. That favours it: a growing log writes each byte twice. The other systems keep all messages.
+- Each load has {plan["warm_up_s"]:g} s of warm-up, which two LedgerMQ programs share. Before their first load,
+  RocketMQ and Kafka get {plan["jvm_warm_up_s"]:g} s more, and the other systems a quarter of that for their clients.
+- The disk's limit is that of one writer. Several logs that sync at the same time can exceed it.
 - A figure is the median of {plan["turns"]} turns of {plan["window_s"]:g} s, with the range in brackets. A turn of the ladder is half as long.
 - A batch is one call of RocketMQ's client. The clients of Kafka and NATS start 32 sends, and wait for all.
   A latency covers the whole batch.
 - The ladder sends single messages asynchronously, and counts each latency from the message's due time.
-  A rate is too high if the system acknowledges less than {100 * KEEP_UP_SHARE:.0f} % of it. The system then leaves the ladder.
+  A rate is too high if the system acknowledges less than {100 * KEEP_UP_SHARE:.0f} % of it, or fails sends in most turns.
+  The system then leaves the ladder.
 - Server µs is the processor time of all nodes and name servers per message. Client µs is that of the Java client.
   Neither includes the JIT compilers. JIT % is the compilers' share of the servers' time.
 - Failed counts the messages without an acknowledgement, in all turns. Only Kafka's client retries, as its

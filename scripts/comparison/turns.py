@@ -47,8 +47,8 @@ class Generator:
         for system in self.systems:
             if isinstance(system, LedgerMq):
                 self.fill(system)
-        # A server's JVM compiles most of its code during the first load.
-        extra_s = self.plan["jvm_warm_up_s"] if any(system.is_jvm for system in self.systems) else 0
+        # A JVM compiles most of its code during the first load. A client needs less time than a server.
+        extra_s = self.plan["jvm_warm_up_s"] / (1 if any(system.is_jvm for system in self.systems) else 4)
         for name in self.plan["loads"]:
             self.warm_up(name, self.plan["warm_up_s"] + extra_s)
             extra_s = 0
