@@ -105,7 +105,7 @@ add_files() {
     "$program" completions fish | put usr/share/fish/vendor_completions.d/ledgermq.fish
     man_page | gzip -9n | put usr/share/man/man1/ledgermq.1.gz
     put usr/share/doc/ledgermq/copyright <deploy/package/debian/copyright
-    for file in LICENSE ./*.md docs/*.md docs/internals/*.md; do
+    for file in LICENSE ./*.md docs/*.{md,svg} docs/internals/*.md; do
         put "usr/share/doc/ledgermq/$file" <"$file"
     done
     if scripts/notices.py >"$work/notices"; then
