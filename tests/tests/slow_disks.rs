@@ -67,7 +67,7 @@ fn kill_leaders(name: &'static str, groups: usize) -> Result<()> {
     let mut drill = Drill::start(name, cluster)?;
     for delay_ms in DELAYS_MS.repeat(drill::rounds(1)?) {
         // Wait for the preferred leader, so that no planned handover precedes the kill.
-        drill.cluster.await_led(&[(1, 1)])?;
+        drill.cluster.await_led(&[(1, groups.div_ceil(3))])?;
         let delay = Duration::from_millis(delay_ms);
         drill.fault(|cluster| with_busy_neighbours(cluster, || replace(cluster, 1, delay)))?;
         drill.cluster.restart(1)?;
