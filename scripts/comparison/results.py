@@ -83,7 +83,8 @@ def median(turns: list[Turn], figure: Figure) -> float:
 
 
 def keeps_up(turns: list[Turn], rate: int) -> bool:
-    return median(turns, "per_second") >= KEEP_UP_SHARE * rate and median(turns, "failed") == 0
+    failed = statistics.median(turn["failed"] for turn in turns)
+    return failed == 0 and median(turns, "per_second") >= KEEP_UP_SHARE * rate
 
 
 def title(result: Result) -> str:
