@@ -38,11 +38,13 @@ fn replace(cluster: &Cluster, leader: u64, delay: Duration) -> Result<()> {
     straces.into_iter().try_for_each(Strace::detach)
 }
 
-/// Sends to all Raft groups but the first during `fault`, so that their disk syncs delay those that
-/// an election needs. The test's main load goes to the first group.
+/// Sends to the Raft groups that node 1 does not lead during `fault`, so that their disk syncs
+/// compete with those that an election needs. The test's main load goes to the first group.
 fn with_busy_neighbours(cluster: &Cluster, fault: impl FnOnce() -> Result<()>) -> Result<()> {
     let connect = |broker: &String| Connection::open(&cluster.await_leading(broker)?);
-    let connections: Vec<Connection> = cluster.brokers()?[1..].iter().map(connect).collect::<Result<_>>()?;
+    let led = cluster.led()?;
+    let neighbours = led.range(2..).flat_map(|(_, brokers)| brokers);
+    let connections: Vec<Connection> = neighbours.map(connect).collect::<Result<_>>()?;
     let (stop, fields) = (&AtomicBool::new(false), &wire::send_fields("tests", "neighbours", 0, ""));
     thread::scope(|scope| {
         for mut connection in connections {
