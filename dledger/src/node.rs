@@ -1,5 +1,5 @@
-//! A node, whose groups share one raft loop and one peer runtime. It starts the threads, and stops
-//! them in an order that leaves everything durable.
+//! A node runs one raft loop and one peer runtime for all its groups. The node starts those
+//! threads, and stops them in an order that leaves everything durable.
 
 mod groups;
 mod workers;

@@ -497,7 +497,7 @@ impl<S: Stamper> RaftLoop<S> {
             group.published.set_catch_up_index(group.core.catch_up_index());
             group.answer(out, &mut self.reads);
         }
-        // The messages of all groups to one peer share one write.
+        // The loop flushes only after the last group, so that each connection needs one write.
         self.links.flush();
         Ok(())
     }

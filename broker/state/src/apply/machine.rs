@@ -86,9 +86,9 @@ impl MachineConfig {
 /// the point at which they were last durable. The replay rewrites ConsumeQueue entries and index
 /// keys (same bytes, same place) and skips changes that the store already has.
 ///
-/// Plain messages change only the ends of their queues and the applied position. The store gets
-/// those rows with its next other change, or at the next flush. After a crash it is then at an
-/// earlier entry, as after any batch that was not flushed.
+/// Plain messages change only the ends of their queues and the applied position. The state machine
+/// delays the write of those rows until it stores another change, or flushes. After a crash, the
+/// store is therefore at an earlier entry, and the later entries are applied again.
 pub struct BrokerMachine {
     pub(super) kv: Arc<dyn Kv>,
     pub(super) timers: TimerRows,

@@ -1,5 +1,5 @@
-//! The parent of a local cluster's processes. It starts them, reports their exits, restarts them
-//! after a crash or on request, and stops them all on a signal.
+//! The supervisor starts a local cluster's processes and reports their exits. It restarts a process
+//! after a crash or on request. A signal makes the supervisor stop all processes.
 //!
 //! One task owns all state. Children, signals, the control socket and timers only send it events.
 
