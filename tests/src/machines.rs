@@ -27,6 +27,11 @@ const MACHINES: [u8; 3] = [1, 2, 3];
 /// `RestartSec` of the package's units.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
+/// Starts keepalived with the config `$0`, and with a `/run` of its own. The mount is private,
+/// because `ip netns exec` gives each program its own mount namespace.
+const KEEPALIVED: &str =
+    "mount -t tmpfs tmpfs /run && exec keepalived --dont-fork --log-console --no-syslog --vrrp -f \"$0\"";
+
 /// The servers of a cluster, and what stands between them and the clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Setup {
@@ -119,7 +124,7 @@ impl Machines {
             Setup::Keepalived => (
                 Service::Keepalived,
                 "10.86.0.201-10.86.0.216",
-                &["keepalived", "--interface", "eth0", "--groups", "4"][..],
+                &["keepalived", "--interface", "eth0", "--groups", "16"][..],
                 &MACHINES[..],
             ),
         };
@@ -135,21 +140,15 @@ impl Machines {
             Service::Namesrv if is_apache => return rocketmq::server(rocketmq::NAMESRV, &home),
             Service::Broker if is_apache => rocketmq::server(rocketmq::BROKER, &home)?,
             Service::Namesrv | Service::Broker => program::tied(&program::ledgermq()?)?,
-            Service::Keepalived | Service::Haproxy => {
-                let name = format!("{service:?}").to_lowercase();
-                program::require(&name, &name)?;
-                program::tied(Path::new(&name))?
-            }
+            Service::Haproxy => program::require("haproxy", "haproxy").and(program::tied(Path::new("haproxy")))?,
+            Service::Keepalived => program::require("keepalived", "keepalived").and(program::tied(Path::new("sh")))?,
         };
         match service {
             Service::Broker if is_apache => command.arg("-c").arg(config),
             Service::Broker => command.args(["broker", "--config"]).arg(config),
             Service::Namesrv => command.args(["namesrv", "--node-config"]).arg(config),
             Service::Haproxy => command.args(["-db", "-f"]).arg(stable),
-            Service::Keepalived => {
-                command.args(["--dont-fork", "--log-console", "--no-syslog", "--vrrp", "-f"]).arg(stable);
-                command.arg("--pid").arg(home.join("keepalived.pid")).arg("--vrrp_pid").arg(home.join("vrrp.pid"))
-            }
+            Service::Keepalived => command.args(["-c", KEEPALIVED]).arg(stable),
         };
         Ok(command)
     }

@@ -92,6 +92,17 @@ fn a_crashed_node_is_back_by_itself() {
     let passes = |path| http_get(&killed.http, path).is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"));
     await_that("the node forwards", PATIENCE, || Ok(passes("/serves/broker-a"))).unwrap();
     assert!(!passes("/serves/broker-b") && !passes("/leader/"));
+    let has_priority = |node: &str, group: &str, priority: &str| -> anyhow::Result<bool> {
+        let answer = http_get(node, &format!("/priority/{group}"))?;
+        Ok(answer.starts_with("HTTP/1.1 200") && answer.ends_with(&format!("\r\n{priority}\n")))
+    };
+    assert!(has_priority(&killed.http, "broker-b", "-254").unwrap());
+    await_that("the leader has the highest priority", PATIENCE, || {
+        let leader = cluster.leader()?;
+        let follower = cluster.node(leader.id % 3 + 1)?;
+        Ok(has_priority(&leader.http, "broker-a", "50")? && has_priority(&follower.http, "broker-a", "0")?)
+    })
+    .unwrap();
     cluster.restart(killed.id).unwrap();
     assert!(!cluster.restart_output(killed.id).unwrap().status.success(), "a running node starts twice");
 }

@@ -72,14 +72,14 @@ pub enum GroupProbe {
     Leader,
     /// `/serves/GROUP`: whether connections are of any use here.
     Serves,
-    /// `/keeps/GROUP`: whether a floating address should be here.
-    Keeps,
+    /// `/priority/GROUP`: how strongly the group's floating address belongs here.
+    Priority,
 }
 
 impl GroupProbe {
     /// Returns the probe and the broker name of a path.
     fn parse(path: &str) -> Option<(Self, &str)> {
-        let probes = [("/leader/", Self::Leader), ("/serves/", Self::Serves), ("/keeps/", Self::Keeps)];
+        let probes = [("/leader/", Self::Leader), ("/serves/", Self::Serves), ("/priority/", Self::Priority)];
         probes.into_iter().find_map(|(prefix, probe)| Some((probe, path.strip_prefix(prefix)?)))
     }
 }

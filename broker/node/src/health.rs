@@ -16,6 +16,13 @@ use ledgermq_security::Guard;
 /// many takes only a moment.
 const READY_LAG_MAX: u64 = 10_000;
 
+/// The answer to `/priority` of a member that should have the floating address.
+const PRIORITY_PREFERRED: i16 = 50;
+
+/// The answer to `/priority` of a node that must not have it. keepalived takes any number below
+/// -253 as a fault.
+const PRIORITY_FAULT: i16 = -254;
+
 /// The parts of a node that decide whether it is ready.
 #[derive(Clone)]
 pub(super) struct Health {
@@ -49,15 +56,25 @@ impl Health {
 
     /// Answers a load balancer's probe about this node's replica of `group`.
     pub(super) fn probe(&self, probe: GroupProbe, group: &str) -> ReadyReport {
-        let Some(replica) = self.replicas.find(|replica| replica.identity().broker_name == group) else {
-            return ReadyReport { ready: false, text: NO_REPLICA.to_owned() };
+        let replica = self.replicas.find(|replica| replica.identity().broker_name == group);
+        let (ready, text) = match (probe, replica.as_deref()) {
+            (GroupProbe::Priority, replica) => (true, format!("{}\n", address_priority(replica))),
+            (_, None) => (false, NO_REPLICA.to_owned()),
+            (GroupProbe::Leader, Some(replica)) => (replica.serves(), report_of(replica).text),
+            (GroupProbe::Serves, Some(replica)) => (reaches_leader(replica), report_of(replica).text),
         };
-        let ready = match probe {
-            GroupProbe::Leader => replica.serves(),
-            GroupProbe::Serves => reaches_leader(&replica),
-            GroupProbe::Keeps => replica.serves() || replica.stable.has_clients(),
-        };
-        ReadyReport { ready, text: report_of(&replica).text }
+        ReadyReport { ready, text }
+    }
+}
+
+/// Returns the number that keepalived adds to this machine's priority for a group's floating
+/// address. A former leader keeps the address while it has clients there, so a hand-over resets no
+/// connection.
+fn address_priority(replica: Option<&Replica>) -> i16 {
+    match replica.filter(|replica| reaches_leader(replica)) {
+        Some(replica) if replica.serves() || replica.stable.has_clients() => PRIORITY_PREFERRED,
+        Some(_) => 0,
+        None => PRIORITY_FAULT,
     }
 }
 

@@ -1,7 +1,8 @@
 //! Writes the config of keepalived for a cluster's floating addresses.
 //!
-//! Every member that passes `/serves` may hold its group's address. The probe `/keeps` raises a
-//! member's priority, so the address goes to the leader once its former holder has no clients.
+//! Once a second, one `curl` saves the node's answer to `/priority/GROUP` in a file for each group.
+//! keepalived adds that number to the machine's priority for the group's address. A process for
+//! each group would delay keepalived's adverts, and healthy machines would lose their addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,14 +11,11 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_placement::{Entrance, Layout, StableAddress, StableHosts, find_node};
 
-const HEAD: &str = "\
-# Printed by `ledgermq admin stable-address keepalived`.
-global_defs {
-    vrrp_version 3
-    enable_script_security
-    script_user nobody
-}
-";
+/// The folder of the files with the node's answers.
+const FOLDER: &str = "/run/ledgermq-keepalived";
+
+/// Maximum length of the list of groups in one command. keepalived cuts lines at 1,024 bytes.
+const LIST_BYTES_MAX: usize = 512;
 
 /// The router ids of VRRP end here.
 const GROUPS_MAX: usize = 255;
@@ -46,8 +44,16 @@ impl Options {
         );
         let (probes, addresses) = (self.probes(layout)?, layout.stable_addresses(group_count));
         ensure!(addresses.len() <= GROUPS_MAX, "keepalived serves at most {GROUPS_MAX} Raft groups: use HAProxy");
-        let instances = addresses.iter().map(|(group, address)| self.instance(group, address, &probes));
-        Ok(format!("{HEAD}{}", instances.collect::<Result<String>>()?))
+        let name_bytes = addresses.iter().map(|(group, _)| group.len() + 1).max().unwrap_or(1);
+        let mut config = head();
+        for (number, addresses) in addresses.chunks((LIST_BYTES_MAX / name_bytes).max(1)).enumerate() {
+            let script = format!("ledgermq-{number}");
+            config.push_str(&poll(&script, &probes, addresses.iter().map(|(group, _)| group.as_str())));
+            for (group, address) in addresses {
+                config.push_str(&self.instance(group, address, &script)?);
+            }
+        }
+        Ok(config)
     }
 
     /// Returns the command that asks the node on keepalived's own machine, without the path.
@@ -61,7 +67,7 @@ impl Options {
         }
     }
 
-    fn instance(&self, group: &str, address: &StableAddress, probes: &str) -> Result<String> {
+    fn instance(&self, group: &str, address: &StableAddress, script: &str) -> Result<String> {
         let ip: IpAddr =
             address.host.trim_matches(['[', ']']).parse().context("a floating address is no IP address")?;
         let last_byte = match ip {
@@ -73,17 +79,8 @@ impl Options {
             (if last_byte == 0 { 255 } else { last_byte }, group.replace('@', "."), &self.interface);
         Ok(format!(
             "
-vrrp_script serves-{name} {{
-    script \"{probes}/serves/{group}\"
-    interval 1
-    fall 2
-    init_fail
-}}
-vrrp_script keeps-{name} {{
-    script \"{probes}/keeps/{group}\"
-    interval 1
-    weight 50
-    init_fail
+track_file {name} {{
+    file \"{FOLDER}/{group}\"
 }}
 vrrp_instance {name} {{
     interface {interface}
@@ -98,8 +95,10 @@ vrrp_instance {name} {{
         {ip}
     }}
     track_script {{
-        serves-{name}
-        keeps-{name}
+        {script}
+    }}
+    track_file {{
+        {name}
     }}
 }}
 "
@@ -107,8 +106,39 @@ vrrp_instance {name} {{
     }
 }
 
+fn head() -> String {
+    format!(
+        "\
+# Printed by `ledgermq admin stable-address keepalived`.
+global_defs {{
+    vrrp_version 3
+    # Late adverts would move the addresses away from a busy machine.
+    vrrp_priority -20
+    enable_script_security
+    script_user nobody
+    startup_script \"/usr/bin/install --directory --owner nobody {FOLDER}\" root
+}}
+"
+    )
+}
+
+/// Returns the script that fetches the priorities of `groups`. A silent node makes it fail.
+fn poll<'a>(script: &str, probes: &str, groups: impl Iterator<Item = &'a str>) -> String {
+    let groups = Vec::from_iter(groups).join(",");
+    format!(
+        "
+vrrp_script {script} {{
+    script \"{probes}/priority/{{{groups}}} --output {FOLDER}/#1\"
+    interval 1
+    fall 2
+    init_fail
+}}
+"
+    )
+}
+
 fn curl(node: &Entrance) -> String {
     let address = SocketAddr::new(node.probe_ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), node.probe_port);
     let scheme = if node.needs_tls { "--insecure https" } else { "http" };
-    format!("/usr/bin/curl --silent --fail --max-time 0.8 --output /dev/null {scheme}://{address}")
+    format!("/usr/bin/curl --silent --fail --fail-early --max-time 0.8 {scheme}://{address}")
 }
