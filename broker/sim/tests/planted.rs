@@ -25,7 +25,7 @@ const TRIED: u64 = 200;
 
 /// Deliberately injected bugs that the simulator must find within [`TRIED`] seeds in a normal test
 /// run.
-const COMMON: [&str; 27] = [
+const COMMON: [&str; 26] = [
     LogBug::VoteNotSynced.name(),
     LogBug::AckBeforeQuorum.name(),
     LogBug::CommitHintAhead.name(),
@@ -41,7 +41,6 @@ const COMMON: [&str; 27] = [
     LogBug::FoundersStandIn.name(),
     LogBug::PrefixMarkSkipped.name(),
     LogBug::PrefixBeyondFlush.name(),
-    LogBug::PrefixIgnoresFollowers.name(),
     Bug::TimerClaimsIgnored.name(),
     Bug::TimersNotCarried.name(),
     Bug::TimersEarly.name(),
@@ -57,8 +56,9 @@ const COMMON: [&str; 27] = [
 
 /// Deliberately injected bugs that take several hundred seeds to find, so only the long search must
 /// find them. A frame checksum that does not cover the previous frame matters only if a stale frame
-/// header survives, and the zeros written after each write nearly always erase it.
-const RARE: [&str; 1] = [LogBug::UnchainedCrc.name()];
+/// header survives, and the zeros written after each write nearly always erase it. A prefix that is
+/// deleted too early shows only under the few plans that leave no member behind.
+const RARE: [&str; 2] = [LogBug::UnchainedCrc.name(), LogBug::PrefixIgnoresFollowers.name()];
 
 fn find(bugs: &[&'static str], seeds: Range<u64>) {
     let missed = sim::missed_bugs(bugs, seeds, run, |found| println!("{found}"));
