@@ -110,6 +110,7 @@ fn head() -> String {
     format!(
         "\
 # Printed by `ledgermq admin stable-address keepalived`.
+# Restart keepalived to use this config. A reload does not run the startup script.
 global_defs {{
     vrrp_version 3
     # Late adverts would move the addresses away from a busy machine.
@@ -130,6 +131,8 @@ fn poll<'a>(script: &str, probes: &str, groups: impl Iterator<Item = &'a str>) -
 vrrp_script {script} {{
     script \"{probes}/priority/{{{groups}}} --output {FOLDER}/#1\"
     interval 1
+    # curl limits each answer. A busy node may need more than the interval for all of them.
+    timeout 60
     fall 2
     init_fail
 }}
