@@ -79,7 +79,9 @@ impl Applications {
             let (retries, keys) = if library == Library::Go { ("3", "16") } else { ("2", "3") };
             let sends = [("mode", "ordered"), ("pause-ms", "40"), ("retries", retries), ("keys", keys)];
             let programs = [("Produce", &sends[..]), ("Consume", &[]), ("Consume", &[("order", "1")])];
-            for (role, (program, own)) in ROLES.into_iter().zip(programs) {
+            // The producer starts last. A consumer whose start fails goes on consuming until it is
+            // ended, and its history is then deleted.
+            for (role, (program, own)) in ROLES.into_iter().zip(programs).rev() {
                 let name = group_of(library, role);
                 let shared = [("namesrv", NAMESRVS), ("topic", topic), ("group", &name), ("defaults", "1")];
                 let options = [&shared[..], &user.options(), own, changes].concat();
