@@ -14,11 +14,11 @@ use ledgermq_tests::drill::rounds;
 use ledgermq_tests::history::monotonic_ns;
 use ledgermq_tests::machines::{Machines, Setup};
 use ledgermq_tests::network::{Cut, address};
-use ledgermq_tests::peer::Library;
+use ledgermq_tests::peer::{Library, START_PATIENCE};
 use ledgermq_tests::wire::{Connection, code};
 use rustix::process::Signal;
 
-use self::applications::Applications;
+use self::applications::{Application, Applications, ROLES};
 
 const LIBRARIES: [Library; 3] = [Library::Java5, Library::Java4, Library::Go];
 
@@ -62,7 +62,15 @@ impl Scene {
     }
 
     fn await_flow(&mut self, since: u64) -> Result<()> {
-        self.applications.await_flow(self.machines.brokers().len(), since)
+        while let Some(position) = self.applications.await_flow(self.machines.brokers().len(), since)? {
+            let Application { library, role, .. } = self.applications.0.remove(position);
+            let stall = format!("{:?}, {} {role}: stalled for {START_PATIENCE:?}", self.setup, library.name());
+            // With Apache RocketMQ, Go's orderly consumer sometimes stalls. That is a result of the
+            // comparison, and no fault of LedgerMQ.
+            ensure!(self.setup == Setup::Apache && role != ROLES[0], "{stall}");
+            report(&format!("drill: {stall}"));
+        }
+        Ok(())
     }
 
     /// Strikes the leader of `broker`. The fault lasts until all clients get on without that

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::checker::{Expect, Report, check};
@@ -100,19 +100,23 @@ impl Applications {
         Ok(Applications(all))
     }
 
-    /// Waits until each program has had a success after `since` in each of `queues` queues.
-    pub(super) fn await_flow(&mut self, queues: usize, since: u64) -> Result<()> {
-        for application in &mut self.0 {
-            await_that(&format!("{} gets on", application.file.display()), START_PATIENCE, || {
+    /// Waits until each program has had a success after `since` in each of `queues` queues. Returns
+    /// the position of the first program that has stalled instead.
+    pub(super) fn await_flow(&mut self, queues: usize, since: u64) -> Result<Option<usize>> {
+        for (position, application) in self.0.iter_mut().enumerate() {
+            let began = Instant::now();
+            loop {
                 application.read_on()?;
-                let flowing = application.successes.values().filter(|times| times.last() > Some(&since)).count();
-                if flowing < queues {
-                    std::thread::sleep(READ_INTERVAL);
+                if application.successes.values().filter(|times| times.last() > Some(&since)).count() == queues {
+                    break;
                 }
-                Ok(flowing == queues)
-            })?;
+                if began.elapsed() >= START_PATIENCE {
+                    return Ok(Some(position));
+                }
+                std::thread::sleep(READ_INTERVAL);
+            }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Ends the producers, lets the consumers finish, and checks each topic's history.
