@@ -122,6 +122,15 @@ impl<S: Stamper> GroupCore<S> {
         }
     }
 
+    /// Whether `response` rejects an entry that the same run of its sender has acknowledged since.
+    /// While raft-rs probes, it would follow that rejection back into the log (0.7.0,
+    /// `maybe_decr_to`). If that part is deleted, an up-to-date member would get a snapshot.
+    pub(super) fn is_outdated_rejection(&self, response: &Message) -> bool {
+        let raft = &self.raft.raft;
+        let is_rejection = response.reject && response.request_snapshot == 0 && response.term == raft.term;
+        is_rejection && raft.prs().get(response.from).is_some_and(|progress| response.index <= progress.matched)
+    }
+
     /// Runs once per tick. Periodically asks peers to report on their logs while this replica may
     /// have lost acknowledged entries, or has not verified its leader's log.
     pub(super) fn doubt_tick(&mut self) {

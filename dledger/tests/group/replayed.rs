@@ -224,10 +224,10 @@ fn a_read_waits_for_what_was_answered_before_it() {
     assert_eq!(all[place(leader)].reads, [(7, Ok(index))]);
 }
 
-/// A delayed rejection makes the leader resend entries that the follower already has. That may cost
-/// time, but the follower must still catch up.
+/// A delayed rejection must not send the leader back to entries that the follower has acknowledged.
+/// Those entries may be deleted, and the follower would then get a whole snapshot.
 #[test]
-fn an_old_rejection_keeps_nobody_behind() {
+fn an_old_rejection_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (mut all, leader) = three_with_leader(&dir);
     for ticket in 0..5 {
@@ -238,8 +238,13 @@ fn an_old_rejection_keeps_nobody_behind() {
     let mut old = word(MessageType::MsgAppendResponse, follower, leader, all[place(leader)].term());
     (old.raft.reject, old.raft.index) = (true, all[place(leader)].core.last_index());
     all[place(leader)].core.unreachable(follower);
+    let acknowledged = old.raft.index;
     all[place(leader)].core.step(old);
     all[place(leader)].propose(5, b"new");
+    all[place(leader)].settle();
+    let appends = all[place(leader)].sent.iter().map(|it| &it.raft);
+    let appends = appends.filter(|it| it.to == follower && it.get_msg_type() == MessageType::MsgAppend);
+    assert_eq!(Vec::from_iter(appends.map(|it| it.index)), [acknowledged]);
     pass(&mut all, &[leader], 4, &ALL);
     assert_eq!(all[place(follower)].core.last_index(), all[place(leader)].core.last_index());
 }
