@@ -355,9 +355,9 @@ fn gather(first: ApplyRequest, requests: &QueueReceiver<ApplyRequest>, round: &m
     let mut bytes = 0;
     let mut next = Some(first);
     while let Some(request) = next {
-        let ApplyRequest::Apply(ApplyTask { frames, restore: None }) = request else { return Some(request) };
-        bytes += frames.iter().map(|(frame, _)| u64::from(frame.at.len)).sum::<u64>();
-        round.frames.extend(frames);
+        let ApplyRequest::Apply(task @ ApplyTask { restore: None, .. }) = request else { return Some(request) };
+        bytes += task.frame_bytes();
+        round.frames.extend(task.frames);
         next = if bytes < ROUND_BYTES_MAX { requests.try_recv() } else { None };
     }
     None

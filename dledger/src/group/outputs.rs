@@ -45,6 +45,12 @@ pub struct ApplyTask {
     pub restore: Option<Box<Restore>>,
 }
 
+impl ApplyTask {
+    pub(crate) fn frame_bytes(&self) -> u64 {
+        self.frames.iter().map(|(frame, _)| u64::from(frame.at.len)).sum()
+    }
+}
+
 /// A request to switch the state machine to a received snapshot, whose state files and log are
 /// already in place.
 #[derive(Clone)]

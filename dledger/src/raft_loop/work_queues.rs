@@ -51,7 +51,7 @@ impl WorkQueues {
 
     /// Queues a task for [`Self::wake_apply`]. Clients wait for applied entries only on a leader.
     pub(super) fn queue_apply(&mut self, task: ApplyTask, leads: bool) {
-        self.late_bytes += task.frames.iter().map(|(frame, _)| u64::from(frame.at.len)).sum::<u64>();
+        self.late_bytes += task.frame_bytes();
         let is_urgent = leads || task.restore.is_some() || self.late_bytes >= APPLY_LATE_BYTES;
         let due = Instant::now() + if is_urgent { Duration::ZERO } else { APPLY_LATE };
         self.apply_due = Some(self.apply_due.map_or(due, |earlier| earlier.min(due)));
