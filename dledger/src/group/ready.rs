@@ -305,8 +305,8 @@ impl<S: Stamper> GroupCore<S> {
     /// append carries the commit index instead (`skip_bcast_commit`).
     pub(super) fn give_commit_notice(&mut self, out: &mut Outputs<S>) -> Result<(), GroupError> {
         let committed = self.raft.raft.raft_log.committed;
-        let is_round_due = self.gathers_until().is_some();
-        if self.raft.raft.state != StateRole::Leader || self.announced_commit >= committed || is_round_due {
+        let is_gathering = self.gathers_until().is_some();
+        if self.raft.raft.state != StateRole::Leader || self.announced_commit >= committed || is_gathering {
             self.notice_at = None;
             return Ok(());
         }
