@@ -53,21 +53,23 @@ pub(super) struct Health {
     disk_took: Duration,
 }
 
-/// How far a peer's clock is ahead of the local one, in ms. Keeps the largest reading of the
-/// current measuring window and of the previous one.
+/// The readings of a peer's clock in the current measuring window and in the previous one.
 #[derive(Debug)]
-struct HeardClock {
-    window_began: Duration,
-    now_ms: i64,
-    before_ms: Option<i64>,
+struct HeardClock([Window; 2]);
+
+/// The largest amount by which a peer's clock was ahead of the local one in a measuring window.
+#[derive(Debug, Clone, Copy)]
+struct Window {
+    began: Duration,
+    ahead_ms: i64,
 }
 
 impl HeardClock {
     /// Returns the largest amount by which the peer's clock was recently ahead of the local one, in
     /// ms. `None` if the peer has been silent for two measuring windows.
     fn ahead_ms(&self, now: Duration) -> Option<i64> {
-        let is_fresh = now.saturating_sub(self.window_began) < 2 * CLOCK_WINDOW;
-        is_fresh.then(|| self.before_ms.map_or(self.now_ms, |before| before.max(self.now_ms)))
+        let fresh = self.0.iter().filter(|window| now.saturating_sub(window.began) < 2 * CLOCK_WINDOW);
+        fresh.map(|window| window.ahead_ms).max()
     }
 }
 
@@ -79,23 +81,20 @@ impl Health {
         let step = self.wall_ahead.replace(ahead).map_or(0, |before| ahead.saturating_sub(before));
         if step.abs() > CLOCK_STEP_MS {
             self.stepped_ms = self.stepped_ms.saturating_add(step);
-            for heard in self.clocks.values_mut() {
-                heard.now_ms = heard.now_ms.saturating_sub(step);
-                heard.before_ms = heard.before_ms.map(|before| before.saturating_sub(step));
+            for window in self.clocks.values_mut().flat_map(|heard| &mut heard.0) {
+                window.ahead_ms = window.ahead_ms.saturating_sub(step);
             }
         }
     }
 
     /// Records how far a peer's clock is ahead of the local one.
     fn heard_clock(&mut self, peer: RaftId, ahead_ms: i64, now: Duration) {
-        let fresh = HeardClock { window_began: now, now_ms: ahead_ms, before_ms: None };
-        let heard = self.clocks.entry(peer).or_insert(fresh);
-        let age = now.saturating_sub(heard.window_began);
-        if age >= CLOCK_WINDOW {
-            let before_ms = (age < 2 * CLOCK_WINDOW).then_some(heard.now_ms);
-            *heard = HeardClock { window_began: now, now_ms: ahead_ms, before_ms };
+        let new = Window { began: now, ahead_ms };
+        let HeardClock([current, previous]) = self.clocks.entry(peer).or_insert(HeardClock([new; 2]));
+        if now.saturating_sub(current.began) >= CLOCK_WINDOW {
+            (*previous, *current) = (*current, new);
         } else {
-            heard.now_ms = heard.now_ms.max(ahead_ms);
+            current.ahead_ms = current.ahead_ms.max(ahead_ms);
         }
     }
 
@@ -244,6 +243,16 @@ mod tests {
     use super::*;
 
     const S: Duration = Duration::from_secs(1);
+
+    /// A peer's clock is set right, and the peer then dies. Its wrong time must expire as usual, or
+    /// one more wrong clock would make up the median.
+    #[test]
+    fn a_silent_peers_wrong_time_expires() {
+        let mut health = Health::default();
+        health.heard_clock(2, 3_600_000, Duration::ZERO);
+        health.heard_clock(2, 0, 3 * S);
+        assert_eq!([3, 4, 7].map(|seconds| health.clocks[&2].ahead_ms(seconds * S)), [Some(3_600_000), Some(0), None]);
+    }
 
     /// If one member's clock differs from the others, in either direction, only that member may
     /// consider its clock wrong.
