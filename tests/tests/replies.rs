@@ -66,7 +66,11 @@ pub(crate) fn every_request_is_answered(stage: &Stage) -> anyhow::Result<()> {
     let (library, asked, answered) = talk.end();
     let name = library.name();
     assert_eq!(failures(&asked, 0), Vec::<&Event>::new(), "{name}: a request was not answered");
-    assert_eq!(failures(&answered, 0), Vec::<&Event>::new(), "{name}: a reply was refused");
+    // A requester may end before it has confirmed its last reply, which the broker then refuses.
+    let is_answered_after = |time: u64| asked.acked_after(time) > 0;
+    let mut refused = failures(&answered, 0);
+    refused.retain(|e| !matches!(e, Event::Mark { t, .. } if !is_answered_after(*t)));
+    assert_eq!(refused, Vec::<&Event>::new(), "{name}: a reply was refused");
     Ok(())
 }
 
