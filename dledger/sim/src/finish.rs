@@ -103,9 +103,10 @@ impl<H: Host> World<H> {
     }
 
     pub(super) fn converge(&mut self) -> Result<(), Violation> {
-        // A recovery needs snapshots also in a plan that keeps the program's long pause between two
-        // checkpoints. A leader waits for that long after a checkpoint's transfers have failed.
-        let pause = if self.plan.recoveries > 0 { self.plan.tuning.snapshot_linger.as_micros() as u64 } else { 0 };
+        // A recovery, or a second lost state, needs snapshots also in a plan that keeps the long
+        // pause between two checkpoints. A leader waits that long after it has withdrawn one.
+        let may_pause = self.plan.recoveries > 0 || self.counted("start without a state") > 1;
+        let pause = if may_pause { self.plan.tuning.snapshot_linger.as_micros() as u64 } else { 0 };
         let end = self.now + CONVERGENCE_MAX + pause;
         if self.run_until(end, World::converged)? {
             return Ok(());
