@@ -103,8 +103,8 @@ impl<H: Host> World<H> {
     }
 
     pub(super) fn converge(&mut self) -> Result<(), Violation> {
-        // A recovery, or a second lost state, needs snapshots also in a plan that keeps the long
-        // pause between two checkpoints. A leader waits that long after it has withdrawn one.
+        // A leader that has withdrawn a checkpoint makes the next one only after a long pause. A
+        // recovery or a second lost state needs a checkpoint, so the group may wait for that pause.
         let may_pause = self.plan.recoveries > 0 || self.counted("start without a state") > 1;
         let pause = if may_pause { self.plan.tuning.snapshot_linger.as_micros() as u64 } else { 0 };
         let end = self.now + CONVERGENCE_MAX + pause;
