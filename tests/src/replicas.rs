@@ -21,35 +21,45 @@ const RAFT_STATUS: i32 = 91_001;
 /// LEDGER_STATE_DIGEST: applied position and digest of the logical state.
 const STATE_DIGEST: i32 = 91_002;
 
-/// Waits until all nodes have reported the same applied index for each group, and checks that their
-/// digests at that index are equal.
+/// Waits until each node has reported an applied index that the first node has reported too, in
+/// each group. Their digests at that index must be equal.
 pub fn await_same_state(cluster: &Cluster) -> Result<()> {
     cluster.brokers()?.iter().try_for_each(|group| await_same_state_of(cluster, group).context(group.clone()))
 }
 
 fn await_same_state_of(cluster: &Cluster, group: &str) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
-    // Under load the nodes reach an index at different times, so keep the digests of earlier polls
-    // too.
+    // Under load, all nodes are rarely at one index in one poll. Two nodes often are, and the
+    // digests of earlier polls count too.
     let mut digests_by_index = BTreeMap::<u64, BTreeMap<u64, String>>::new();
     loop {
-        let (nodes, mut states) = (cluster.nodes()?, Vec::new());
-        for node in &nodes {
-            let state = state(&node.groups[group]).with_context(|| format!("node {}", node.id));
-            if let Ok((applied, digest)) = &state {
-                let digests = digests_by_index.entry(*applied).or_default();
-                digests.insert(node.id, digest.clone());
-                if digests.len() == nodes.len() {
-                    let are_equal = digests.values().all(|other| other == digest);
-                    ensure!(are_equal, "{BROKEN_PROMISE}: digests differ at index {applied}: {digests:?}");
-                    return Ok(());
-                }
-            }
-            states.push(state);
+        let nodes = cluster.nodes()?;
+        let states = states_at_once(&nodes, group);
+        for (node, state) in nodes.iter().zip(&states) {
+            let Ok((applied, digest)) = state else { continue };
+            let digests = digests_by_index.entry(*applied).or_default();
+            digests.insert(node.id, digest.clone());
+            let are_equal = digests.values().all(|other| other == digest);
+            ensure!(are_equal, "{BROKEN_PROMISE}: digests differ at index {applied}: {digests:?}");
+        }
+        let is_compared = |node: &Node| {
+            digests_by_index.values().any(|it| it.contains_key(&node.id) && it.contains_key(&nodes[0].id))
+        };
+        if nodes.iter().all(is_compared) {
+            return Ok(());
         }
         ensure!(Instant::now() < deadline, "the nodes do not reach the same applied index: {states:?}");
         std::thread::sleep(POLL);
     }
+}
+
+/// Asks all nodes at the same time, because the log grows while one node computes its digest.
+fn states_at_once(nodes: &[Node], group: &str) -> Vec<Result<(u64, String)>> {
+    let state_of = |node: &Node| state(&node.groups[group]).with_context(|| format!("node {}", node.id));
+    std::thread::scope(|scope| {
+        let askers: Vec<_> = nodes.iter().map(|node| scope.spawn(move || state_of(node))).collect();
+        askers.into_iter().map(|asker| asker.join().expect("a request does not panic")).collect()
+    })
 }
 
 /// Applied index and digest of the node at `address`.
