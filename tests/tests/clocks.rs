@@ -36,7 +36,7 @@ fn set(dir: &Path, node: u64, seconds: i64) -> Result<()> {
 /// skew. A leader whose clock jumps must use the other nodes' time.
 fn judge_store_times(cluster: &Cluster, topic: &str, began: SystemTime) -> Result<()> {
     let ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
-    let (from, until) = (ms(began) - 2_000, ms(SystemTime::now()) + 2_000);
+    let from = ms(began) - 2_000;
     let mut connection = Connection::open(cluster.await_leader(None)?.address())?;
     for queue in 0..QUEUES {
         let (mut next, mut last) = (0, from);
@@ -45,6 +45,8 @@ fn judge_store_times(cluster: &Cluster, topic: &str, began: SystemTime) -> Resul
             if answer.code != 0 {
                 break;
             }
+            // The load still runs, so each response may hold newer messages.
+            let until = ms(SystemTime::now()) + 2_000;
             for record in wire::records(&answer.body)? {
                 let at = record.store_ms;
                 ensure!(
