@@ -9,8 +9,11 @@ use ledgermq_tests::stage::Stage;
 use rustix::process::Signal;
 
 /// Number of times that a consumer is started. The Java client begins with a random name server,
-/// and its `start` throws if that one is dead.
+/// and its `start` throws if that one is dead. The Java client 4 may also throw if that one hangs.
 const STARTS_MAX: usize = 10;
+
+/// The exceptions of those starts.
+const START_FAILURES: [&str; 2] = ["RemotingConnectException", "RemotingTimeoutException"];
 
 /// Checks that a new producer can create a topic by its first send, and that a new consumer
 /// receives the message. The producer keeps sending, because a call to the faulty name server may
@@ -24,7 +27,7 @@ fn new_clients_send_and_consume(stage: &mut Stage, fault: &str) -> Result<()> {
         let sent = began.elapsed();
         let start = |attempt: usize| stage.consume(&format!("{topic}-consumer-{attempt}"), &topic, &topic, &[]);
         let mut consumer = (1..STARTS_MAX).fold(start(0), |started, attempt| match started {
-            Err(error) if format!("{error:#}").contains("RemotingConnectException") => start(attempt),
+            Err(error) if START_FAILURES.iter().any(|it| format!("{error:#}").contains(it)) => start(attempt),
             started => started,
         })?;
         consumer.await_history("a message", START_PATIENCE, |h| !h.delivered_ids().is_empty())?;
