@@ -34,6 +34,7 @@ use ledgermq_security::{Action, Caller, Mode, Need};
 use ledgermq_state::command::{CheckHalves, Command, HalfCheck};
 use ledgermq_state::stamp::Answer;
 use ledgermq_state::store::KvError;
+use ledgermq_state::tables::Half;
 use ledgermq_state::transaction::FoundHalf;
 use ledgermq_state::transaction::sender::Sender;
 
@@ -54,9 +55,8 @@ const SENDER_WAIT_INTERVALS: u64 = 3;
 pub(super) async fn check(replica: Arc<Replica>, checks: TransactionChecks) {
     let mut looks = tokio::time::interval(LOOK_INTERVAL);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    // `behind` is the producer group after which the next poll starts, so that no group starves.
-    // `turn` rotates the transaction checks among a group's producers.
-    let (mut behind, mut turn) = (String::new(), 0);
+    // The producer group after which the next poll starts, so that no group starves.
+    let mut behind = String::new();
     let (mut term, mut leads_since_ms) = (0, 0);
     loop {
         looks.tick().await;
@@ -80,8 +80,8 @@ pub(super) async fn check(replica: Arc<Replica>, checks: TransactionChecks) {
         let is_new_leader = led_ms < checks.interval_ms.saturating_mul(SENDER_WAIT_INTERVALS);
         let put_off = postponed(&replica, &found, is_new_leader).await;
         let counted = count(&replica, found, &put_off, checks).await;
-        for question in questions(&replica, counted).await {
-            ask(&replica, question, &mut turn);
+        for (half, question) in questions(&replica, counted).await {
+            ask(&replica, &half, question);
         }
     }
 }
@@ -176,15 +176,14 @@ async fn count(
     asked.collect()
 }
 
-/// Builds the transaction check requests for the half messages that are still undecided, each with
-/// its producer group.
-async fn questions(replica: &Arc<Replica>, counted: Vec<FoundHalf>) -> Vec<(Arc<str>, RemotingCommand)> {
+/// Builds the transaction check requests for the half messages that are still undecided.
+async fn questions(replica: &Arc<Replica>, counted: Vec<FoundHalf>) -> Vec<(Half, RemotingCommand)> {
     let replica = Arc::clone(replica);
     let reading = tokio::task::spawn_blocking(move || {
         let question = |counted: &FoundHalf| {
             let found = replica.applied.waiting.half_at(counted.first_pos).ok()??;
             let question = replica.applied.waiting.question(&found, &replica.identity().broker_name)?;
-            (found.half == counted.half).then(|| (Arc::clone(&found.half.group), question))
+            (found.half == counted.half).then_some((found.half, question))
         };
         counted.iter().filter_map(question).collect()
     });
@@ -194,18 +193,20 @@ async fn questions(replica: &Arc<Replica>, counted: Vec<FoundHalf>) -> Vec<(Arc<
 /// Sends a transaction check to the half message's original sender or, if it is gone, to other
 /// producers of its group in rotation. If all candidates have too much unread data, the request is
 /// dropped until the next check.
-fn ask(replica: &Replica, (group, question): (Arc<str>, RemotingCommand), turn: &mut usize) {
+fn ask(replica: &Replica, half: &Half, question: RemotingCommand) {
     let Ok(record) = RecordRef::decode(&question.body) else { return };
     let producers =
-        replica.clients.producers.closest_to(&group, &Sender::of(&record), may_send_to(replica, record.topic()));
+        replica.clients.producers.closest_to(&half.group, &Sender::of(&record), may_send_to(replica, record.topic()));
     let has_room = |producer: &Connection| match question.body.len() {
         ..LARGE_BYTES => producer.has_room(),
         _ => producer.unread_bytes() == 0,
     };
+    // Each message has its own rotation. With a shared one, two messages and two producers would
+    // always pair up alike, and a silent producer would get all checks of one message.
+    let turn = half.queue_offset.wrapping_add(u64::from(half.checks)) as usize;
     let in_turn = (0..producers.len()).map(|n| &producers[turn.wrapping_add(n) % producers.len()]);
     if let Some(producer) = in_turn.into_iter().find(|producer| has_room(producer)) {
         producer.send(Outgoing::Command(question));
         replica.transaction_checks.fetch_add(1, Ordering::Relaxed);
     }
-    *turn = turn.wrapping_add(1);
 }

@@ -207,6 +207,43 @@ async fn producers_are_asked_until_the_message_is_parked() {
     cluster.stop().await;
 }
 
+/// The checks of a message must reach each producer in turn. Otherwise one producer that never
+/// answers could get them all, and the message would be parked beside a healthy producer.
+#[tokio::test]
+async fn each_message_is_checked_with_each_producer() {
+    const STEP_MS: i64 = 300_000;
+    let cluster = Cluster::start_with(1, |config| {
+        config.transaction_timeout_ms = STEP_MS as u64;
+        config.transaction_check_interval_ms = STEP_MS as u64;
+    })
+    .await;
+    let (mut healthy, mut silent) = (cluster.leader_client().await, cluster.leader_client().await);
+    for producer in [&mut healthy, &mut silent] {
+        let (physical_offset, queue_offset) = place(&producer.ask(half_request("own", "")).await);
+        assert_eq!(
+            producer.ask(end_request(physical_offset, queue_offset, sys_flag::TRANSACTION_COMMIT)).await.code,
+            0
+        );
+    }
+    let mut sender = cluster.leader_client().await;
+    for key in ["U0", "U1"] {
+        place(&sender.ask(half_request(key, "")).await);
+    }
+    drop(sender);
+    let producers = &cluster.nodes[0].replicas[0].clients.producers;
+    await_that("the sender is gone", || producers.connections("PG").unwrap().connection_set.len() == 2).await;
+
+    let mut asked = Vec::new();
+    for round in 1..=2 {
+        cluster.set_clocks(round * STEP_MS).await;
+        asked.push(healthy.called(RequestCode::CHECK_TRANSACTION_STATE).await.ext.get("msgId").unwrap().to_owned());
+        silent.called(RequestCode::CHECK_TRANSACTION_STATE).await;
+    }
+    asked.sort();
+    assert_eq!(asked, ["U0", "U1"]);
+    cluster.stop().await;
+}
+
 /// Committing a recent half message, or looking up a recent message, must not wait behind clients
 /// that read old messages from disk.
 #[tokio::test]
