@@ -372,16 +372,16 @@ impl Links {
     /// Queues a message on the peer's control or bulk connection for [`Links::flush`]. Returns
     /// `false` if it had to be dropped.
     pub(crate) fn send(&mut self, message: &PeerMessage) -> bool {
-        let at = self.by_replica.get(&(message.group, message.raft.to));
-        let Some(peer) = at.and_then(|at| self.peers.get_mut(at)) else {
-            return false;
-        };
+        let Some(&at) = self.by_replica.get(&(message.group, message.raft.to)) else { return false };
+        let Some(peer) = self.peers.get_mut(&at) else { return false };
         let lane = if message.is_bulk() { Lane::Bulk } else { Lane::Control };
-        let lane = &mut peer.lanes[lane as usize];
-        let is_queued = lane.queue(message);
+        let outgoing = &mut peer.lanes[lane as usize];
+        let is_queued = outgoing.queue(message);
         // Many groups together could otherwise fill the queue before the socket gets a byte.
-        if lane.fills_a_write() {
-            self.flush();
+        if outgoing.fills_a_write()
+            && let Err(error) = outgoing.flush_new(&self.poller)
+        {
+            self.broke(at, lane, &error);
         }
         is_queued
     }
