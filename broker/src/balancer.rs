@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ledgermq_net::beat;
 use ledgermq_placement::{LAYOUT_LEVEL, Layout, Overview, Reports, Request, decide, first_layout, plan};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
@@ -69,7 +70,7 @@ pub fn inputs(replica: &Replica) -> Result<(StoredLayout, Option<Layout>, Report
 pub async fn run(keeper: Arc<Keeper>) {
     let mut logged = String::new();
     loop {
-        tokio::time::sleep(PLAN_INTERVAL).await;
+        beat::next(PLAN_INTERVAL).await;
         let leading = keeper.ordering_leader();
         // `acl move` can take the role away and give it back within one term.
         let is_other = |replica: &&Arc<Replica>| leading.as_ref().is_none_or(|leading| !Arc::ptr_eq(leading, replica));

@@ -25,12 +25,13 @@ use std::time::Duration;
 use ledgermq_broker::handler::pop::GIVEN_BACK_MS;
 use ledgermq_broker::handler::receipts::Validity;
 use ledgermq_grpc::pb::{self, Code};
+use ledgermq_net::beat;
 use ledgermq_protocol::extension::code;
 use ledgermq_security::Caller;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::call::Call;
 use super::failure::Failure;
@@ -297,8 +298,7 @@ impl Renewals {
 
 /// Renews the messages that are due, until the task is aborted.
 pub(crate) async fn run(gateway: Arc<Gateway>) {
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = beat::every(INTERVAL);
     loop {
         ticks.tick().await;
         let due = gateway.renewals.due(&gateway.sessions, Instant::now());

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 
 use ledgermq_broker::consumer::grpc_report::{Report, ReportAnswer};
 use ledgermq_broker::handler::grpc_report;
+use ledgermq_net::beat;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::Mode;
 use prost::Message;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::gateway::Gateway;
 use super::sessions::Changes;
@@ -39,8 +40,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// aborted.
 pub(crate) async fn run(gateway: Arc<Gateway>) {
     let (mut reporters, mut served) = (JoinSet::new(), HashSet::new());
-    let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
-    sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sweeps = beat::every(SWEEP_INTERVAL);
     loop {
         tokio::select! {
             _ = sweeps.tick() => gateway.sessions.sweep(Instant::now()),

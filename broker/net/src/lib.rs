@@ -7,11 +7,12 @@
 //! ```text
 //! http, link                the port for probes and scrapes; Remoting requests to other servers
 //! metrics, traces           the figures of a scrape, and their text; spans for export
-//! log_gate                  a limit on log lines
+//! beat, log_gate            timers that share their wake-ups; a limit on log lines
 //! ```
 
 #![forbid(unsafe_code)]
 
+pub mod beat;
 pub mod http;
 pub mod link;
 pub mod log_gate;

@@ -28,6 +28,7 @@ use ledgermq_bootstrap::config::TransactionChecks;
 use ledgermq_broker::connection::{Connection, Outgoing};
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
+use ledgermq_net::beat;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_security::{Action, Caller, Mode, Need};
@@ -53,8 +54,7 @@ const SENDER_WAIT_INTERVALS: u64 = 3;
 
 /// Sends the due transaction checks while this replica leads. Runs until the task is aborted.
 pub(super) async fn check(replica: Arc<Replica>, checks: TransactionChecks) {
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut looks = beat::every(LOOK_INTERVAL);
     // The producer group after which the next poll starts, so that no group starves.
     let mut behind = String::new();
     let (mut term, mut leads_since_ms) = (0, 0);

@@ -12,6 +12,7 @@ use ledgermq_broker::members::hand_over::{hand_over_to, hand_over_to_any, hand_o
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::server::forward::Forwarder;
 use ledgermq_dledger::{GroupStatus, Membership, PeerStatus, RaftId, Role, Unfit};
+use ledgermq_net::beat;
 
 use super::placement::LayoutCopy;
 
@@ -92,8 +93,7 @@ fn planned_leader(layout: &mut LayoutCopy, replica: &Replica) -> Option<RaftId> 
 pub(super) async fn give_back(replica: Arc<Replica>, links: Arc<MemberLinks>, mut configured: Option<MemberConfig>) {
     let mut layout = LayoutCopy::default();
     let (mut well, mut silent, mut rest) = (0, 0, 0_u32);
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut looks = beat::every(LOOK_INTERVAL);
     loop {
         looks.tick().await;
         // The config has the member's first address, but its heir comes at the last one.
@@ -151,8 +151,7 @@ pub(super) async fn step_aside(replica: Arc<Replica>, links: Arc<MemberLinks>) {
     // The end of the log when the disk was first seen to hang.
     let mut hung_at = None;
     let mut hung_looks = 0_u32;
-    let mut looks = tokio::time::interval(FIT_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut looks = beat::every(FIT_INTERVAL);
     loop {
         looks.tick().await;
         let leads = matches!(replica.role().role, Role::Leader { .. });
@@ -195,7 +194,7 @@ pub(super) async fn step_aside(replica: Arc<Replica>, links: Arc<MemberLinks>) {
 pub(super) async fn step_aside_if_nearly_full(replica: Arc<Replica>, links: Arc<MemberLinks>) {
     let mut looks = 0;
     loop {
-        tokio::time::sleep(FIT_INTERVAL).await;
+        beat::next(FIT_INTERVAL).await;
         let verdict = replica.disk.majority_room.verdict();
         let is_alone = verdict.nearly_full.contains(&replica.identity().raft_id) && !verdict.lacks_room;
         looks = if is_alone { looks + 1 } else { 0 };
@@ -210,7 +209,7 @@ pub(super) async fn step_aside_if_nearly_full(replica: Arc<Replica>, links: Arc<
 /// such a leader. Runs until the task is aborted.
 pub(super) async fn step_aside_if_locked_out(replica: Arc<Replica>, links: Arc<MemberLinks>) {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        beat::next(LOOK_INTERVAL).await;
         if replica.serves()
             && let Some(reason) = lockout(&replica.guard)
         {
@@ -224,7 +223,7 @@ pub(super) async fn step_aside_if_locked_out(replica: Arc<Replica>, links: Arc<M
 pub(super) async fn step_aside_if_unlisted(replica: Arc<Replica>, links: Arc<MemberLinks>) {
     let mut looks = 0;
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        beat::next(LOOK_INTERVAL).await;
         if !replica.serves() || !replica.listings.is_shut_out() {
             looks = 0;
             continue;

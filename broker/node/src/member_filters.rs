@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
+use ledgermq_net::beat;
 use ledgermq_state::command::{Command, MEMBER_FILTERS_LEVEL};
 use ledgermq_state::stamp::Answer;
 
-/// Minimum pause between two comparisons of the members' filters with the stored ones.
+/// Interval between two comparisons of the members' filters with the stored ones.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The pause is at least this many times as long as the last comparison. Many misconfigured
-/// consumer groups thus cost at most 5% of one CPU.
+/// The next comparison waits at least this many times as long as the last one took. Many
+/// misconfigured consumer groups thus cost at most 5% of one CPU.
 const PAUSE_FACTOR: u32 = 20;
 
 /// Maximum number of pairs of consumer group and topic with stored filters.
@@ -25,15 +26,15 @@ const WARNING_PAUSE: Duration = Duration::from_secs(60);
 /// Stores the changes of the members' filters while this replica leads. Runs until the task is
 /// aborted.
 pub(super) async fn record(replica: Arc<Replica>) {
-    let (mut pause, mut warned_at) = (LOOK_INTERVAL, None::<Instant>);
+    let (mut rested, mut warned_at) = (Instant::now(), None::<Instant>);
     loop {
-        tokio::time::sleep(pause).await;
-        if !replica.takes_requests() || replica.tables().level() < MEMBER_FILTERS_LEVEL {
+        beat::next(LOOK_INTERVAL).await;
+        let began = Instant::now();
+        if began < rested || !replica.takes_requests() || replica.tables().level() < MEMBER_FILTERS_LEVEL {
             continue;
         }
-        let began = Instant::now();
         let changes = replica.changed_member_filters(began);
-        pause = LOOK_INTERVAL.max(began.elapsed() * PAUSE_FACTOR);
+        rested = began + began.elapsed() * PAUSE_FACTOR;
         for set in changes {
             let is_full = replica.tables().lacks_room_for_filters(&set, STORED_MAX);
             let obstacle = match set.check() {

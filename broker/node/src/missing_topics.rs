@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_broker::replica::Replica;
+use ledgermq_net::beat;
 use ledgermq_state::command::Command;
 use ledgermq_state::system_topics::initial_topics;
 
@@ -20,7 +21,7 @@ pub(super) async fn complete(replica: Arc<Replica>) {
     let (identity, tables) = (replica.identity(), replica.tables());
     let mut missing = initial_topics(&identity.cluster, &identity.broker_name);
     while !missing.is_empty() {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        beat::next(LOOK_INTERVAL).await;
         missing.retain(|put| tables.topic(&put.topic).is_none());
         if replica.serves() && tables.level() >= COMPLETING_LEVEL {
             for put in &missing {

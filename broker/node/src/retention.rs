@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
+use ledgermq_net::beat;
 use ledgermq_state::command::CATALOGUE_LEVEL;
 use ledgermq_state::retention::{Backlog, Conditions, LOOK_INTERVAL, Planner, Retention, Step};
 use ledgermq_state::stamp::Answer;
@@ -22,8 +23,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs retention for one group until the task is aborted. `group_dir` is the replica's folder.
 pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut looks = beat::every(LOOK_INTERVAL);
     let planner = Arc::new(Mutex::new(Planner::new(replica.applied.waiting.clone())));
     let mut warned: Option<Instant> = None;
     let mut restored = Restored::find(&group_dir, replica.tables().last_store_ms());

@@ -7,6 +7,7 @@ use ledgermq_bootstrap::config::GroupConfig;
 use ledgermq_broker::members::{MemberLinks, former};
 use ledgermq_broker::replica::service::Stage;
 use ledgermq_dledger::Standing;
+use ledgermq_net::beat;
 
 use super::health::report_of;
 use super::opening::LogHandle;
@@ -59,7 +60,7 @@ pub(super) async fn follow(links: Arc<MemberLinks>, is_ordered: bool) {
         tokio::select! {
             Ok(()) = membership.changed() => {}
             Ok(()) = role.changed() => {}
-            () = tokio::time::sleep(pause) => {}
+            () = beat::next(pause) => {}
         }
     }
     tracing::info!(%broker_name, "the replica was removed: it leaves the routes, and forwards its clients' requests");

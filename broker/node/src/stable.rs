@@ -13,12 +13,13 @@ use ledgermq_broker::connection::accept::ServerSettings;
 use ledgermq_broker::consumer::parked::ParkedPull;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::server::dispatch::Dispatch;
+use ledgermq_net::beat;
 use ledgermq_placement::{StableAddress, StableState};
 use ledgermq_protocol::extension::ListenerAddresses;
 use ledgermq_protocol::stable_claim::StableClaim;
 use ledgermq_security::tls::Acceptor;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use self::check::Check;
 use self::pause::{Pause, Standing, Step};
@@ -64,7 +65,7 @@ pub(super) async fn serve(
         publish(&replica, address, state);
         *replica.stable.uncertified_host.lock() = address.and_then(|it| uncertified_host(&replica, it, &tls));
         tokio::select! {
-            () = sleep(LOOK_INTERVAL) => {}
+            () = beat::next(LOOK_INTERVAL) => {}
             _ = stop.wait_for(|stop| *stop) => break,
         }
     }

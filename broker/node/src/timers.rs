@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ledgermq_broker::consumer::parked::ParkedPull;
 use ledgermq_broker::handler::{pop_moves, pop_review};
 use ledgermq_broker::replica::Replica;
+use ledgermq_net::beat;
 use ledgermq_state::stamp::StampedTime;
 use ledgermq_state::stats::SAMPLE_INTERVAL_MS;
 
@@ -30,8 +31,7 @@ pub(super) async fn run_timers(replica: Arc<Replica>) {
     let (mut sampled, mut left) = (expiry, expiry);
     let mut served = false;
     let mut users = replica.guard.watch();
-    let mut ticks = tokio::time::interval(TIMER_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = beat::every(TIMER_INTERVAL);
     loop {
         ticks.tick().await;
         replica.flush_due_offsets();

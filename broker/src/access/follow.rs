@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_net::beat;
 use ledgermq_security::{AccessTable, Mode, TableVersion};
 use ledgermq_state::command::{ACCESS_LEVEL, SetAccess};
 use ledgermq_state::stamp::Refusal;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::Keeper;
 use super::exchange::Round;
@@ -82,7 +83,7 @@ impl Keeper {
                      client ports of the other nodes, and a new cluster needs acl.first_password"
                 );
             }
-            sleep(if is_ready { FOLLOW_INTERVAL } else { NOT_READY_INTERVAL }).await;
+            beat::next(if is_ready { FOLLOW_INTERVAL } else { NOT_READY_INTERVAL }).await;
         }
     }
 
@@ -162,7 +163,7 @@ impl Keeper {
                 Ok(()) = applied.changed() => {}
                 Ok(()) = in_force.changed() => {}
                 Ok(()) = role.changed() => {}
-                () = sleep(FOLLOW_INTERVAL) => {}
+                () = beat::next(FOLLOW_INTERVAL) => {}
             }
         }
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ledgermq_bootstrap::config::reserve_bytes;
 use ledgermq_dledger::Faults;
+use ledgermq_net::beat;
 use ledgermq_state::retention::missing_bytes;
 use rustix::fs::statvfs;
 
@@ -75,8 +76,7 @@ impl Room {
 
     /// Measures the free space periodically. Runs until the task is aborted.
     pub async fn watch(self: Arc<Self>) {
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut looks = beat::every(LOOK_INTERVAL);
         loop {
             looks.tick().await;
             self.look();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ledgermq_broker::balancer::StoredLayout;
 use ledgermq_broker::handler::placement::hear;
 use ledgermq_broker::replica::Replica;
+use ledgermq_net::beat;
 use ledgermq_placement::{LAYOUT_LEVEL, Layout, NodeReport, Progress, ReplicaReport};
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -38,8 +39,7 @@ impl Reporter {
     /// Reports until the task is aborted. `own` has the parts of the report that come from the
     /// node's config and files. Each new layout goes to `layouts`.
     pub async fn run(mut self, own: watch::Receiver<NodeReport>, layouts: watch::Sender<Option<Arc<Layout>>>) {
-        let mut turns = tokio::time::interval(REPORT_INTERVAL);
-        turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut turns = beat::every(REPORT_INTERVAL);
         loop {
             turns.tick().await;
             let replicas = self.host.replicas();

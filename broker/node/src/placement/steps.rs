@@ -11,6 +11,7 @@ use ledgermq_broker::members::hand_over::has_successor;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::MemberInfo;
 use ledgermq_dledger::group::{MemberChange, PROMOTE_LAG_MAX};
+use ledgermq_net::beat;
 use ledgermq_placement::{GroupState, Newcomer, Step, member_step};
 
 use super::view::{self, LayoutCopy};
@@ -26,8 +27,7 @@ const CAUGHT_UP_LOOKS: u32 = 8;
 /// the task is aborted.
 pub(crate) async fn follow_layout(replica: Arc<Replica>, links: Arc<MemberLinks>) {
     let (mut copy, mut caught_up, mut logged) = (LayoutCopy::default(), 0_u32, String::new());
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut looks = beat::every(LOOK_INTERVAL);
     loop {
         looks.tick().await;
         let group = copy.group(&replica);
