@@ -121,6 +121,11 @@ fn the_counts_of_a_bench_are_those_of_the_brokers() {
     let off_max = cluster.stretch(Duration::from_millis(250)).as_secs_f64() * 400.0;
     assert!(calls.abs_diff(400) as f64 <= off_max, "400 messages a second were asked for: {report}");
 
+    let fan_out = ["end-to-end", "--consumer-groups", "3", "--warm-up", "0", "--duration", "0.5", "--no-limits"];
+    let report = bench(&cluster, &fan_out).unwrap();
+    let [sends, deliveries] = [0, 1].map(|row| report["rows"][row]["totals"]["acknowledged"].as_u64().unwrap());
+    assert!(sends > 0 && deliveries == 3 * sends, "{report}");
+
     // The delay benchmark succeeds only if each message arrived once and none early, so its exit
     // status is the check.
     let report = bench(

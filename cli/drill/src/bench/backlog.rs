@@ -240,7 +240,7 @@ struct Tail {
 /// percentile, so that a stall of the whole machine is not blamed on the broker.
 async fn tail(target: &Target, rate: u64, window: Duration) -> Result<Tail> {
     let load = Load { in_flight: 64, batch: 1, rate: Some(rate), ..FILL };
-    let [_, read] = end_to_end::measure(target, load, Windows::timed(WARM_UP, window, TAIL_WINDOWS)).await?;
+    let [_, read] = end_to_end::measure(target, load, 1, || Windows::timed(WARM_UP, window, TAIL_WINDOWS)).await?;
     ensure!(read.totals.errors() == 0, "not every message arrived: {}", read.totals.error.unwrap_or_default());
     let mut tails = Vec::new();
     for window in read.windows {

@@ -160,7 +160,8 @@ async fn pull_all(
 /// the acknowledgements of its messages.
 async fn receive_all(receivers: Receivers, count: u64, windows: Windows) -> Result<Tally> {
     let (counter, mut tally) = watch::channel(Tally::new(1));
-    let mut readers = receivers.start(move |batch: Batch| {
+    let mut readers = JoinSet::new();
+    receivers.start(&mut readers, move |batch: Batch| {
         let (now, messages) = (Instant::now(), batch.bodies.len() as u64);
         counter.send_modify(|tally| tally.acknowledge(&windows, None, now, messages, now - batch.asked));
     });

@@ -41,6 +41,9 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between two checks whether all messages have arrived.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Upper limit of `--consumer-groups`.
+const CONSUMER_GROUPS_MAX: i64 = 1_000;
+
 /// Arguments of `bench end-to-end`.
 #[derive(Debug, Args)]
 pub(crate) struct EndToEndArgs {
@@ -50,6 +53,9 @@ pub(crate) struct EndToEndArgs {
     grpc: GrpcArgs,
     #[command(flatten)]
     load: LoadArgs,
+    /// Number of consumer groups. Each group has its own connections, and reads every message
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=CONSUMER_GROUPS_MAX))]
+    consumer_groups: u32,
     /// Do not measure the raw speed of this machine's disk and loopback network; this saves a few
     /// seconds
     #[arg(long)]
@@ -59,9 +65,16 @@ pub(crate) struct EndToEndArgs {
     json: bool,
 }
 
+/// A new consumer group that stands at the ends of the queues.
+enum Group {
+    /// The group pulls each queue from that offset on.
+    Pulls(PullConsumer, Vec<(MessageQueue, i64)>),
+    /// The group uses gRPC.
+    Receives(Receivers),
+}
+
 /// State shared by the reading tasks of the end-to-end benchmark.
 struct Readers {
-    consumer: PullConsumer,
     stamp: Stamp,
     windows: Windows,
     tally: Mutex<Tally>,
@@ -79,49 +92,38 @@ pub(crate) async fn run(args: EndToEndArgs) -> Result<ExitCode> {
     let target = Target::open(&args.target, &args.grpc).await?;
     let limits = if args.no_limits { None } else { Some(measure_limits(&target).await?) };
     note(format_args!("{} messages a second", load.rate.unwrap_or_default()));
-    let windows = Windows::timed(args.load.warm_up(), args.load.window(), args.load.runs);
+    let begin = || Windows::timed(args.load.warm_up(), args.load.window(), args.load.runs);
     let mut report = Report::new("end-to-end", &target, limits);
-    report.rows.extend(measure(&target, load, windows).await?);
+    report.rows.extend(measure(&target, load, args.consumer_groups, begin).await?);
     say(if args.json { report.json() } else { report.text() });
     Ok(if report.clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Sends a load while readers wait for it. Returns one row for the sends and one for the end-to-end
-/// latency.
-pub(super) async fn measure(target: &Target, load: Load, windows: Windows) -> Result<[Row; 2]> {
-    let reading_client = target.client()?;
-    let group = format!("{GROUP}-{:016x}", target.run);
-    let consumer = reading_client.pull_consumer(PullConsumerConfig::new(&group))?;
-    let mut ends = Vec::new();
-    for queue in &target.queues {
-        ends.push(consumer.max_offset(queue).await?);
+/// Sends a load while `groups` consumer groups wait for it. Returns one row for the sends, and one
+/// for the deliveries with their end-to-end latency. `begin` starts the warm-up.
+pub(super) async fn measure(
+    target: &Target,
+    load: Load,
+    groups: u32,
+    begin: impl FnOnce() -> Windows,
+) -> Result<[Row; 2]> {
+    let mut prepared = Vec::new();
+    for number in 0..groups {
+        prepared.push(Group::prepare(target, &format!("{GROUP}-{:016x}-{number}", target.run)).await?);
     }
-
-    let stamp = Stamp { run: target.run, start: Instant::now() };
-    let readers = Arc::new(Readers {
-        consumer,
-        stamp,
-        windows,
-        tally: Mutex::new(Tally::new(windows.count())),
-        received: AtomicU64::new(0),
-    });
-    let mut reading = match &target.grpc {
-        Some(access_points) => {
-            let readers = Arc::clone(&readers);
-            let receivers = Receivers::prepare(target, access_points, &group, &ends, PULL_BATCH).await?;
-            receivers.start(move |batch: Batch| readers.count(&batch.bodies, batch.received))
-        }
-        None => {
-            target.queues.iter().zip(ends).map(|(queue, end)| Arc::clone(&readers).tail(queue.clone(), end)).collect()
-        }
-    };
+    let (windows, stamp) = (begin(), Stamp { run: target.run, start: Instant::now() });
+    let tally = Mutex::new(Tally::new(windows.count()));
+    let readers = Arc::new(Readers { stamp, windows, tally, received: AtomicU64::new(0) });
+    let mut reading = JoinSet::new();
+    prepared.into_iter().for_each(|group| group.start(&readers, &mut reading));
     let senders = Senders::start(target, &load, windows, Bodies::new(load.size, Some(stamp))).await?;
     let (sent, costs) = watch(target, windows, senders).await?;
-    readers.until_received(sent.totals.acknowledged, &mut reading).await?;
+    let expected = sent.totals.acknowledged * u64::from(groups);
+    readers.until_received(expected, &mut reading).await?;
     reading.shutdown().await;
 
     let mut read = readers.tally.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let missing = sent.totals.acknowledged.saturating_sub(read.totals.acknowledged);
+    let missing = expected.saturating_sub(read.totals.acknowledged);
     if missing > 0 {
         read.totals.failed = missing;
         let late = ARRIVAL_TIMEOUT.as_secs();
@@ -134,11 +136,41 @@ pub(super) async fn measure(target: &Target, load: Load, windows: Windows) -> Re
     ])
 }
 
+impl Group {
+    async fn prepare(target: &Target, name: &str) -> Result<Group> {
+        let consumer = target.client()?.pull_consumer(PullConsumerConfig::new(name))?;
+        let mut ends = Vec::new();
+        for queue in &target.queues {
+            ends.push(consumer.max_offset(queue).await?);
+        }
+        Ok(match &target.grpc {
+            Some(access_points) => {
+                Group::Receives(Receivers::prepare(target, access_points, name, &ends, PULL_BATCH).await?)
+            }
+            None => Group::Pulls(consumer, target.queues.iter().cloned().zip(ends).collect()),
+        })
+    }
+
+    fn start(self, readers: &Arc<Readers>, tasks: &mut JoinSet<Result<()>>) {
+        match self {
+            Group::Pulls(consumer, ends) => {
+                for (queue, end) in ends {
+                    tasks.spawn(Arc::clone(readers).tail(consumer.clone(), queue, end));
+                }
+            }
+            Group::Receives(receivers) => {
+                let readers = Arc::clone(readers);
+                receivers.start(tasks, move |batch: Batch| readers.count(&batch.bodies, batch.received));
+            }
+        }
+    }
+}
+
 impl Readers {
     /// Reads a queue from `offset` on, until the task is aborted.
-    async fn tail(self: Arc<Self>, queue: MessageQueue, mut offset: i64) -> Result<()> {
+    async fn tail(self: Arc<Self>, consumer: PullConsumer, queue: MessageQueue, mut offset: i64) -> Result<()> {
         loop {
-            let pulled = self.consumer.pull(&queue, offset, PULL_BATCH, PULL_WAIT).await?;
+            let pulled = consumer.pull(&queue, offset, PULL_BATCH, PULL_WAIT).await?;
             self.count(pulled.messages.iter().map(|message| message.stored_body()), Instant::now());
             offset = pulled.next_offset;
         }

@@ -58,8 +58,9 @@ impl Receivers {
         Ok(Receivers { client, group: group.into(), batch, broker_names })
     }
 
-    /// Starts the readers, which pass each batch to `count`. A reader ends only on an error.
-    pub(super) fn start(self, count: impl Fn(Batch) + Clone + Send + 'static) -> JoinSet<Result<()>> {
+    /// Starts the readers as `tasks`, which pass each batch to `count`. A reader ends only on an
+    /// error.
+    pub(super) fn start(self, tasks: &mut JoinSet<Result<()>>, count: impl Fn(Batch) + Clone + Send + 'static) {
         let shared = Arc::new(self);
         let read = |reader| {
             let (shared, count) = (Arc::clone(&shared), count.clone());
@@ -72,7 +73,9 @@ impl Receivers {
                 }
             }
         };
-        (0..shared.broker_names.len()).map(read).collect()
+        for reader in 0..shared.broker_names.len() {
+            tasks.spawn(read(reader));
+        }
     }
 
     async fn receive_and_ack(self: &Arc<Self>, reader: usize) -> Result<Batch> {
