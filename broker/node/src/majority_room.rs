@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use ledgermq_broker::members::MemberLinks;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::{RaftId, Role};
-use ledgermq_net::beat;
 use ledgermq_state::retention::{LOOK_INTERVAL, Majority, Verdict, Voter};
 
 /// Interval between two polls while no disk is nearly full. Otherwise it is [`LOOK_INTERVAL`].
@@ -20,7 +19,7 @@ pub(super) async fn watch(replica: Arc<Replica>, links: Arc<MemberLinks>) {
             lead(&replica, &links, role.term).await;
             replica.disk.majority_room.note(Verdict::default());
         }
-        beat::next(LOOK_INTERVAL).await;
+        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
@@ -43,7 +42,7 @@ async fn lead(replica: &Replica, links: &MemberLinks, term: u64) {
                 continue;
             }
         }
-        beat::next(LOOK_INTERVAL).await;
+        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
