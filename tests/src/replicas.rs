@@ -32,18 +32,22 @@ fn await_same_state_of(cluster: &Cluster, group: &str) -> Result<()> {
     // Under load, all nodes are rarely at one index in one poll. Two nodes often are, and the
     // digests of earlier polls count too.
     let mut digests_by_index = BTreeMap::<u64, BTreeMap<u64, String>>::new();
+    let mut first_indexes = BTreeMap::<u64, u64>::new();
     loop {
         let nodes = cluster.nodes()?;
         let states = states_at_once(&nodes, group);
         for (node, state) in nodes.iter().zip(&states) {
             let Ok((applied, digest)) = state else { continue };
+            first_indexes.entry(node.id).or_insert(*applied);
             let digests = digests_by_index.entry(*applied).or_default();
             digests.insert(node.id, digest.clone());
             let are_equal = digests.values().all(|other| other == digest);
             ensure!(are_equal, "{BROKEN_PROMISE}: digests differ at index {applied}: {digests:?}");
         }
+        // Two nodes that lag alike prove nothing about the entries that a third one had already.
+        let needed = first_indexes.values().copied().max().unwrap_or(0);
         let is_compared = |node: &Node| {
-            digests_by_index.values().any(|it| it.contains_key(&node.id) && it.contains_key(&nodes[0].id))
+            digests_by_index.range(needed..).any(|(_, it)| it.contains_key(&node.id) && it.contains_key(&nodes[0].id))
         };
         if nodes.iter().all(is_compared) {
             return Ok(());
