@@ -1,5 +1,6 @@
 //! Transactional messages as clients and operators see them: commit, rollback, checks and parking.
 
+use ledgermq_bootstrap::config::BrokerConfig;
 use ledgermq_broker::reading::lane::Lane;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::message::id::parse_offset_id;
@@ -19,6 +20,14 @@ use super::*;
 
 /// Pull flags: wait for a message, and take the subscription from the header.
 const WAITING_PULL: i32 = 4 | 2;
+
+/// The interval between transaction checks. A test advances the clock from one check to the next.
+const STEP_MS: i64 = 300_000;
+
+fn check_at_each_step(config: &mut BrokerConfig) {
+    config.transaction_timeout_ms = STEP_MS as u64;
+    config.transaction_check_interval_ms = STEP_MS as u64;
+}
 
 /// Builds the send of a half message as the Java client does.
 pub(super) fn half_request(key: &str, more: &str) -> RemotingCommand {
@@ -134,12 +143,8 @@ async fn a_committed_message_can_be_given_back() {
 /// producer, then another one of its group, and finally parks the message for an operator.
 #[tokio::test]
 async fn producers_are_asked_until_the_message_is_parked() {
-    // The interval between transaction checks. The test advances the clock from one check to the
-    // next.
-    const STEP_MS: i64 = 300_000;
     let cluster = Cluster::start_with(1, |config| {
-        config.transaction_timeout_ms = STEP_MS as u64;
-        config.transaction_check_interval_ms = STEP_MS as u64;
+        check_at_each_step(config);
         config.transaction_check_max = 2;
     })
     .await;
@@ -211,12 +216,7 @@ async fn producers_are_asked_until_the_message_is_parked() {
 /// answers could get them all, and the message would be parked beside a healthy producer.
 #[tokio::test]
 async fn each_message_is_checked_with_each_producer() {
-    const STEP_MS: i64 = 300_000;
-    let cluster = Cluster::start_with(1, |config| {
-        config.transaction_timeout_ms = STEP_MS as u64;
-        config.transaction_check_interval_ms = STEP_MS as u64;
-    })
-    .await;
+    let cluster = Cluster::start_with(1, check_at_each_step).await;
     let (mut healthy, mut silent) = (cluster.leader_client().await, cluster.leader_client().await);
     for producer in [&mut healthy, &mut silent] {
         let (physical_offset, queue_offset) = place(&producer.ask(half_request("own", "")).await);
