@@ -8,8 +8,8 @@ use ledgermq_tests::peer::{Library, START_PATIENCE};
 use ledgermq_tests::stage::Stage;
 use rustix::process::Signal;
 
-/// Number of times that a consumer is started. The Java client begins with a random name server,
-/// and its `start` throws if that one is dead. The Java client 4 may also throw if that one hangs.
+/// Number of times that a consumer is started. The Java client begins with a random name server.
+/// The client's `start` throws if that server is dead, and in release 4 also if that server hangs.
 const STARTS_MAX: usize = 10;
 
 /// The exceptions of those starts.
