@@ -327,6 +327,22 @@ impl Admin {
         self.order(addr, code::LEDGER_PLAY_FAULT, fault).await.map(drop)
     }
 
+    /// Sends any request once to the server at `addr`, and returns its successful response. The
+    /// request must be safe to repeat, because no error reports an unknown outcome.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] for every other response code, or [`CallError`] when the server does
+    /// not answer within the attempt timeout.
+    pub async fn request_at(&self, addr: &str, request: &RemotingCommand) -> Result<RemotingCommand, CallError> {
+        Ok(self.ask(addr, request).await?.1)
+    }
+
+    /// Sends all later requests of this client for a broker name to `addr`, whatever the name
+    /// servers list. A further call changes the address.
+    pub fn pin_leader(&self, broker_name: &str, addr: &str) {
+        self.core.leaders.pin(broker_name, addr);
+    }
+
     /// Sends an operator's command to a node, without retries: the caller must check whether it
     /// needs repeating.
     async fn order(&self, addr: &str, code: i32, body: &serde_json::Value) -> Result<serde_json::Value, CallError> {

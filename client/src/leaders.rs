@@ -40,6 +40,8 @@ struct KnownGroup {
     confirmed_at: Instant,
     /// The addresses of all members of the broker name, ordered by broker id, from the last route.
     members: Vec<String>,
+    /// Whether the caller has chosen the leader, so that routes do not count.
+    is_pinned: bool,
 }
 
 /// The known leader and members of each broker name. Tasks can subscribe to changes.
@@ -76,7 +78,11 @@ impl Leaders {
             leader: None,
             confirmed_at: now,
             members: Vec::new(),
+            is_pinned: false,
         });
+        if entry.is_pinned {
+            return;
+        }
         let members: Vec<String> = broker.broker_addrs.values().cloned().collect();
         if entry.members != members {
             entry.members = members;
@@ -99,6 +105,15 @@ impl Leaders {
         }
         entry.confirmed_at = now;
         self.replace(entry, leader);
+    }
+
+    /// Makes `addr` the leader and only member of a broker name, whatever later routes say.
+    pub(crate) fn pin(&self, broker_name: &str, addr: &str) {
+        let (leader, members) = (Some(Leader { addr: addr.to_owned(), term: None }), vec![addr.to_owned()]);
+        let pinned = KnownGroup { leader: leader.clone(), confirmed_at: Instant::now(), members, is_pinned: true };
+        if self.known.lock().insert(broker_name.to_owned(), pinned).is_none_or(|before| before.leader != leader) {
+            self.changed();
+        }
     }
 
     /// Records the leader that a follower's response names. Returns whether the leader's address
