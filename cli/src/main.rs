@@ -65,6 +65,8 @@ enum Command {
     Bench(bench::BenchArgs),
     /// Inspect and manage a running cluster
     Admin(admin::AdminArgs),
+    /// Move a running RocketMQ cluster to LedgerMQ, with its messages and its running clients
+    Migrate(admin::MigrateArgs),
     /// Verify, compare or print the logs of stopped replicas
     Inspect(inspect::InspectArgs),
     /// Print a completion script for your shell
@@ -116,13 +118,20 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Produce(args) => produce::run(args),
         Command::Consume(args) => consume::run(args).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => bench::run(args),
-        Command::Admin(args) => admin::run(args, &node::StoredReplicas),
+        Command::Admin(args) => run_admin(args),
+        Command::Migrate(args) => run_admin(args.into()),
         Command::Inspect(args) => inspect::run(args),
         Command::Completions(args) => {
             completions::print(&args, &mut Cli::command());
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+fn run_admin(args: admin::AdminArgs) -> Result<ExitCode> {
+    // A relay needs two files for each client.
+    open_files::raise_files_max();
+    admin::run(args, &node::StoredReplicas)
 }
 
 #[cfg(test)]

@@ -8,10 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::{self, JsonError, bounded_map};
 use crate::pop::SetRequestMode;
+use crate::settings_text::Settings;
 use crate::topic::MAX_TOPICS;
 
-/// Maximum number of queue starts, and of consumer offsets, in one [`Step`].
+/// Maximum length of each list in one [`Step`].
 pub const OFFSETS_PER_STEP_MAX: usize = 512;
+
+/// The state version with which a relay registers. A name server of RocketMQ 5 prefers the highest
+/// one. The source's is a small epoch, and a promoted Raft group adds its term to this one.
+pub const RELAY_STATE_VERSION: i64 = 1 << 40;
 
 /// Maximum size of the JSON of a [`Step`] in bytes.
 const STEP_JSON_LEN_MAX: usize = 1 << 20;
@@ -23,6 +28,10 @@ const STEP_JSON_LEN_MAX: usize = 1 << 20;
 pub enum Stage {
     /// The Raft group takes the source's messages, and serves no producer or consumer.
     Mirror,
+    /// The Raft group is a mirror, and the source's clients pass through a relay.
+    Relay,
+    /// The relay holds its clients' requests, and the source may refuse all messages.
+    Fenced,
     /// The Raft group has taken the source's place.
     Promoted,
     /// The copy is being deleted.
@@ -37,10 +46,17 @@ impl Stage {
         matches!(self, Stage::Promoted | Stage::Aborted)
     }
 
+    /// Whether the Raft group takes the source's messages.
+    pub fn copies(self) -> bool {
+        matches!(self, Stage::Mirror | Stage::Relay | Stage::Fenced)
+    }
+
     /// Returns the stage's name, as in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Stage::Mirror => "mirror",
+            Stage::Relay => "relay",
+            Stage::Fenced => "fenced",
             Stage::Promoted => "promoted",
             Stage::Aborting => "aborting",
             Stage::Aborted => "aborted",
@@ -48,7 +64,7 @@ impl Stage {
     }
 }
 
-/// What the copying process has last reported. No decision of a broker depends on it.
+/// What the copying process has last reported. The log stores it without reading it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -69,6 +85,38 @@ pub struct Progress {
     pub copied_until_ms: Option<u64>,
     /// Why the copy has stopped, with the remedy.
     pub problem: Option<String>,
+    /// Present from a relay's first change of the source until that is undone, or until the
+    /// operator finishes the move.
+    pub relay: Option<RelayState>,
+}
+
+/// What a relay has changed at the source, and how far it has got.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RelayState {
+    /// The address at which clients reach the relay.
+    pub address: String,
+    /// Random id of the process that runs the relay.
+    pub owner: u64,
+    /// The former values of the settings that the relay changes, by the address of each broker.
+    pub members: BTreeMap<String, Settings>,
+    /// The `brokerRole` of a master that is not fenced.
+    pub master_role: String,
+    /// Number of clients that have not reached the relay.
+    pub bypassing: usize,
+    /// The addresses of some of those clients.
+    pub bypassing_addresses: Vec<String>,
+    /// Whether all clients use the relay, so that the cut-over can begin.
+    pub is_ready: bool,
+    /// Set while an operator waits for the promotion: the longest allowed pause in ms.
+    pub wanted_pause_ms: Option<u64>,
+    /// Why the last wanted promotion was given up.
+    pub refusal: Option<String>,
+    /// Time in ms for which the cut-over has held the requests.
+    pub pause_ms: Option<u64>,
+    /// Whether the clients have left the relay for the promoted Raft group.
+    pub has_ended: bool,
 }
 
 impl Progress {
@@ -92,6 +140,13 @@ pub struct LinkState {
     pub progress: Progress,
 }
 
+impl LinkState {
+    /// Returns the name servers of RocketMQ at which the Raft group holds the source's place.
+    pub fn inherited_namesrvs(&self) -> &[String] {
+        if self.stage == Stage::Promoted && self.progress.relay.is_some() { &self.progress.source } else { &[] }
+    }
+}
+
 /// The response to [`LEDGER_LINK_STATUS`](crate::extension::code::LEDGER_LINK_STATUS).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -102,6 +157,10 @@ pub struct LinkStatus {
     pub last_store_ms: u64,
     /// Number of the group's delayed and half messages.
     pub waiting: u64,
+    /// The offset that the next delayed message gets in the timer topic.
+    pub next_timer_offset: u64,
+    /// The offset that the next half message gets in the half topic.
+    pub next_half_offset: u64,
     /// Size up to which one step should fill up with records.
     pub records_bytes_max: usize,
 }
@@ -117,6 +176,15 @@ pub struct QueueOffset {
     pub offset: u64,
 }
 
+/// A delayed or half message that a step has stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitingRef {
+    /// The due time in ms since 1970, or 0 for a half message.
+    pub due_ms: u64,
+    /// The offset in the timer topic, or in the half topic.
+    pub offset: u64,
+}
+
 /// One change of a link. Everything in it takes effect together with its records, or nothing does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -129,9 +197,16 @@ pub struct Step {
     pub offsets: Vec<(String, QueueOffset)>,
     /// Whether to delete some of the group's delayed and half messages.
     pub drops_waiting: bool,
+    /// The messages to delete, because they no longer wait at the source.
+    pub ended: Vec<WaitingRef>,
 }
 
 impl Step {
+    /// Returns a step that changes only the link's state.
+    pub fn to(state: LinkState) -> Step {
+        Step { state, starts: Vec::new(), offsets: Vec::new(), drops_waiting: false, ended: Vec::new() }
+    }
+
     /// Returns the request body: the JSON's length as u32, the JSON, and then the `records`.
     pub fn encode<'a>(&self, records: impl Iterator<Item = &'a [u8]> + Clone) -> Bytes {
         let text = json::to_json(self);

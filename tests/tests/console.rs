@@ -68,7 +68,7 @@ fn a_mirror_shows_its_progress() -> Result<()> {
     let mut progress = Progress::default();
     (progress.bytes, progress.copied_until_ms, progress.problem) = (3 << 20, Some(0), Some("<b>gap".to_owned()));
     let state = LinkState { stage: Stage::Mirror, run: 1, step: 1, progress };
-    let step = Step { state, starts: Vec::new(), offsets: Vec::new(), drops_waiting: false }.encode([].into_iter());
+    let step = Step::to(state).encode([].into_iter());
     Connection::open(cluster.leader()?.address())?.call(LEDGER_LINK_STAGE, &[], &step)?.success("a first step")?;
     await_view(&cluster, "migration", "/links/0/lag_seconds", |lag| lag.as_u64() > Some(1 << 30))?;
     let page = http_get(url(&cluster)?.trim_start_matches("http://"), "/migration")?;

@@ -2,34 +2,50 @@
 
 use std::collections::BTreeSet;
 
-use ledgermq_client::Admin;
 use ledgermq_protocol::link::Stage;
 
 use crate::error::{LinkError, Result};
-use crate::side::Side;
+use crate::fence::Members;
+use crate::link::Link;
 use crate::source::is_users_topic;
 use crate::steps::Steps;
 
-/// Deletes the copied messages of a Raft group with their topics, and lets the group serve clients.
-/// Needs no source. A later call finishes an interrupted one.
-///
-/// # Errors
-/// [`LinkError`] if the group is no mirror, or cannot be reached.
-pub async fn abort(target: &Admin, broker_name: &str) -> Result<()> {
-    let side = Side { admin: target.clone(), broker_name: broker_name.to_owned(), failed: LinkError::Target };
-    let mut steps = Steps::open(&side).await?;
-    if steps.stage != Some(Stage::Aborting) {
-        steps.require_mirror()?;
+impl Link {
+    /// Puts back the settings that a relay has changed at the source. Then deletes the copied
+    /// messages with their topics, and lets the Raft group serve clients. A later call finishes an
+    /// interrupted one.
+    ///
+    /// # Errors
+    /// [`LinkError`] if the group is no mirror, or cannot be reached. Unless `is_forced`, also if a
+    /// changed broker of the source cannot be reached.
+    pub async fn abort(&self, is_forced: bool) -> Result<()> {
+        let (side, name) = (&self.target, self.broker_name());
+        let begin = |steps: &mut Steps| {
+            if steps.stage != Some(Stage::Aborting) {
+                steps.require_copy()?;
+            }
+            Ok(Stage::Aborting)
+        };
+        // From this step on, no relay can promote.
+        let mut steps = Steps::interject(side, begin).await?;
+        if let Some(members) = steps.progress.relay.take().map(|relay| Members::new(&self.source, &relay))
+            && let Err(error) = members.restore().await
+            && !is_forced
+        {
+            let (why, former) = (error.brief(), members.former_settings());
+            let remedy = format!("repeat the command, or add --force and put them back by hand: {former}");
+            return Err(LinkError::stopped(format!("RocketMQ keeps settings of the relay: {why}"), &remedy));
+        }
+        steps.drop_waiting().await?;
+        let settings = side.admin.settings(name).await.map_err(LinkError::Target)?;
+        let cluster = settings.get("brokerClusterName").map_or("", String::as_str);
+        let topics = side.admin.all_topics(name).await.map_err(LinkError::Target)?.topic_config_table;
+        // The Raft group had no message when the link began, so all of them are copies.
+        let spans = side.spans(topics.keys().filter(|topic| is_users_topic(topic, cluster, name))).await?;
+        let used = spans.into_iter().filter(|(_, span)| span.end > 0);
+        for topic in BTreeSet::from_iter(used.map(|(queue, _)| queue.topic)) {
+            side.admin.delete_topic_on(name, &topic).await.map_err(LinkError::Target)?;
+        }
+        steps.enter(Stage::Aborted).await
     }
-    steps.enter(Stage::Aborting).await?;
-    steps.drop_waiting(Stage::Aborting).await?;
-    let settings = target.settings(broker_name).await.map_err(LinkError::Target)?;
-    let cluster = settings.get("brokerClusterName").map_or("", String::as_str);
-    let topics = target.all_topics(broker_name).await.map_err(LinkError::Target)?.topic_config_table;
-    // The Raft group had no message when the link began, so all of them are copies.
-    let spans = side.spans(topics.keys().filter(|topic| is_users_topic(topic, cluster, broker_name))).await?;
-    for topic in BTreeSet::from_iter(spans.into_iter().filter(|(_, span)| span.end > 0).map(|(queue, _)| queue.topic)) {
-        target.delete_topic_on(broker_name, &topic).await.map_err(LinkError::Target)?;
-    }
-    steps.enter(Stage::Aborted).await
 }

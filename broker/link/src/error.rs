@@ -6,13 +6,16 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 /// The remedy for a copy that can no longer become equal to its source.
 pub(crate) const START_ANEW: &str = "run `ledgermq admin link abort`, and create the link again";
 
+/// Maximum number of characters of a problem that the log stores.
+const PROBLEM_LEN_MAX: usize = 1_000;
+
 const GIVE_USER: &str = ". Give --source-credentials a Super user of RocketMQ";
 
-/// Why a command has failed for one broker name. The source is unchanged in every case.
+/// Why a command has failed for one broker name.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The source has refused a request, or has not answered.
-    #[error("RocketMQ cannot be read: {0}{hint}", hint = if .0.is_denied() { GIVE_USER } else { "" })]
+    #[error("RocketMQ has not taken a request: {0}{hint}", hint = if .0.is_denied() { GIVE_USER } else { "" })]
     Source(CallError),
     /// The target has refused a request, or has not answered.
     #[error("LedgerMQ has not taken a request")]
@@ -30,6 +33,12 @@ pub enum LinkError {
 impl LinkError {
     pub(crate) fn stopped(problem: impl Into<String>, remedy: &str) -> LinkError {
         LinkError::Stopped { problem: problem.into(), remedy: remedy.to_owned() }
+    }
+
+    /// Returns the text that the log stores.
+    pub(crate) fn brief(&self) -> String {
+        let cause = if let LinkError::Target(cause) = self { format!(": {cause}") } else { String::new() };
+        format!("{self}{cause}").chars().take(PROBLEM_LEN_MAX).collect()
     }
 
     /// Returns the response code, if a side has refused the request.

@@ -1,22 +1,23 @@
 //! The link between a running RocketMQ cluster, the *source*, and LedgerMQ, the *target*
 //! (docs/internals/link.md).
 //!
-//! The crate reaches both sides through the Rust client, and only reads the source. It keeps
-//! nothing itself: the stage and the progress are in the target's log. Start reading at
-//! [`Link::copy`].
+//! The crate reaches both sides through the Rust client. Only `fence` changes the source. The
+//! crate keeps nothing itself: the stage and the progress are in the target's log. Start reading at
+//! [`Link::copy`], and then at [`Relay::run`].
 //!
 //! # Layers
 //!
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
-//! promotion, abort, verify, report    the commands besides the copy
-//! users                               the users and their rights
-//! pending, pops                       the messages that wait at the source
+//! relay, orders                       moves running clients; what a second process orders
+//! promotion, abort, verify, report    the other commands besides the copy
+//! users, twin                         the users and their rights; all that a mirror lacks
+//! pending, pops, waiting              the messages that wait at the source; their copies
 //! mirror                              copies the messages, round by round
 //! link, metadata, merge               both sides of a broker name; its topics; its queues in log order
 //! obstacles, settings, read_rate      what stands in the way; what to carry over; how fast a source reads
-//! steps, target                       changes LedgerMQ; the facts about it
+//! steps, fence, target                changes LedgerMQ; changes RocketMQ; the facts about LedgerMQ
 //! side                                reads the queues of either side
 //! source, record, error               the facts about RocketMQ; one message; why a command has failed
 //! ```
@@ -25,32 +26,38 @@
 
 mod abort;
 mod error;
+mod fence;
 mod link;
 mod merge;
 mod metadata;
 mod mirror;
 mod obstacles;
+mod orders;
 mod pending;
 mod pops;
 mod promotion;
 mod read_rate;
 mod record;
+mod relay;
 mod report;
 mod settings;
 mod side;
 mod source;
 mod steps;
 mod target;
+mod twin;
 mod users;
 mod verify;
+mod waiting;
 
-pub use abort::abort;
 pub use error::LinkError;
+pub use fence::{Change, Moment};
 pub use link::Link;
 pub use mirror::CopyOptions;
 pub use obstacles::Obstacle;
 pub use pending::Moved;
 pub use promotion::Promotion;
+pub use relay::{Ending, Operator, Relay, RelayAddress};
 pub use report::{BrokerReport, CheckError, Report, check};
 pub use settings::Carried;
 pub use users::users;

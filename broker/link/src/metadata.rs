@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::link::RequestModes;
+use ledgermq_protocol::pop::SetRequestMode;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::subscription_group::CreateGroupList;
@@ -16,6 +17,9 @@ use crate::source::Broker;
 
 /// Number of topics or consumer groups in one request.
 const NAMES_PER_REQUEST: usize = 250;
+
+/// The request modes by topic and consumer group.
+pub(crate) type Modes = BTreeMap<(String, String), SetRequestMode>;
 
 impl Link {
     /// Gives the target the topics and consumer groups in which `now` differs from `copied`.
@@ -32,15 +36,18 @@ impl Link {
         Ok(())
     }
 
-    /// Tells the target which consumer groups pop a topic instead of pulling it.
-    pub(crate) async fn copy_request_modes(&self, broker: &Broker) -> Result<()> {
+    /// Tells the target which consumer groups pop a topic instead of pulling it. `copied` has the
+    /// modes that the target knows.
+    pub(crate) async fn copy_request_modes(&self, broker: &Broker, copied: &mut Modes) -> Result<()> {
         let modes: RequestModes = match self.source.body(plain(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE)).await {
             // RocketMQ 4 has no pops.
             Err(error) if error.refusal() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => return Ok(()),
             modes => modes?,
         };
         for mode in modes.message_request_mode_map.into_values().flat_map(BTreeMap::into_values) {
-            if broker.topics.contains_key(&mode.topic) && broker.groups.contains_key(&mode.consumer_group) {
+            let is_known = broker.topics.contains_key(&mode.topic) && broker.groups.contains_key(&mode.consumer_group);
+            let name = (mode.topic.clone(), mode.consumer_group.clone());
+            if is_known && copied.insert(name, mode.clone()).as_ref() != Some(&mode) {
                 self.target.request(plain(RequestCode::SET_MESSAGE_REQUEST_MODE).with_body(mode.to_json())).await?;
             }
         }

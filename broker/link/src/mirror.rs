@@ -16,19 +16,16 @@ use tokio::time::Instant;
 use crate::error::{LinkError, Result, START_ANEW};
 use crate::link::{Link, now_ms};
 use crate::merge::{BUFFERED_BYTES_MAX, Cursor, Lane, Merge, reused};
-use crate::record::Queue;
+use crate::record::{Arrival, Queue, Record};
 use crate::side::REQUESTS_AT_ONCE;
 use crate::source::Broker;
 use crate::steps::Steps;
 
 /// Pause between two rounds of a copy that follows its source.
-const ROUND_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
 /// Number of times in a row that a copy starts again after a side has not answered.
 const RESTARTS_MAX: u32 = 10;
-
-/// Maximum number of characters of a problem that the log stores.
-const PROBLEM_LEN_MAX: usize = 1_000;
 
 /// How to copy.
 #[derive(Debug, Clone)]
@@ -95,19 +92,22 @@ impl Link {
 
 /// A copy under way. It must not be used after an error, because its cursors may be ahead.
 pub(crate) struct Mirror<'a> {
-    link: &'a Link,
+    pub(crate) link: &'a Link,
     pub(crate) steps: Steps,
     /// The source's topics and consumer groups, as the target has them.
     pub(crate) broker: Broker,
     pub(crate) cursors: BTreeMap<Queue, Cursor>,
     /// The cut of the last round.
     pub(crate) cut: Option<u64>,
+    /// The copied messages that nobody has looked at yet, if somebody wants to.
+    pub(crate) arrivals: Option<Vec<Arrival>>,
     bytes_per_second: Option<NonZeroU64>,
 }
 
 impl<'a> Mirror<'a> {
     pub(crate) fn new(link: &'a Link, steps: Steps) -> Self {
-        Mirror { link, steps, broker: Broker::default(), cursors: BTreeMap::new(), cut: None, bytes_per_second: None }
+        let (broker, cursors) = (Broker::default(), BTreeMap::new());
+        Mirror { link, steps, broker, cursors, cut: None, arrivals: None, bytes_per_second: None }
     }
 
     /// Copies all that the source has at this moment. A failure that needs an operator is stored in
@@ -117,7 +117,7 @@ impl<'a> Mirror<'a> {
         let done = self.copy_round(tell).await;
         // After a failure of the target, the progress may count a step that was not made.
         if let Err(error @ (LinkError::Stopped { .. } | LinkError::Source(_))) = &done {
-            self.steps.progress.problem = Some(error.to_string().chars().take(PROBLEM_LEN_MAX).collect());
+            self.steps.progress.problem = Some(error.brief());
             // The first error is the one to show.
             let _ = self.steps.report().await;
         }
@@ -215,6 +215,7 @@ impl<'a> Mirror<'a> {
         let mut batch = merge.next(bytes_max, &read).await?;
         let first_position = batch.first().map_or(cut, |record| record.position);
         while let Some(position) = batch.last().map(|record| record.position) {
+            self.arrivals.iter_mut().for_each(|arrivals| arrivals.extend(batch.iter().map(Record::arrival)));
             let progress = &mut self.steps.progress;
             progress.remaining_bytes = cut - position;
             let seconds_per_byte =

@@ -5,6 +5,7 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::topic::{MESSAGE_TYPE, QUEUES_PER_TOPIC_MAX, TopicConfig};
 use serde::Serialize;
 
+use crate::fence::KEEPS_TIMERS;
 use crate::source::Broker;
 use crate::target::Target;
 
@@ -18,6 +19,8 @@ pub struct Obstacle {
     pub broker_name: Option<String>,
     /// Whether the move is impossible until the remedy is applied.
     pub blocks: bool,
+    /// Whether the remedy is needed only for a move through the relay.
+    pub blocks_relay: bool,
     /// What is the matter.
     pub problem: String,
     /// What to do.
@@ -27,7 +30,7 @@ pub struct Obstacle {
 impl Obstacle {
     pub(crate) fn blocking(broker_name: &str, problem: impl Into<String>, remedy: &str) -> Obstacle {
         let broker_name = Some(broker_name.to_owned());
-        Obstacle { broker_name, blocks: true, problem: problem.into(), remedy: remedy.to_owned() }
+        Obstacle { broker_name, blocks: true, blocks_relay: false, problem: problem.into(), remedy: remedy.to_owned() }
     }
 }
 
@@ -122,6 +125,36 @@ pub(crate) fn of_broker(name: &str, broker: &Broker, target: &Target) -> Vec<Obs
     found
 }
 
+/// Returns what prevents only a move through the relay. The name servers list `members` brokers
+/// under the name, and the link knows `namesrvs` name servers.
+pub(crate) fn of_relay(name: &str, broker: &Broker, members: usize, namesrvs: usize) -> Vec<Obstacle> {
+    let (mut found, is_on) = (Vec::new(), |key| broker.setting(key) == "true");
+    let mut block = |problem: String, remedy: &str| {
+        let obstacle = Obstacle::blocking(name, format!("the relay cannot run: {problem}"), remedy);
+        found.push(Obstacle { blocks: false, blocks_relay: true, ..obstacle });
+    };
+    let count = |key| broker.setting(key).split(';').filter(|item| !item.trim().is_empty()).count();
+    match count("namesrvAddr") {
+        0 => block("namesrvAddr is not set, so the old brokers would stay in the routes".to_owned(), "set it"),
+        count if count > namesrvs => {
+            block(format!("the broker has {count} name servers, and --source names {namesrvs}"), "name them all");
+        }
+        _ => {}
+    }
+    if is_on("enableDLegerCommitLog") && count("dLegerPeers") > members {
+        let problem = format!("only {members} of {} DLedger members are up to be fenced", count("dLegerPeers"));
+        block(problem, "start the others");
+    }
+    if is_on("timerWheelEnable") && !broker.settings.contains_key(KEEPS_TIMERS) {
+        let problem = format!("release {} drops the timers that fall due behind a fence", broker.release);
+        block(problem, "upgrade the broker to 5.3.2 or later");
+    }
+    if is_on("enablePopBufferMerge") {
+        block("enablePopBufferMerge keeps open pops where no request reads them".to_owned(), "turn it off");
+    }
+    found
+}
+
 /// Returns why a broker name needs no further look: its link has left the stage of a mirror.
 pub(crate) fn of_stage(name: &str, target: &Target) -> Option<Obstacle> {
     match target.groups.get(name)?.stage? {
@@ -157,6 +190,7 @@ pub(crate) fn of_disks(log_bytes: u64, target: &Target) -> Option<Obstacle> {
     Some(Obstacle {
         broker_name: None,
         blocks: false,
+        blocks_relay: false,
         problem: format!("all logs have {} MiB, and a node has {free_mib} MiB free", log_bytes.div_ceil(1 << 20)),
         remedy: "give each node a larger disk, or add nodes so that each holds only some Raft groups".to_owned(),
     })

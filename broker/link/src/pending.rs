@@ -2,12 +2,14 @@
 //! becomes a delayed or half message of the target.
 //!
 //! The source goes on delivering them. Its [`Marks`] are read before the cut, so they only tell
-//! which messages are surely delivered. The target's key index tells that of the others.
+//! which messages are surely delivered. In the first pass, the target's key index tells that of the
+//! others. A later pass reads only new records, and deletes the messages whose delivery was copied.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use bytes::BytesMut;
+use futures_util::future::try_join_all;
 use ledgermq_protocol::delay_levels::DelayLevels;
 use ledgermq_protocol::link::DelayOffsets;
 use ledgermq_protocol::message::properties::{self, name};
@@ -20,10 +22,11 @@ use serde::Serialize;
 
 use crate::error::{LinkError, Result};
 use crate::link::Link;
-use crate::record::{Queue, Record};
+use crate::record::{Arrival, Queue, Record, hash};
 use crate::side::plain;
 use crate::source::Broker;
 use crate::steps::Steps;
+use crate::waiting::Waiting;
 
 /// The consumer group whose offsets tell how far the source has checked its transactions.
 const TRANSACTION_GROUP: &str = "CID_RMQ_SYS_TRANS";
@@ -33,6 +36,9 @@ const CHECK_AFTER_MS: u64 = 6_000;
 
 /// Length in ms of a slot of the source's timer wheel, if it does not tell.
 const SLOT_MS: u64 = 1_000;
+
+/// A queue of the source, with the offsets that a pass must read.
+type Unread = (Queue, Range<u64>);
 
 /// How far the source had got with its waiting messages, at some time before the cut.
 #[derive(Debug)]
@@ -93,90 +99,123 @@ pub struct Moved {
     pub without_topic: u64,
 }
 
-/// Moves the messages that wait at one cut.
+/// What the passes over the source's waiting messages have found so far.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub(crate) waiting: Waiting,
+    /// The sends that have waited, each with its due time, or 0 for a transaction. The source may
+    /// deliver them after the cut.
+    pub(crate) sends: HashSet<(u128, u64)>,
+    /// The source's notes of pops and acknowledgements that may not have fired.
+    pub(crate) pop_notes: Vec<Record>,
+    pub(crate) pops: u64,
+    pub(crate) without_topic: u64,
+    /// The offset at which the next pass goes on in each queue.
+    next: BTreeMap<Queue, u64>,
+    /// The send of each half message that no decision has named, by its offset at the source.
+    halves: HashMap<u64, u128>,
+}
+
+/// One pass over the messages that have begun or ceased to wait since the last cut.
 pub(crate) struct Pending<'a> {
     pub(crate) link: &'a Link,
     pub(crate) broker: &'a Broker,
     pub(crate) marks: &'a Marks,
     pub(crate) cut: u64,
     pub(crate) steps: &'a mut Steps,
-    pub(crate) moved: Moved,
-    /// The sends that have waited, each with its due time, or 0 for a transaction. The source may
-    /// deliver them after the cut.
-    pub(crate) sends: HashSet<(u128, u64)>,
+    pub(crate) found: &'a mut Found,
+    /// The messages that were copied since the last pass. `None` in the first pass.
+    pub(crate) arrivals: Option<Vec<Arrival>>,
     /// The records for the next step.
     pub(crate) records: BytesMut,
 }
 
+/// Returns the queues in which a broker's messages wait: those of the levels, the timers and the
+/// half messages.
+pub(crate) fn waiting_queues(broker: &Broker) -> Result<Vec<Queue>> {
+    let levels = (0..delay_levels(broker)?.all_ms().len() as u32).map(|id| Queue::new(names::SCHEDULE_TOPIC, id));
+    Ok(levels.chain([names::TIMER_TOPIC, names::HALF_TOPIC].map(|topic| Queue::new(topic, 0))).collect())
+}
+
 impl Pending<'_> {
+    /// Makes the target's delayed and half messages those that wait at the cut, except the pops.
+    pub(crate) async fn pass(&mut self) -> Result<()> {
+        let (mut queues, levels) = (waiting_queues(self.broker)?, delay_levels(self.broker)?);
+        queues.push(Queue::new(names::OP_HALF_TOPIC, 0));
+        let unread = try_join_all(queues.into_iter().map(|queue| self.unread(queue))).await?;
+        let [of_levels @ .., timers, halves, decisions] = &unread[..] else { unreachable!("three queues are added") };
+        for (level, delay_ms) in of_levels.iter().zip(levels.all_ms()) {
+            self.read_on(level, async |pass, it| pass.move_delayed(&it, it.store_ms + delay_ms).await).await?;
+        }
+        self.move_timers(timers).await?;
+        self.move_halves(halves, decisions).await?;
+        self.flush().await?;
+        self.arrivals.take().into_iter().flatten().for_each(|arrival| self.found.waiting.arrived(arrival));
+        self.steps.end_waiting(&self.found.waiting.take_ended()).await
+    }
+
+    /// Returns the offsets of a queue that may wait, and that no pass has read.
+    async fn unread(&self, queue: Queue) -> Result<Unread> {
+        let mark = match queue.topic.as_str() {
+            names::SCHEDULE_TOPIC => self.marks.levels.get(&(queue.id + 1)).copied(),
+            _ => self.marks.offset(TRANSACTION_GROUP, &queue),
+        };
+        let offsets = self.span_from(&queue, self.found.next.get(&queue).copied().or(mark)).await?;
+        Ok((queue, offsets))
+    }
+
     /// Returns the offsets of a queue from `from` on.
     pub(crate) async fn span_from(&self, queue: &Queue, from: Option<u64>) -> Result<Range<u64>> {
         let span = self.link.source.span(queue).await?;
         Ok(span.start.max(from.unwrap_or(0))..span.end)
     }
 
-    pub(crate) async fn move_levels(&mut self) -> Result<()> {
-        let (source, levels) = (&self.link.source, delay_levels(self.broker)?);
-        for (id, delay_ms) in (0..).zip(levels.all_ms()) {
-            let queue = Queue::new(names::SCHEDULE_TOPIC, id);
-            let offsets = self.span_from(&queue, self.marks.levels.get(&(id + 1)).copied()).await?;
-            let cut = self.cut;
-            source.scan(&queue, offsets, cut, async |it| self.move_delayed(&it, it.store_ms + delay_ms).await).await?;
-        }
+    /// Visits the unread records before the cut, and notes where the next pass goes on.
+    async fn read_on(
+        &mut self,
+        (queue, offsets): &Unread,
+        mut visit: impl AsyncFnMut(&mut Self, Record) -> Result<()>,
+    ) -> Result<()> {
+        let (source, cut) = (&self.link.source, self.cut);
+        let next = source.scan(queue, offsets.clone(), cut, async |record| visit(self, record).await).await?;
+        self.found.next.insert(queue.clone(), next);
         Ok(())
     }
 
-    /// Moves the timers, and passes each record about pops to `note_pop`.
-    pub(crate) async fn move_timers(&mut self, mut note_pop: impl FnMut(&Record) -> Result<()>) -> Result<()> {
-        let (source, queue, cut) = (&self.link.source, Queue::new(names::TIMER_TOPIC, 0), self.cut);
-        // A recall follows its timer, so the first pass only notes the offsets.
-        let (mut waiting, mut recalled) = (Vec::new(), HashSet::new());
-        let look = async |record: Record| {
+    async fn move_timers(&mut self, timers: &Unread) -> Result<()> {
+        self.found.pop_notes.retain(|note| self.marks.may_wait(note));
+        let mut recalls = HashSet::new();
+        let visit = async |pass: &mut Self, record: Record| {
             match record.property(name::TIMER_DEL_UNIQKEY) {
-                _ if !self.marks.may_wait(&record) => {}
-                Some(key) => drop(recalled.insert((key.to_owned(), timer_due_ms(&record)))),
-                None if is_about_pops(&record) => note_pop(&record)?,
-                None => waiting.push(record.offset),
+                Some(key) => _ = recalls.insert((hash(&key), timer_due_ms(&record))),
+                None if !pass.marks.may_wait(&record) => {}
+                None if is_about_pops(&record) => pass.found.pop_notes.push(record),
+                None => pass.move_delayed(&record, timer_due_ms(&record)).await?,
             }
             Ok(())
         };
-        source.scan(&queue, self.span_from(&queue, None).await?, cut, look).await?;
-        for run in waiting.chunk_by(|a, b| b - a < 32) {
-            let visit = async |record: Record| {
-                let (due_ms, property) = (timer_due_ms(&record), |name| record.property(name).unwrap_or_default());
-                let keys =
-                    [property(name::UNIQ_KEY).to_owned(), [name::REAL_TOPIC, name::UNIQ_KEY].map(property).join("+")];
-                if run.binary_search(&record.offset).is_err()
-                    || keys.into_iter().any(|key| recalled.contains(&(key, due_ms)))
-                {
-                    return Ok(());
-                }
-                self.move_delayed(&record, due_ms).await
-            };
-            source.scan(&queue, run[0]..run[run.len() - 1] + 1, cut, visit).await?;
-        }
+        self.read_on(timers, visit).await?;
+        self.found.waiting.recalled(&recalls);
         Ok(())
     }
 
-    pub(crate) async fn move_halves(&mut self) -> Result<()> {
-        let (source, cut) = (&self.link.source, self.cut);
-        let [halves, decisions] = [names::HALF_TOPIC, names::OP_HALF_TOPIC].map(|topic| Queue::new(topic, 0));
-        let mut decided = HashSet::new();
-        let offsets = self.span_from(&decisions, self.marks.offset(TRANSACTION_GROUP, &decisions)).await?;
-        let note = async |record: Record| {
-            let listed = String::from_utf8_lossy(record.view().body());
-            decided.extend(listed.split(',').filter_map(|offset| offset.parse::<u64>().ok()));
-            Ok(())
-        };
-        source.scan(&decisions, offsets, cut, note).await?;
+    async fn move_halves(&mut self, halves: &Unread, decisions: &Unread) -> Result<()> {
         // Each check appends the half message again, and a decision names only one of its records.
-        let offsets = self.span_from(&halves, self.marks.offset(TRANSACTION_GROUP, &halves)).await?;
-        let note = async |record: Record| {
-            self.sends.extend(decided.contains(&record.offset).then(|| (record.send_id(), 0)));
+        let note = async |pass: &mut Self, record: Record| {
+            pass.found.halves.insert(record.offset, record.send_id());
             Ok(())
         };
-        source.scan(&halves, offsets.clone(), cut, note).await?;
-        source.scan(&halves, offsets, cut, async |record| self.move_half(&record).await).await
+        self.read_on(halves, note).await?;
+        let decide = async |Pending { found, .. }: &mut Self, record: Record| {
+            let listed = String::from_utf8_lossy(record.view().body());
+            for send_id in listed.split(',').filter_map(|offset| found.halves.remove(&offset.parse().ok()?)) {
+                found.sends.insert((send_id, 0));
+                found.waiting.decided(send_id);
+            }
+            Ok(())
+        };
+        self.read_on(decisions, decide).await?;
+        self.read_on(halves, async |pass, record| pass.move_half(&record).await).await
     }
 
     async fn move_delayed(&mut self, record: &Record, due_ms: u64) -> Result<()> {
@@ -184,8 +223,9 @@ impl Pending<'_> {
         // The source rounds a timer down to the start of a slot, and fires it at that slot's end.
         let is_timer = record.view().topic() == names::TIMER_TOPIC;
         let slot_ms = if is_timer { self.broker.setting("timerPrecisionMs").parse().unwrap_or(SLOT_MS) } else { 0 };
-        self.moved.delayed += 1;
-        self.add(record, record.view().message(), names::TIMER_TOPIC, &queue, due_ms.saturating_add(slot_ms)).await
+        let target_due_ms = due_ms.saturating_add(slot_ms).max(1);
+        self.found.waiting.add_delayed(record, due_ms, target_due_ms);
+        self.add(record, record.view().message(), names::TIMER_TOPIC, &queue, target_due_ms).await
     }
 
     async fn move_half(&mut self, record: &Record) -> Result<()> {
@@ -193,19 +233,19 @@ impl Pending<'_> {
         let seconds = record.property(name::CHECK_IMMUNITY_TIME_IN_SECONDS).and_then(|it| it.parse::<u32>().ok());
         let usual_ms = self.broker.setting("transactionTimeOut").parse().unwrap_or(CHECK_AFTER_MS);
         let check_ms = record.store_ms + seconds.map_or(usual_ms, |seconds| u64::from(seconds) * 1_000);
-        self.moved.transactions += 1;
+        self.found.waiting.add_half(record);
         self.add(record, record.view().message(), names::HALF_TOPIC, &queue, check_ms).await
     }
 
     /// Returns the queue that a record waits for, unless its send is delivered or moved already.
     async fn undelivered(&mut self, record: &Record, due_ms: u64) -> Result<Option<Queue>> {
         let Some(queue) = record.real_queue().filter(|queue| self.broker.topics.contains_key(&queue.topic)) else {
-            self.moved.without_topic += 1;
+            self.found.without_topic += 1;
             return Ok(None);
         };
         let may_repeat = record.is_rolled() || record.view().topic() == names::HALF_TOPIC;
-        let is_new = self.sends.insert((record.send_id(), due_ms)) || !may_repeat;
-        let may_be_copied = due_ms <= self.steps.last_store_ms;
+        let is_new = self.found.sends.insert((record.send_id(), due_ms)) || !may_repeat;
+        let may_be_copied = self.arrivals.is_none() && due_ms <= self.steps.last_store_ms;
         let copies = match record.property(name::UNIQ_KEY) {
             Some(key) if is_new && may_be_copied => self.link.target.with_key(&queue, key, due_ms).await?,
             _ => Vec::new(),
@@ -246,11 +286,11 @@ impl Pending<'_> {
 
     /// Stores the collected records.
     pub(crate) async fn flush(&mut self) -> Result<()> {
-        self.steps.copy_waiting(&[&self.records.split()]).await
+        if self.records.is_empty() { Ok(()) } else { self.steps.store(&[&self.records.split()]).await }
     }
 }
 
-pub(crate) fn delay_levels(broker: &Broker) -> Result<DelayLevels> {
+fn delay_levels(broker: &Broker) -> Result<DelayLevels> {
     let unreadable = |error| LinkError::stopped(format!("messageDelayLevel: {error}"), "correct it at the source");
     broker.setting("messageDelayLevel").parse().map_err(unreadable)
 }

@@ -2,7 +2,9 @@
 //! them, so each becomes a retry of its consumer group, due when its invisible time ends.
 
 use std::collections::{BTreeMap, HashSet};
+use std::pin::pin;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::Message;
 use ledgermq_protocol::names;
@@ -11,6 +13,7 @@ use serde::Deserialize;
 use crate::error::{LinkError, Result};
 use crate::pending::{Pending, REVIVE_PREFIX, too_large};
 use crate::record::{Queue, Record};
+use crate::side::REQUESTS_AT_ONCE;
 
 /// The consumer group whose offsets name the last pop that the source has settled.
 const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
@@ -50,7 +53,7 @@ type Popped = (String, Queue, u64);
 
 /// The pops that the source has not settled.
 #[derive(Debug, Default)]
-pub(crate) struct Pops {
+struct Pops {
     /// The end of the invisible time, by message and time of the pop.
     handed_out: BTreeMap<(Popped, u64), u64>,
     acked: HashSet<(Popped, u64)>,
@@ -58,7 +61,7 @@ pub(crate) struct Pops {
 
 impl Pops {
     /// Takes in one of the source's notes.
-    pub(crate) fn note(&mut self, record: &Record) -> Result<()> {
+    fn note(&mut self, record: &Record) -> Result<()> {
         self.note_body(record.property(name::TAGS).unwrap_or_default(), record.view().body()).map_err(|error| {
             let problem = format!("the note of a pop at position {} is unreadable: {error}", record.position);
             LinkError::stopped(problem, "stop the POP consumers, and wait until their invisible time has passed")
@@ -91,8 +94,10 @@ impl Pops {
 }
 
 impl Pending<'_> {
-    /// Moves the open pops, and those that have expired. `pops` has the notes of the timer topic.
-    pub(crate) async fn move_pops(&mut self, mut pops: Pops) -> Result<()> {
+    /// Moves the open pops, and those that have expired. No further pass may follow.
+    pub(crate) async fn move_pops(&mut self) -> Result<()> {
+        let mut pops = Pops::default();
+        self.found.pop_notes.iter().try_for_each(|record| pops.note(record))?;
         let (source, broker, cut) = (&self.link.source, self.broker, self.cut);
         let revive_topic = format!("{REVIVE_PREFIX}{}", broker.setting("brokerClusterName"));
         for id in 0..broker.setting("reviveQueueNum").parse().unwrap_or(0) {
@@ -100,13 +105,17 @@ impl Pending<'_> {
             let offsets = self.span_from(&queue, self.marks.offset(REVIVE_GROUP, &queue).map(|last| last + 1)).await?;
             source.scan(&queue, offsets, cut, async |record| pops.note(&record)).await?;
         }
-        for ((group, queue, offset), visible_ms) in pops.open() {
+        let read = async |((group, queue, offset), visible_ms): (Popped, u64)| {
             // The source would not deliver a message again that its retention has deleted.
-            let offsets = self.span_from(&queue, Some(offset)).await?;
-            let visit = async |record: Record| {
-                self.retry(&record, &group, record.view().reconsume_times().saturating_add(1), visible_ms).await
-            };
-            source.scan(&queue, offsets.start..offsets.end.min(offset + 1), cut, visit).await?;
+            let is_kept = source.span(&queue).await?.contains(&offset);
+            let record = if is_kept { source.read(&queue, offset).await?.into_iter().next() } else { None };
+            Ok::<_, LinkError>(record.filter(|record| record.position < cut).map(|it| (it, group, visible_ms)))
+        };
+        let mut open = pin!(stream::iter(pops.open()).map(read).buffered(REQUESTS_AT_ONCE));
+        while let Some(popped) = open.try_next().await? {
+            if let Some((record, group, visible_ms)) = popped {
+                self.retry(&record, &group, record.view().reconsume_times().saturating_add(1), visible_ms).await?;
+            }
         }
         for (queue, _) in source.spans(broker.pop_retries.keys()).await? {
             for (group, popped) in &broker.pop_retries[&queue.topic] {
@@ -120,7 +129,7 @@ impl Pending<'_> {
                 }
             }
         }
-        Ok(())
+        self.flush().await
     }
 
     async fn retry(&mut self, record: &Record, group: &str, reconsume_times: i32, due_ms: u64) -> Result<()> {
@@ -128,14 +137,14 @@ impl Pending<'_> {
         let popped = self.broker.pop_retries.get(message.topic).and_then(|pairs| pairs.get(group));
         let topic = popped.map_or(message.topic, String::as_str);
         if !self.broker.groups.contains_key(group) || !self.broker.topics.contains_key(topic) {
-            self.moved.without_topic += 1;
+            self.found.without_topic += 1;
             return Ok(());
         }
         let mut all = message.properties.to_owned();
         properties::set(&mut all, name::RETRY_TOPIC, topic).map_err(|error| too_large(record, &error))?;
         let (message, queue) =
             (Message { reconsume_times, properties: &all, ..message }, Queue::new(&names::retry_topic(group), 0));
-        self.moved.pops += 1;
+        self.found.pops += 1;
         self.add(record, message, names::TIMER_TOPIC, &queue, due_ms).await
     }
 }

@@ -3,8 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use ledgermq_protocol::link::{QueueOffset, Stage};
+use ledgermq_protocol::link::Stage;
 use ledgermq_protocol::message::properties::name;
 use ledgermq_protocol::names;
 use tokio::time::Instant;
@@ -12,22 +11,17 @@ use tokio::time::Instant;
 use crate::error::{LinkError, Result};
 use crate::link::Link;
 use crate::mirror::Mirror;
-use crate::obstacles;
-use crate::pending::{Marks, Moved, Pending, delay_levels};
-use crate::pops::Pops;
+use crate::pending::{Moved, waiting_queues};
 use crate::record::{Queue, Record};
-use crate::source::Broker;
 use crate::steps::Steps;
-use crate::target::Target;
+use crate::twin::Twin;
 
 /// Time after the cut for which the source must take no send.
 const QUIET: Duration = Duration::from_secs(3);
 
 /// A mirror that has everything up to one cut, and still serves no client.
 pub struct Promotion<'a> {
-    link: &'a Link,
     mirror: Mirror<'a>,
-    cut: u64,
     cut_at: Instant,
     /// The queues in which messages wait, each with an offset from before the cut.
     waiting_queues: Vec<(Queue, u64)>,
@@ -44,63 +38,19 @@ impl Link {
     /// # Errors
     /// As [`Link::copy`].
     pub async fn prepare_promotion(&self) -> Result<Promotion<'_>> {
-        let mut steps = Steps::open(&self.target).await?;
+        let steps = Steps::open(&self.target).await?;
         steps.require_mirror()?;
-        let before = self.source_facts().await?;
-        let found = obstacles::of_broker(self.broker_name(), &before, &Target::default());
-        if let Some(obstacle) = found.into_iter().find(|obstacle| obstacle.blocks) {
-            return Err(LinkError::stopped(obstacle.problem, &obstacle.remedy));
-        }
-        // The source may have delivered what an earlier attempt has moved.
-        steps.drop_waiting(Stage::Mirror).await?;
-        let levels = (0..delay_levels(&before)?.all_ms().len() as u32).map(|id| Queue::new(names::SCHEDULE_TOPIC, id));
-        let mut waiting_queues = Vec::new();
-        for queue in levels.chain([names::TIMER_TOPIC, names::HALF_TOPIC].map(|topic| Queue::new(topic, 0))) {
+        let (mut mirror, before) = (Mirror::new(self, steps), self.source_facts().await?);
+        let mut queue_ends = Vec::new();
+        for queue in waiting_queues(&before)? {
             let end = self.source.span(&queue).await?.end;
-            waiting_queues.push((queue, end));
+            queue_ends.push((queue, end));
         }
-        // A consumer sends a failed message back before it commits. So offsets from before the cut
-        // skip no message whose retry is missing.
-        let marks = Marks::ask(self).await?;
-        let mut mirror = Mirror::new(self, steps);
-        mirror.round(&|_| {}).await?;
-        let (cut, cut_at) = (mirror.cut.expect("a round has ended"), Instant::now());
-
-        let Mirror { steps, broker, .. } = &mut mirror;
-        let (moved, sends, records) = (Moved::default(), HashSet::new(), BytesMut::new());
-        let mut pending = Pending { link: self, broker, marks: &marks, cut, steps, moved, sends, records };
-        let mut pops = Pops::default();
-        pending.move_levels().await?;
-        pending.move_timers(|record| pops.note(record)).await?;
-        pending.move_halves().await?;
-        pending.move_pops(pops).await?;
-        pending.flush().await?;
-        let (moved, sends) =
-            (pending.moved, pending.sends.into_iter().map(|(send, due_ms)| (send, due_ms == 0)).collect());
-
-        let offsets = consumer_offsets(self, &marks, &mirror).await?;
-        mirror.steps.set_offsets(&offsets).await?;
-        self.copy_request_modes(&mirror.broker).await?;
-        Ok(Promotion { link: self, mirror, cut, cut_at, waiting_queues, sends, moved })
+        let mut twin = Twin::begin(&mut mirror, &before).await?;
+        let moved = twin.complete().await?;
+        let sends = twin.found.sends.into_iter().map(|(send, due_ms)| (send, due_ms == 0)).collect();
+        Ok(Promotion { mirror, cut_at: Instant::now(), waiting_queues: queue_ends, sends, moved })
     }
-}
-
-/// Returns the offsets of the users' consumer groups. None lies beyond the copy.
-async fn consumer_offsets(link: &Link, marks: &Marks, mirror: &Mirror<'_>) -> Result<Vec<(String, QueueOffset)>> {
-    let (mut all, Broker { groups, topics, .. }) = (Vec::new(), &mirror.broker);
-    for (pair, offsets) in &marks.offsets.offset_table {
-        let is_copied = |(topic, group): &(&str, &str)| topics.contains_key(*topic) && groups.contains_key(*group);
-        let Some((topic, group)) = pair.split_once('@').filter(is_copied) else { continue };
-        for (id, offset) in offsets.0.iter().filter_map(|(id, offset)| Some((*id, u64::try_from(*offset).ok()?))) {
-            let queue = Queue::new(topic, id);
-            match mirror.cursors.get(&queue).map(|cursor| offset.min(cursor.next)) {
-                Some(offset) => all.push((group.to_owned(), QueueOffset { topic: queue.topic, queue: id, offset })),
-                // No request lists the queues that a topic has lost, but the offsets name them.
-                None => _ = link.source.check_removed(&queue).await?,
-            }
-        }
-    }
-    Ok(all)
 }
 
 impl Promotion<'_> {
@@ -111,9 +61,9 @@ impl Promotion<'_> {
     /// [`LinkError`] names a queue with such a message.
     pub async fn check_quiet(&self) -> Result<()> {
         tokio::time::sleep_until(self.cut_at + QUIET).await;
-        let source = &self.link.source;
-        self.link.cut().await?;
-        let broker = self.link.source_facts().await?;
+        let (link, cut) = (self.mirror.link, self.mirror.cut.expect("a round has ended"));
+        link.cut().await?;
+        let (source, broker) = (&link.source, link.source_facts().await?);
         let is_users = |topic: &str| broker.topics.contains_key(topic) && !names::is_group_topic(topic);
         let mut later = source.all_spans(&broker.topics).await?;
         later.retain(|(queue, _)| is_users(&queue.topic));
@@ -128,7 +78,7 @@ impl Promotion<'_> {
                 let waits = !broker.topics.contains_key(&queue.topic);
                 let topic = if waits { record.property(name::REAL_TOPIC).unwrap_or_default() } else { &queue.topic };
                 // The source repeats a half message, but only a producer commits it.
-                if record.position < self.cut
+                if record.position < cut
                     || !is_users(topic)
                     || waits && record.is_rolled()
                     || self.sends.contains(&(record.send_id(), queue.topic == names::HALF_TOPIC))

@@ -28,6 +28,14 @@ impl fmt::Display for Queue {
     }
 }
 
+/// A message in a user's queue, which may be the delivery of one that has waited.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Arrival {
+    pub(crate) send_id: u128,
+    pub(crate) tries: i32,
+    pub(crate) store_ms: u64,
+}
+
 /// A well-formed record.
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
@@ -88,6 +96,10 @@ impl Record {
         hash(&(it.topic, it.queue_id, self.offset, flags, birth, it.reconsume_times, content))
     }
 
+    pub(crate) fn arrival(&self) -> Arrival {
+        Arrival { send_id: self.send_id(), tries: self.view().reconsume_times(), store_ms: self.store_ms }
+    }
+
     /// Returns what all records of one send have in common: the one that waits, each repetition of
     /// that, and the delivered one. It has 128 bits, because a collision would drop a message.
     pub(crate) fn send_id(&self) -> u128 {
@@ -99,7 +111,7 @@ impl Record {
     }
 }
 
-fn hash(value: &impl Hash) -> u64 {
+pub(crate) fn hash(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

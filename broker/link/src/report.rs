@@ -4,6 +4,7 @@ use ledgermq_client::{Admin, CallError, Client};
 use ledgermq_protocol::names;
 use serde::Serialize;
 
+use crate::fence::{self, Change};
 use crate::obstacles::{self, Obstacle};
 use crate::read_rate;
 use crate::settings::{self, Carried};
@@ -42,6 +43,8 @@ pub struct BrokerReport {
     pub log_bytes: u64,
     /// Time to read the whole log, at the rate of a short sample. Absent without such a sample.
     pub read_seconds: Option<u64>,
+    /// The settings that a move through the relay changes at its brokers.
+    pub changes: Vec<Change>,
 }
 
 /// Why there is no report.
@@ -62,11 +65,12 @@ pub enum CheckError {
 }
 
 /// Finds out whether the cluster of `source` can move to that of `target`. Changes neither.
-/// Looks at the broker names `only`, or at all if there are none.
+/// `source` has `namesrvs` name servers. Looks at the broker names `only`, or at all if there are
+/// none.
 ///
 /// # Errors
 /// When a side cannot be asked at all. A single broker that does not answer is an obstacle.
-pub async fn check(source: &Client, target: &Admin, only: &[String]) -> Result<Report, CheckError> {
+pub async fn check(source: &Client, namesrvs: usize, target: &Admin, only: &[String]) -> Result<Report, CheckError> {
     let mut listed = source.admin().cluster().await.map_err(CheckError::Source)?.broker_addr_table;
     if listed.is_empty() {
         return Err(CheckError::NoBroker);
@@ -94,6 +98,9 @@ pub async fn check(source: &Client, target: &Admin, only: &[String]) -> Result<R
             }
         };
         report.obstacles.extend(obstacles::of_broker(&name, &broker, &target));
+        if broker.version().is_some() {
+            report.obstacles.extend(obstacles::of_relay(&name, &broker, members.broker_addrs.len(), namesrvs));
+        }
         // Clients may send to these topics, although each broker has them for itself.
         for topic in ["BenchmarkTest", &members.cluster, &name] {
             let queues = source.admin().topic_stats(&name, topic).await.unwrap_or_default().offset_table;
@@ -113,6 +120,7 @@ pub async fn check(source: &Client, target: &Admin, only: &[String]) -> Result<R
             consumer_groups: broker.groups.len(),
             log_bytes: broker.log_bytes,
             read_seconds: rate.map(|rate| broker.log_bytes.div_ceil(rate.max(1))),
+            changes: fence::changes(&broker),
             release: broker.release,
         });
     }

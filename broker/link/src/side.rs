@@ -169,23 +169,24 @@ impl Side {
         }
     }
 
-    /// Visits the records with these `offsets` that lie before the log position `cut`.
+    /// Visits the records with these `offsets` that lie before the log position `cut`. Returns the
+    /// offset at which a later scan goes on.
     pub(crate) async fn scan(
         &self,
         queue: &Queue,
         mut offsets: Range<u64>,
         cut: u64,
         mut visit: impl AsyncFnMut(Record) -> Result<()>,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         while !offsets.is_empty() {
             for record in self.read(queue, offsets.start).await? {
                 if record.position >= cut || offsets.next().is_none() {
-                    return Ok(());
+                    return Ok(offsets.start);
                 }
                 visit(record).await?;
             }
         }
-        Ok(())
+        Ok(offsets.start)
     }
 
     async fn records(&self, queue: &Queue, request: RemotingCommand) -> Result<Vec<Record>> {

@@ -73,6 +73,10 @@ impl Broker {
         Some([numbers.next()??, numbers.next()??, numbers.next()??])
     }
 
+    pub(crate) fn is_four(&self) -> bool {
+        self.version() < Some([5, 0, 0])
+    }
+
     /// Returns a setting, or an empty text if this release lacks it.
     pub(crate) fn setting(&self, key: &str) -> &str {
         self.settings.get(key).map_or("", |value| value.trim())

@@ -33,7 +33,7 @@ impl Target {
             let messages = admin.topic_census(&name).await?.iter().map(|topic| topic.messages).sum();
             let link = admin.link_status(&name).await?.state;
             let stage = link.as_ref().map(|link| link.stage);
-            let copied_bytes = link.filter(|link| link.stage == Stage::Mirror).map(|link| link.progress.bytes);
+            let copied_bytes = link.filter(|link| link.stage.copies()).map(|link| link.progress.bytes);
             let group = Group { settings: admin.settings(&name).await?, messages, stage, copied_bytes };
             for address in members.broker_addrs.values() {
                 let free_bytes = free_bytes(&admin.runtime_info(address).await?);

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
-use ledgermq_protocol::link::{LinkStatus, QueueOffset, Stage, Step};
+use ledgermq_protocol::link::{LinkStatus, QueueOffset, Stage, Step, WaitingRef};
 use ledgermq_protocol::message::record::{self, Message, Records};
+use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{LinkRow, OffsetCommit, QueueStart, SetLink, TIMERS_PER_COMMAND_MAX, TimerRef};
 use ledgermq_state::stamp::{Item, LinkItem, Refusal, unreadable};
+use ledgermq_state::wait::TIMER_QUEUE;
 
 use super::answer::{Handled, committed, confirm_leader, success};
 use super::parse::bad_body;
@@ -24,14 +26,20 @@ use crate::replica::Replica;
 /// Size up to which a step should fill up with records. A look-up by id reads a whole log entry.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
 
+/// A relay reports every second, unless it reads many waiting messages.
+const RELAY_SILENCE_SECONDS: u64 = 30;
+
 /// Responds with the link's state.
 pub async fn status(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
     confirm_leader(&replica).await?;
     let (tables, payload_max) = (replica.tables(), replica.log.handle.reader().layout().max_payload_len());
+    let next_offset = |topic| tables.topic(topic).map_or(0, |topic| topic.next_offset(TIMER_QUEUE));
     let status = LinkStatus {
         state: tables.link().map(|link| link.state()),
         last_store_ms: tables.last_store_ms(),
         waiting: tables.waiting().timers + tables.waiting().halves,
+        next_timer_offset: next_offset(names::TIMER_TOPIC),
+        next_half_offset: next_offset(names::HALF_TOPIC),
         records_bytes_max: RECORDS_BYTES_MAX.min(payload_max / 2),
     };
     Ok(success().with_body(status.to_json()))
@@ -39,9 +47,12 @@ pub async fn status(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) ->
 
 /// Proposes one step of a link, and responds after the replica has applied the step.
 pub async fn step(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
-    let (Step { state, starts, offsets, drops_waiting }, records) = Step::decode(&request.body).map_err(bad_body)?;
+    let (Step { state, starts, offsets, drops_waiting, ended }, records) =
+        Step::decode(&request.body).map_err(bad_body)?;
+    // A new leader may not have applied the step before this one.
+    replica.catch_up().await;
     // The audit trail and the check for a full disk go by the request code.
-    let keeps_mirror = state.stage == Stage::Mirror && replica.tables().is_mirror();
+    let keeps_mirror = state.stage.copies() && replica.tables().is_mirror();
     if if request.code == code::LEDGER_LINK_COPY { !keeps_mirror } else { !records.is_empty() } {
         return Err(invalid("the link is in another stage: see `ledgermq admin link status`".to_owned()));
     }
@@ -53,7 +64,7 @@ pub async fn step(replica: Arc<Replica>, request: RemotingCommand, _: &Responder
         link: LinkRow::from(&state),
         starts: starts.into_iter().map(start).collect(),
         offsets: offsets.into_iter().map(commit).collect::<Result<_, Refusal>>()?,
-        dropped: if drops_waiting { first_waiting(&replica).await? } else { Vec::new() },
+        dropped: if drops_waiting { first_waiting(&replica).await? } else { waiting_at(&replica, ended).await? },
     };
     let item = Item::Link(Box::new(LinkItem::new(set, stored_here(&replica, records)?)));
     let index = committed(&replica, replica.log.call_item(item).await)?;
@@ -91,12 +102,34 @@ async fn first_waiting(replica: &Replica) -> Result<Vec<TimerRef>, Refusal> {
     from_disk("a list of waiting messages", read).await?.map_err(|error| unreadable(&error))
 }
 
+/// Returns the ids of the waiting messages at these offsets. A mirror never moves such a message, so
+/// its present position is its first.
+async fn waiting_at(replica: &Arc<Replica>, named: Vec<WaitingRef>) -> Result<Vec<TimerRef>, Refusal> {
+    if named.is_empty() {
+        return Ok(Vec::new());
+    }
+    let replica = Arc::clone(replica);
+    let find = move |WaitingRef { due_ms, offset }| {
+        let topic = topic_named(&replica, if due_ms == 0 { names::HALF_TOPIC } else { names::TIMER_TOPIC })?;
+        let unit = replica.applied.queues.read(&topic, TIMER_QUEUE, offset, 1)?.pop();
+        let unit = unit.ok_or_else(|| invalid(format!("topic {} has no offset {offset}", topic.name())))?;
+        Ok(TimerRef { due_ms, first_pos: unit.physical_offset })
+    };
+    from_disk("a search for waiting messages", move || named.into_iter().map(find).collect()).await?
+}
+
 /// Describes a link that keeps clients out, for `admin health`.
 pub(super) fn problem(replica: &Replica) -> Option<String> {
     let state = replica.tables().link().filter(|link| !link.stage().serves_clients())?.state();
     let (source, progress) = (state.progress.source.join(","), &state.progress);
     let how = match (state.stage, &progress.problem, progress.lag_seconds(replica.log.time_ms())) {
         (Stage::Aborting, ..) => "its copy is half deleted: run `ledgermq admin link abort`".to_owned(),
+        (Stage::Fenced, ..) => {
+            "RocketMQ is fenced: if this lasts, run `ledgermq admin link relay` or `link abort`".to_owned()
+        }
+        (Stage::Relay, _, Some(RELAY_SILENCE_SECONDS..)) => {
+            "its relay is silent: if that process has ended, run `ledgermq admin link relay` or `link abort`".to_owned()
+        }
         (_, Some(problem), _) => format!("its copy has stopped: {problem}"),
         (_, None, None) => "its copy has not begun".to_owned(),
         (_, None, Some(lag_seconds)) => format!(

@@ -81,6 +81,34 @@ Exit status:
 #[derive(Debug, Clone, Args)]
 #[command(after_help = EXIT_CODES)]
 pub struct AdminArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Repeat the command every SECONDS seconds until Ctrl-C. Only for read-only commands
+    #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    watch: Option<u64>,
+    #[command(subcommand)]
+    command: AdminCommand,
+}
+
+/// Arguments of `ledgermq migrate`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = EXIT_CODES)]
+pub struct MigrateArgs {
+    #[command(flatten)]
+    steps: link::MoveArgs,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+impl From<MigrateArgs> for AdminArgs {
+    fn from(MigrateArgs { steps, common }: MigrateArgs) -> Self {
+        AdminArgs { common, watch: None, command: AdminCommand::Link { command: link::LinkCommand::Migrate(steps) } }
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+struct CommonArgs {
     /// Addresses (host:port) of the name servers
     #[arg(
         short = 'n',
@@ -101,14 +129,8 @@ pub struct AdminArgs {
     /// Do not ask for confirmation
     #[arg(long, global = true, help_heading = COMMON_OPTIONS)]
     yes: bool,
-    /// Repeat the command every SECONDS seconds until Ctrl-C. Only for read-only commands
-    #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    #[arg(help_heading = COMMON_OPTIONS)]
-    watch: Option<u64>,
     #[command(flatten)]
     identity: IdentityArgs,
-    #[command(subcommand)]
-    command: AdminCommand,
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -308,7 +330,7 @@ enum RaftCommand {
 
 /// Runs the subcommand.
 pub fn run(args: AdminArgs, salvage: &dyn Salvage) -> Result<ExitCode> {
-    let (is_read_only, namesrv) = (args.command.is_read_only(), args.namesrv.clone());
+    let (is_read_only, namesrv) = (args.command.is_read_only(), args.common.namesrv.clone());
     match carry_out(args, salvage) {
         Err(error) if !is_read_only && is_in_doubt(&error) => {
             note(format_args!("error: {error:#}"));
@@ -324,7 +346,7 @@ fn is_in_doubt(error: &anyhow::Error) -> bool {
 }
 
 fn carry_out(args: AdminArgs, salvage: &dyn Salvage) -> Result<()> {
-    let AdminArgs { namesrv, json, wide, yes, watch, identity, command } = args;
+    let AdminArgs { common: CommonArgs { namesrv, json, wide, yes, identity }, watch, command } = args;
     if wide {
         widen_tables();
     }

@@ -18,7 +18,8 @@ const QUEUE_START_MAX: u64 = 1 << 39;
 const PROGRESS_LEN_MAX: usize = 16 << 10;
 
 /// The stages, in the order of their numbers in the log.
-const STAGES: [Stage; 4] = [Stage::Mirror, Stage::Promoted, Stage::Aborting, Stage::Aborted];
+const STAGES: [Stage; 6] =
+    [Stage::Mirror, Stage::Promoted, Stage::Aborting, Stage::Aborted, Stage::Relay, Stage::Fenced];
 
 /// One step of a link. In a transition, copied records follow it.
 #[derive(Clone, PartialEq, Message)]
@@ -91,7 +92,7 @@ impl LinkRow {
 
     /// Whether this state starts a copy, if the link was in the stage `before`.
     pub(crate) fn begins_after(&self, before: Option<Stage>) -> bool {
-        self.stage() == Stage::Mirror && before != Some(Stage::Mirror)
+        self.stage().copies() && !before.is_some_and(Stage::copies)
     }
 }
 

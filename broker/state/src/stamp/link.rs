@@ -95,9 +95,7 @@ pub(super) fn check_mirror(projection: &Projection, item: &Item) -> Result<(), R
 fn alters_mirror(command: &Command, stage: Stage) -> bool {
     match command {
         Command::NotedChange(noted) => noted.change().is_some_and(|change| alters_mirror(&change, stage)),
-        Command::DeleteTopic(_) | Command::DeleteSubscriptionGroup(_) | Command::PruneGroups(_) => {
-            stage == Stage::Mirror
-        }
+        Command::DeleteTopic(_) | Command::DeleteSubscriptionGroup(_) | Command::PruneGroups(_) => stage.copies(),
         Command::CommitOffsets(_)
         | Command::ResetOffsets(_)
         | Command::SetStart(_)
@@ -130,7 +128,7 @@ pub(super) fn admit_link(
     check_turn(before, link)?;
     let before = before.map(|before| before.stage);
     let copies = !(item.records.is_empty() && item.set.starts.is_empty() && item.set.offsets.is_empty());
-    if copies && (before, link.stage()) != (Some(Stage::Mirror), Stage::Mirror) {
+    if copies && !(before.is_some_and(Stage::copies) && link.stage().copies()) {
         return Err(invalid("only a mirror takes messages and offsets".to_owned()));
     }
     if link.begins_after(before) {
@@ -182,7 +180,8 @@ fn check_turn(before: Option<ProjectedLink>, link: &LinkRow) -> Result<(), Refus
         return Err(invalid("another process has changed the link meanwhile: let only one command run".to_owned()));
     }
     match (before.map(|before| before.stage), link.stage()) {
-        (Some(Stage::Mirror), Stage::Mirror | Stage::Promoted | Stage::Aborting)
+        (Some(from), to) if from.copies() && to != Stage::Aborted => Ok(()),
+        (Some(Stage::Promoted), Stage::Promoted)
         | (Some(Stage::Aborting), Stage::Aborting | Stage::Aborted)
         | (None | Some(Stage::Promoted | Stage::Aborted), Stage::Mirror) => Ok(()),
         (from, to) => {

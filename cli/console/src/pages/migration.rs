@@ -55,8 +55,8 @@ impl Page for Migration {
             copied_bytes: progress.bytes,
             remaining_bytes: progress.remaining_bytes,
             remaining_seconds: progress.remaining_seconds,
-            lag_seconds: progress.lag_seconds(moment::now_ms().unsigned_abs()).filter(|_| stage == Stage::Mirror),
-            problem: progress.problem.filter(|_| stage == Stage::Mirror),
+            lag_seconds: progress.lag_seconds(moment::now_ms().unsigned_abs()).filter(|_| stage.copies()),
+            problem: progress.problem.filter(|_| stage.copies()),
             source: progress.source,
         };
         Ok(Migration { links: known.into_iter().map(row).collect(), gaps: visit.gaps(silent, false).await? })
@@ -98,6 +98,8 @@ impl LinkRow {
         let stage = match self.stage {
             Stage::Mirror if self.problem.is_some() => badge(Tone::Bad, l.t("stopped", "已停止")),
             Stage::Mirror => badge(Tone::Warning, l.t("mirror, serves no clients", "镜像中，不服务客户端")),
+            Stage::Relay => badge(Tone::Warning, l.t("clients use the relay", "客户端经由中继")),
+            Stage::Fenced => badge(Tone::Warning, l.t("cut-over, RocketMQ is fenced", "切换中，RocketMQ 已禁写")),
             Stage::Promoted => badge(Tone::Good, l.t("promoted", "已切换")),
             Stage::Aborting => badge(Tone::Bad, l.t("half deleted", "删除未完成")),
             _ => badge(Tone::Plain, l.t("aborted", "已中止")),
@@ -109,7 +111,7 @@ impl LinkRow {
             td { (stage) }
             td.number { (count(self.messages)) }
             td.number { (size(self.copied_bytes)) }
-            @if self.stage == Stage::Mirror && self.problem.is_none() {
+            @if self.stage.copies() && self.problem.is_none() {
                 td.number { (size(self.remaining_bytes)) }
                 td.number { @if let Some(seconds) = self.lag_seconds { (time(seconds)) } @else { (unknown(l)) } }
                 td.number { (time(self.remaining_seconds)) }

@@ -1,5 +1,6 @@
 //! `ledgermq admin link`: the move of a running RocketMQ cluster to LedgerMQ.
 
+mod live;
 mod progress;
 mod report;
 
@@ -16,9 +17,11 @@ use ledgermq_admin::links;
 use ledgermq_admin::placement::{self, Goal, Order};
 use ledgermq_client::{Admin, Client, ClientConfig};
 use ledgermq_link::{CopyOptions, Link, LinkError, Moved, Obstacle, Report};
-use ledgermq_protocol::link::{LinkState, Stage};
+use ledgermq_protocol::link::LinkState;
 use serde_json::json;
 
+pub(super) use self::live::MoveArgs;
+use self::live::{PauseArgs, RelayArgs};
 use super::moves;
 use super::session::Session;
 use crate::identity::{client_config, foreign_config};
@@ -30,7 +33,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 /// Time for a request with its repetitions. RocketMQ needs up to 30 s for a change of master.
 const DEADLINE: Duration = Duration::from_secs(40);
 
-const UNFENCED: &str = "nothing fences RocketMQ, so `promote` needs --force, which gives up three guarantees:
+const UNFENCED: &str = "without `ledgermq admin link relay`, nothing fences RocketMQ. So `promote` needs --force, \
+which gives up three guarantees:
   - A message that RocketMQ takes after the promotion does not move. Stop all producers first.
   - Both sides can take sends for one broker name. Never mix their name servers in one client.
   - Clients do not move by themselves. Point them at LedgerMQ's name servers afterwards.";
@@ -48,29 +52,44 @@ pub(super) enum LinkCommand {
         /// Go on copying until Ctrl-C
         #[arg(long)]
         follow: bool,
-        /// Copy at most this many MiB per second from each broker name. 0 means no limit
-        #[arg(long, value_name = "MIB", default_value_t = 50)]
-        rate_mib: u32,
+        #[command(flatten)]
+        rate: RateArgs,
     },
     /// Show the stage and the progress of each link
     Status,
     /// Compare each copied message with its original. Exits with status 1 if one differs
     Verify(LinkArgs),
-    /// Copy the rest, the waiting messages and the consumer offsets, and let the mirrors serve
-    /// clients. This cannot be undone
+    /// Take RocketMQ's place in its routes, and pass its clients on, while the copy goes on. Runs
+    /// until the clients have left after `promote`. Ctrl-C gives them back to RocketMQ
+    Relay {
+        #[command(flatten)]
+        links: LinkArgs,
+        #[command(flatten)]
+        relay: RelayArgs,
+    },
+    /// Let the relay fence RocketMQ, copy the rest and turn the clients over to the mirrors. This
+    /// cannot be undone
     Promote {
         #[command(flatten)]
         links: LinkArgs,
-        /// Promote although nothing fences RocketMQ. Its producers must be stopped
+        #[command(flatten)]
+        pause: PauseArgs,
+        /// Promote without a relay, although nothing fences RocketMQ. Its producers must be stopped
         #[arg(long)]
         force: bool,
     },
-    /// Delete the copied messages with their topics, and end the links. RocketMQ is not changed
+    /// Put RocketMQ's settings back, delete the copied messages with their topics, and end the links
     Abort {
-        /// Only these broker names. Default: all
-        #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        broker: Vec<String>,
+        #[command(flatten)]
+        links: LinkArgs,
+        /// Go on even if a broker of RocketMQ does not answer, and so keeps the relay's settings
+        #[arg(long)]
+        force: bool,
     },
+    /// Leave RocketMQ's name servers after a move through the relay, once no client asks them
+    Finish(LinkArgs),
+    #[command(skip)]
+    Migrate(MoveArgs),
 }
 
 impl LinkCommand {
@@ -89,6 +108,25 @@ pub(super) struct SourceArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+pub(super) struct RateArgs {
+    /// Copy at most this many MiB per second from each broker name. 0 means no limit
+    #[arg(long, value_name = "MIB", default_value_t = 50)]
+    rate_mib: u32,
+}
+
+impl SourceArgs {
+    /// Returns single addresses, also if they came in one list with semicolons.
+    fn namesrvs(&self) -> Vec<String> {
+        ClientConfig::new(&self.source).namesrvs
+    }
+
+    fn copy_options(&self, rate: &RateArgs, follows: bool) -> CopyOptions {
+        let bytes_per_second = NonZeroU64::new(u64::from(rate.rate_mib) << 20);
+        CopyOptions { source: self.namesrvs(), bytes_per_second, follows }
+    }
+}
+
+#[derive(Debug, Clone, Args)]
 pub(super) struct LinkArgs {
     /// File like that of --credentials, with a user of RocketMQ and its TLS settings
     #[arg(long, value_name = "FILE")]
@@ -103,13 +141,27 @@ impl LinkArgs {
         foreign_config(source, self.source_credentials.as_deref())
     }
 
-    /// Returns the links of the chosen mirrors, each to the source that its log names.
-    async fn mirrors(&self, session: &Session) -> Result<Vec<Link>> {
-        let target = patient_target(session)?;
+    /// Returns the chosen links whose state `fits`, each to the source that its log names. `lack`
+    /// says what the others are not.
+    async fn links(&self, session: &Session, fits: fn(&LinkState) -> bool, lack: &str) -> Result<Vec<Link>> {
+        let (mut states, target) = (states(session).await?, patient_target(session)?);
+        states.retain(|name, state| fits(state) && self.includes(name));
+        if let Some(name) = self.broker.iter().find(|name| !states.contains_key(*name)) {
+            bail!("{name} is not {lack}: see `ledgermq admin link status`");
+        }
+        ensure!(!states.is_empty(), "no Raft group is {lack}: see `ledgermq admin link status`");
         let link = |(name, state): (String, LinkState)| {
             Ok(Link::new(patient(self.source_config(&state.progress.source)?)?, target.clone(), &name))
         };
-        chosen(session, &self.broker, |stage| stage == Stage::Mirror).await?.into_iter().map(link).collect()
+        states.into_iter().map(link).collect()
+    }
+
+    async fn mirrors(&self, session: &Session) -> Result<Vec<Link>> {
+        self.links(session, |state| state.stage.copies(), "a mirror").await
+    }
+
+    fn includes(&self, name: &String) -> bool {
+        self.broker.is_empty() || self.broker.contains(name)
     }
 }
 
@@ -132,30 +184,34 @@ pub(super) async fn run(session: &Session, command: LinkCommand) -> Result<()> {
             }
             require_clear(&report)
         }
-        LinkCommand::Create { from, follow, rate_mib } => {
-            let bytes_per_second = NonZeroU64::new(u64::from(rate_mib) << 20);
-            create(session, &from, CopyOptions { source: from.source.clone(), bytes_per_second, follows: follow }).await
+        LinkCommand::Create { from, follow, rate } => {
+            let links = found_groups(session, &from, &shown_check(session, &from).await?).await?;
+            copy(&links, &from.copy_options(&rate, follow)).await?;
+            status(session).await
         }
         LinkCommand::Status => status(session).await,
-        LinkCommand::Verify(links) => verify(session, &links.mirrors(session).await?).await,
-        LinkCommand::Promote { links, force } => {
-            ensure!(force, UNFENCED);
-            promote(session, &links.mirrors(session).await?).await
-        }
-        LinkCommand::Abort { broker } => abort(session, &broker).await,
+        LinkCommand::Verify(links) => verify(session, &links.mirrors(session).await?, session.json).await,
+        LinkCommand::Relay { links, relay } => live::relay(session, &links, &relay).await,
+        LinkCommand::Promote { links, force: true, .. } => promote(session, &links.mirrors(session).await?).await,
+        LinkCommand::Promote { links, pause, force: false } => live::promote(session, &links, &pause).await,
+        LinkCommand::Abort { links, force } => abort(session, &links, force).await,
+        LinkCommand::Finish(links) => live::finish(session, &links).await,
+        LinkCommand::Migrate(steps) => live::migrate(session, &steps).await,
     }
 }
 
 async fn check(session: &Session, from: &SourceArgs) -> Result<Report> {
     let source = Client::new(from.links.source_config(&from.source)?).context("--source is not valid")?;
-    let mut report = ledgermq_link::check(&source, &session.cluster.admin, &from.links.broker).await?;
+    let mut report =
+        ledgermq_link::check(&source, from.namesrvs().len(), &session.cluster.admin, &from.links.broker).await?;
     let missing = missing_groups(session, &report).await?;
     if !missing.is_empty()
         && let Err(error) = placement::preview(&session.cluster, Order::AddGroups(missing.clone())).await
     {
         let problem = format!("the cluster cannot found the Raft groups {}: {error}", missing.join(", "));
         let remedy = "create them by hand (docs/by-hand.md), or use a cluster that can grow (docs/growing.md)";
-        report.obstacles.push(Obstacle { broker_name: None, blocks: true, problem, remedy: remedy.to_owned() });
+        let remedy = remedy.to_owned();
+        report.obstacles.push(Obstacle { broker_name: None, blocks: true, blocks_relay: false, problem, remedy });
     }
     Ok(report)
 }
@@ -173,25 +229,31 @@ fn require_clear(report: &Report) -> Result<()> {
     Ok(())
 }
 
-async fn create(session: &Session, from: &SourceArgs, options: CopyOptions) -> Result<()> {
+/// Checks before a copy, and fails if an obstacle prevents it.
+async fn shown_check(session: &Session, from: &SourceArgs) -> Result<Report> {
     let report = check(session, from).await?;
     if !session.json {
         report::show(&report);
     }
-    let problems = report.obstacles.iter().filter(|obstacle| obstacle.blocks && session.json);
+    let problems = report.obstacles.iter().filter(|it| (it.blocks || it.blocks_relay) && session.json);
     problems.for_each(|obstacle| note(format_args!("obstacle: {}: {}", obstacle.problem, obstacle.remedy)));
-    require_clear(&report)?;
-    let missing = missing_groups(session, &report).await?;
+    require_clear(&report).map(|()| report)
+}
+
+/// Founds the missing Raft groups, and returns the links of all broker names in the report.
+async fn found_groups(session: &Session, from: &SourceArgs, report: &Report) -> Result<Vec<Link>> {
+    let missing = missing_groups(session, report).await?;
     if !missing.is_empty() {
         note(format_args!("founding the Raft groups {}", missing.join(", ")));
         placement::order(&session.cluster, Order::AddGroups(missing.clone())).await?;
         moves::wait(session, &Goal::GroupsActive(missing)).await?;
     }
     let (source, target) = (patient(from.links.source_config(&from.source)?)?, patient_target(session)?);
-    let links =
-        Vec::from_iter(report.brokers.iter().map(|it| Link::new(source.clone(), target.clone(), &it.broker_name)));
-    for_each(&links, async |link| link.copy(&options, &progress::printer(link.broker_name())).await).await?;
-    status(session).await
+    Ok(report.brokers.iter().map(|it| Link::new(source.clone(), target.clone(), &it.broker_name)).collect())
+}
+
+async fn copy(links: &[Link], options: &CopyOptions) -> Result<()> {
+    for_each(links, async |link| link.copy(options, &progress::printer(link.broker_name())).await).await.map(drop)
 }
 
 async fn status(session: &Session) -> Result<()> {
@@ -204,12 +266,12 @@ async fn status(session: &Session) -> Result<()> {
     Ok(())
 }
 
-async fn verify(session: &Session, links: &[Link]) -> Result<()> {
+async fn verify(session: &Session, links: &[Link], prints_json: bool) -> Result<()> {
     let found = for_each(links, async |link| link.verify().await).await?;
     let found = BTreeMap::from_iter(links.iter().map(Link::broker_name).zip(found));
-    if session.json {
+    if prints_json {
         say(json!(found));
-    } else {
+    } else if !session.json {
         let rows = found
             .iter()
             .map(|(name, it)| row(name, [it.equal, it.raised_times, it.not_copied_yet, it.differences.len() as u64]));
@@ -227,22 +289,16 @@ async fn verify(session: &Session, links: &[Link]) -> Result<()> {
 }
 
 async fn promote(session: &Session, links: &[Link]) -> Result<()> {
-    let names = Vec::from_iter(links.iter().map(Link::broker_name));
-    confirm(format_args!("let LedgerMQ take the place of {}, which cannot be undone", names.join(", ")), session.yes)?;
+    confirm_promotion(session, links)?;
     // No mirror is promoted unless all of them can be.
     let unchanged = "no broker name was promoted";
     let mut promotions = for_each(links, async |link| link.prepare_promotion().await).await.context(unchanged)?;
     gathered(links, join_all(promotions.iter().map(|promotion| promotion.check_quiet())).await).context(unchanged)?;
     gathered(links, join_all(promotions.iter_mut().map(|promotion| promotion.finish())).await)?;
-    let moved = BTreeMap::from_iter(names.into_iter().zip(promotions.iter().map(|promotion| promotion.moved)));
+    show_moved(session, links.iter().map(Link::broker_name).zip(promotions.iter().map(|it| it.moved)).collect());
     if session.json {
-        say(json!(moved));
         return Ok(());
     }
-    let rows = moved.into_iter().map(|(name, Moved { delayed, transactions, pops, without_topic })| {
-        row(name, [delayed, transactions, pops, without_topic])
-    });
-    show_table(&["PROMOTED", "DELAYED", "TRANSACTIONS", "OPEN POPS", "LEFT, TOPIC DELETED"], &Vec::from_iter(rows));
     let namesrvs = session.cluster.namesrvs.join(";");
     say(format_args!("\nOnce every broker name is promoted, point the clients at {namesrvs}, and stop RocketMQ."));
     // The promotion has succeeded, even if this question fails.
@@ -252,14 +308,29 @@ async fn promote(session: &Session, links: &[Link]) -> Result<()> {
     Ok(())
 }
 
-async fn abort(session: &Session, only: &[String]) -> Result<()> {
-    let names = Vec::from_iter(chosen(session, only, |stage| !stage.serves_clients()).await?.into_keys());
-    confirm(format_args!("delete the copied messages of {} with their topics", names.join(", ")), session.yes)?;
-    let target = patient_target(session)?;
-    for name in names {
-        ledgermq_link::abort(&target, &name).await.context(name)?;
+fn confirm_promotion(session: &Session, links: &[Link]) -> Result<()> {
+    confirm(format_args!("let LedgerMQ take the place of {}, which cannot be undone", names(links)), session.yes)
+}
+
+fn show_moved(session: &Session, moved: BTreeMap<&str, Moved>) {
+    if session.json {
+        return say(json!(moved));
     }
+    let rows = moved.into_iter().map(|(name, Moved { delayed, transactions, pops, without_topic })| {
+        row(name, [delayed, transactions, pops, without_topic])
+    });
+    show_table(&["PROMOTED", "DELAYED", "TRANSACTIONS", "OPEN POPS", "LEFT, TOPIC DELETED"], &Vec::from_iter(rows));
+}
+
+async fn abort(session: &Session, chosen: &LinkArgs, is_forced: bool) -> Result<()> {
+    let links = chosen.links(session, |state| !state.stage.serves_clients(), "a mirror").await?;
+    confirm(format_args!("delete the copied messages of {} with their topics", names(&links)), session.yes)?;
+    for_each(&links, async |link| link.abort(is_forced).await).await?;
     status(session).await
+}
+
+fn names(links: &[Link]) -> String {
+    Vec::from_iter(links.iter().map(Link::broker_name)).join(", ")
 }
 
 fn row(name: &str, numbers: [u64; 4]) -> Vec<String> {
@@ -273,17 +344,6 @@ async fn states(session: &Session) -> Result<BTreeMap<String, LinkState>> {
         Some((name, error)) => Err(error).context(name),
         None => Ok(known),
     }
-}
-
-/// Returns the links whose stage `fits`: those of the broker names `only`, or else all.
-async fn chosen(session: &Session, only: &[String], fits: fn(Stage) -> bool) -> Result<BTreeMap<String, LinkState>> {
-    let mut states = states(session).await?;
-    states.retain(|name, state| fits(state.stage) && (only.is_empty() || only.contains(name)));
-    if let Some(name) = only.iter().find(|name| !states.contains_key(*name)) {
-        bail!("{name} is no mirror: see `ledgermq admin link status`");
-    }
-    ensure!(!states.is_empty(), "no Raft group is a mirror: see `ledgermq admin link status`");
-    Ok(states)
 }
 
 /// Works on all links at once. A failure stops only its own broker name, and is printed at once.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ledgermq_admin::moment;
-use ledgermq_protocol::link::{LinkState, Progress, Stage};
+use ledgermq_protocol::link::{LinkState, Progress, RelayState, Stage};
 
 use crate::admin::moves::size;
 use crate::terminal::{grouped, note, say, show_table};
@@ -31,23 +31,41 @@ pub(super) fn show(states: &BTreeMap<String, LinkState>) {
     }
     let row = |(name, state): (&String, &LinkState)| {
         let mut figures = figures(&state.progress);
-        let has_stopped = state.stage == Stage::Mirror && state.progress.problem.is_some();
+        let has_stopped = state.stage.copies() && state.progress.problem.is_some();
         match state.stage {
-            Stage::Mirror if !has_stopped => {}
-            Stage::Mirror | Stage::Promoted => figures[2..].fill("-".to_owned()),
-            _ => figures.fill("-".to_owned()),
+            Stage::Aborting | Stage::Aborted => figures.fill("-".to_owned()),
+            stage if stage.copies() && !has_stopped => {}
+            _ => figures[2..].fill("-".to_owned()),
         }
-        let stage = if has_stopped { "stopped" } else { state.stage.name() };
+        let stage = if has_stopped && state.stage == Stage::Mirror { "stopped" } else { state.stage.name() };
         [name.clone(), stage.to_owned()].into_iter().chain(figures).collect()
     };
     let heading = ["BROKER", "STAGE", "MESSAGES", "COPIED", "LEFT", "BEHIND", "DONE IN"];
     show_table(&heading, &Vec::from_iter(states.iter().map(row)));
-    for (name, LinkState { progress, .. }) in states.iter().filter(|(_, state)| state.stage == Stage::Mirror) {
+    for (name, LinkState { progress, .. }) in states.iter().filter(|(_, state)| state.stage.copies()) {
         if progress.raised_times > 0 {
             let count = grouped(progress.raised_times);
             say(format_args!("{name}: {count} store times were raised, because they fell in the source's log"));
         }
         progress.problem.iter().for_each(|problem| say(format_args!("{name} has stopped: {problem}")));
+    }
+    for (name, state) in states {
+        state.progress.relay.iter().for_each(|relay| say(format_args!("{name}: {}", described(state.stage, relay))));
+    }
+}
+
+fn described(stage: Stage, relay: &RelayState) -> String {
+    let RelayState { address, bypassing, bypassing_addresses, .. } = relay;
+    match stage {
+        Stage::Promoted if relay.has_ended => "the nodes also register at RocketMQ's name servers".to_owned(),
+        Stage::Promoted => format!("the clients are leaving the relay at {address}"),
+        Stage::Aborting => "RocketMQ may keep settings of the relay".to_owned(),
+        _ if relay.is_ready => format!("all clients use the relay at {address}"),
+        _ if *bypassing == 0 => format!("the clients are moving to the relay at {address}"),
+        _ => format!(
+            "clients that bypass the relay at {address}: {bypassing}, such as {}",
+            bypassing_addresses.join(", ")
+        ),
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) fn show(Report { brokers, obstacles, settings, log_bytes, free_bytes_
     if obstacles.is_empty() {
         say("\nNo obstacle was found.");
     }
-    for Obstacle { broker_name, blocks, problem, remedy } in obstacles {
+    for Obstacle { broker_name, blocks, problem, remedy, .. } in obstacles {
         let (kind, place) = (if *blocks { "obstacle" } else { "warning" }, broker_name.as_deref().unwrap_or("all"));
         say(format_args!("\n{kind}: {place}: {problem}\n  remedy: {remedy}"));
     }
