@@ -9,6 +9,7 @@
 //! deposed leader.
 
 mod apache;
+mod inherited;
 mod lineage;
 mod request;
 
@@ -21,6 +22,7 @@ use ledgermq_net::beat;
 use ledgermq_net::link::Cause;
 use ledgermq_protocol::extension::{SECOND_CLUSTER, field};
 use ledgermq_protocol::json::Body;
+use ledgermq_protocol::link::RELAY_STATE_VERSION;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::register::{BrokerHeartbeat, UnregisterBroker};
@@ -32,6 +34,7 @@ use ledgermq_protocol::topic::TopicConfigSerializeWrapper;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub use self::inherited::report_to_inherited;
 use self::lineage::LedPeriod;
 use self::request::{LIFETIME_MS, Statement, changed, register_request};
 use crate::access::Exchange;
@@ -73,6 +76,7 @@ pub async fn report(
     let mut reporter = Reporter {
         replica: Arc::clone(&replica),
         exchange,
+        is_configured: replica.config().now().namesrv.contains(&namesrv),
         namesrv,
         session: None,
         is_apache: false,
@@ -138,6 +142,8 @@ struct Reporter {
     /// Sends the access table to the name server if its responses show that it needs the table.
     exchange: Arc<Exchange>,
     namesrv: String,
+    /// False for a name server that the Raft group has only inherited from RocketMQ.
+    is_configured: bool,
     session: Option<Session>,
     /// Whether the session leads to a name server of Apache RocketMQ.
     is_apache: bool,
@@ -207,12 +213,21 @@ impl Reporter {
     }
 
     fn statement(&self) -> Statement {
-        statement(&self.replica)
+        let mut statement = statement(&self.replica);
+        if self.is_heir() {
+            statement.version.state_version += RELAY_STATE_VERSION;
+        }
+        statement
+    }
+
+    /// Whether the Raft group takes its broker name from the brokers that hold it there.
+    fn is_heir(&self) -> bool {
+        self.is_apache && !inherited::namesrvs(&self.replica).is_empty()
     }
 
     async fn register(&mut self, statement: Statement, partial: bool) -> Result<(), NameServerError> {
         let identity = Arc::clone(self.replica.identity());
-        if self.is_apache {
+        if self.is_apache && !self.is_heir() {
             let brokers = self.ask(RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO, 0)).await?;
             apache::check_name_is_free(&identity, &brokers)?;
         }
@@ -278,7 +293,12 @@ impl Reporter {
     async fn heartbeat(&mut self, statement: Statement) -> Result<(), NameServerError> {
         if self.is_apache {
             let answer = self.ask(apache::keep_alive(self.replica.identity(), statement)).await?;
-            return if apache::is_registered(&answer) { Ok(()) } else { self.register(statement, false).await };
+            let mut is_registered = apache::is_registered(&answer);
+            if is_registered && self.is_heir() {
+                let brokers = self.ask(RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO, 0)).await?;
+                is_registered = apache::lists_member_as(statement.broker_id, self.replica.identity(), &brokers)?;
+            }
+            return if is_registered { Ok(()) } else { self.register(statement, false).await };
         }
         let answer = self.ask(self.heartbeat_request(statement)).await?;
         if let Some(groups) = answer.ext.get(field::GROUPS).and_then(|groups| groups.parse().ok()) {
@@ -336,7 +356,7 @@ impl Reporter {
             Err(NameServerError::Ended(Cause::Io(_))) => self.well == Some(true),
             _ => false,
         };
-        if has_ended { RECONNECT_INTERVAL } else { HEARTBEAT_INTERVAL }
+        if has_ended && self.is_configured { RECONNECT_INTERVAL } else { HEARTBEAT_INTERVAL }
     }
 
     /// Logs when registration starts to succeed or to fail, and drops a broken connection.
@@ -352,7 +372,10 @@ impl Reporter {
             }
             _ => {}
         }
-        self.replica.listings.note_access(namesrv, result.as_ref().err().is_none_or(NameServerError::leaves_access));
+        if self.is_configured {
+            let has_access = result.as_ref().err().is_none_or(NameServerError::leaves_access);
+            self.replica.listings.note_access(namesrv, has_access);
+        }
         self.is_second = is_second || (self.is_second && result.is_err());
         self.well = Some(result.is_ok());
         if let Err(error) = result {

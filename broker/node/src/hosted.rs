@@ -97,6 +97,8 @@ impl Hosted {
             let changed = woken.topics_changed.clone();
             registrations.spawn(|stop| registration::report(replica, exchange, namesrv, changed, stop));
         }
+        let (heir, exchange) = (Arc::clone(&replica), Arc::clone(&servers.exchange));
+        registrations.spawn(|stop| registration::report_to_inherited(heir, exchange, woken.topics_changed, stop));
         Self { group, replica, registrations, clients, tasks, waker }
     }
 

@@ -45,13 +45,31 @@ pub(super) fn is_registered(answer: &RemotingCommand) -> bool {
 
 /// Fails if the answer to GET_BROKER_CLUSTER_INFO shows that other brokers have this broker name.
 pub(super) fn check_name_is_free(identity: &Identity, answer: &RemotingCommand) -> Result<(), NameServerError> {
-    let info = ClusterInfo::from_json(&answer.body).map_err(|error| NameServerError::Malformed(error.to_string()))?;
-    let members = identity.members.ids().into_iter().filter_map(|raft_id| identity.address_of(raft_id));
-    let members: Vec<_> = members.chain([identity.advertised.clone()]).collect();
-    match info.broker_addr_table.get(&identity.broker_name).and_then(|listed| stranger(listed, &members)) {
+    match stranger(&listed(identity, answer)?, &members(identity)) {
         Some(address) => Err(NameServerError::NameTaken { address: address.to_owned() }),
         None => Ok(()),
     }
+}
+
+/// Whether that answer shows a member under `broker_id`. Release 4 gives an id to the broker that
+/// has registered last, and does not tell the one before.
+pub(super) fn lists_member_as(
+    broker_id: i64,
+    identity: &Identity,
+    answer: &RemotingCommand,
+) -> Result<bool, NameServerError> {
+    Ok(listed(identity, answer)?.broker_addrs.get(&broker_id).is_some_and(|it| members(identity).contains(it)))
+}
+
+fn listed(identity: &Identity, answer: &RemotingCommand) -> Result<BrokerData, NameServerError> {
+    let mut info =
+        ClusterInfo::from_json(&answer.body).map_err(|error| NameServerError::Malformed(error.to_string()))?;
+    Ok(info.broker_addr_table.remove(&identity.broker_name).unwrap_or_default())
+}
+
+fn members(identity: &Identity) -> Vec<String> {
+    let members = identity.members.ids().into_iter().filter_map(|raft_id| identity.address_of(raft_id));
+    members.chain([identity.advertised.clone()]).collect()
 }
 
 /// Returns a broker that holds the name, and is none of the `members`. A former member may linger
