@@ -173,31 +173,14 @@ impl Merge {
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
-    use ledgermq_protocol::message::record::{self, Message};
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
     use super::*;
+    use crate::record::example;
 
     fn record(queue_id: usize, offset: usize, position: u64, body: &[u8]) -> Record {
-        let (host, mut bytes) = ("127.0.0.1:1".parse().unwrap(), BytesMut::new());
-        let message = Message {
-            topic: "T",
-            queue_id: queue_id as i32,
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp_ms: 1,
-            born_host: host,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body,
-            properties: "",
-        };
-        record::encode(&message, &mut bytes).unwrap();
-        record::patch(&mut bytes, offset as i64, position as i64, 1);
-        Record::all_of(&bytes.freeze()).unwrap().remove(0)
+        example(|message| (message.queue_id, message.body) = (queue_id as i32, body), offset, position)
     }
 
     /// Each message before the cut must come once and in log order, however small the buffer is. A

@@ -246,4 +246,25 @@ mod tests {
         assert_eq!([Stage::Mirror, Stage::Promoted, Stage::Aborting].map(blocks_in), [None, Some(false), Some(true)]);
         assert_eq!([1 << 20, 2 << 20].map(|bytes| of_disks(bytes, &target).map(|it| it.blocks)), [None, Some(false)]);
     }
+
+    /// Each of these would lose messages, or leave an unfenced broker in the routes.
+    #[test]
+    fn each_obstacle_of_the_relay_is_found_by_itself() {
+        let found = |settings: &str| {
+            let mut broker = plain();
+            let pairs = ["namesrvAddr=a:1;"].into_iter().chain(settings.split(' ')).filter_map(|it| it.split_once('='));
+            broker.settings.extend(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            Vec::from_iter(of_relay("a", &broker, 2, 1).into_iter().map(|obstacle| obstacle.problem))
+        };
+        assert_eq!(found("timerWheelEnable=true timerEnableRetryUntilSuccess=false dLegerPeers=a;b;c"), [""; 0]);
+        for (settings, words) in [
+            ("namesrvAddr=", "is not set"),
+            ("namesrvAddr=a:1;b:1", "has 2 name servers"),
+            ("enableDLegerCommitLog=true dLegerPeers=a;b;c", "only 2 of 3"),
+            ("timerWheelEnable=true", "drops the timers"),
+            ("enablePopBufferMerge=true", "open pops"),
+        ] {
+            assert!(matches!(&found(settings)[..], [only] if only.contains(words)), "{settings}");
+        }
+    }
 }

@@ -116,3 +116,26 @@ pub(crate) fn hash(value: &impl Hash) -> u64 {
     value.hash(&mut hasher);
     hasher.finish()
 }
+
+/// Returns a record of the topic T for a test.
+#[cfg(test)]
+pub(crate) fn example<'a>(change: impl FnOnce(&mut record::Message<'a>), offset: usize, position: u64) -> Record {
+    let (host, mut bytes) = ("127.0.0.1:1".parse().unwrap(), BytesMut::new());
+    let mut message = record::Message {
+        topic: "T",
+        queue_id: 0,
+        flag: 0,
+        sys_flag: 0,
+        born_timestamp_ms: 1,
+        born_host: host,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body: b"",
+        properties: "",
+    };
+    change(&mut message);
+    record::encode(&message, &mut bytes).unwrap();
+    record::patch(&mut bytes, offset as i64, position as i64, 1);
+    Record::all_of(&bytes.freeze()).unwrap().remove(0)
+}

@@ -18,6 +18,8 @@ mod passage;
 mod port;
 mod route;
 mod stages;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 use std::net::{IpAddr, SocketAddr};

@@ -95,3 +95,39 @@ impl Waiting {
         std::mem::take(&mut self.ended)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::example;
+
+    /// Only the delivery of this very try may end a retry. Any other match would lose it.
+    #[test]
+    fn a_message_ends_only_by_its_own_delivery_recall_or_decision() {
+        let waits = |key: &str, tries| {
+            let properties = format!("UNIQ_KEY\u{1}{key}\u{2}REAL_TOPIC\u{1}T\u{2}REAL_QID\u{1}0\u{2}");
+            example(|message| (message.properties, message.reconsume_times) = (&properties, tries), 0, 0)
+        };
+        let mut waiting = Waiting::new(&LinkStatus { next_timer_offset: 10, ..LinkStatus::default() });
+        for record in [waits("retried", 2), waits("twice", 0), waits("twice", 0), waits("recalled", 0)] {
+            waiting.add_delayed(&record, 100, 101);
+        }
+        waiting.add_half(&waits("half", 0));
+        let arrival = |key, tries, store_ms| Arrival { store_ms, ..waits(key, tries).arrival() };
+        [arrival("retried", 1, 100), arrival("retried", 2, 99), arrival("other", 0, 100)]
+            .into_iter()
+            .for_each(|arrival| waiting.arrived(arrival));
+        waiting.recalled(&[(hash(&"recalled"), 99), (hash(&"U+recalled"), 100)].into());
+        waiting.decided(waits("twice", 0).send_id());
+        assert_eq!(waiting.take_ended(), []);
+
+        [arrival("retried", 2, 100), arrival("twice", 0, 100)].into_iter().for_each(|it| waiting.arrived(it));
+        waiting.recalled(&[(hash(&"T+recalled"), 100)].into());
+        waiting.decided(waits("half", 0).send_id());
+        let ended = Vec::from_iter(waiting.take_ended().iter().map(|it| (it.due_ms, it.offset)));
+        assert_eq!(
+            (ended, waiting.delayed, waiting.transactions),
+            (vec![(101, 10), (101, 11), (101, 13), (0, 0)], 1, 0)
+        );
+    }
+}

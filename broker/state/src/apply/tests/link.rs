@@ -146,6 +146,31 @@ fn a_wrong_step_changes_nothing() {
     assert_eq!(machine.tables().topic("A").unwrap().messages(), 1);
 }
 
+/// A relay lifts its fence after a step of its own, and so does an abort. No promotion may follow
+/// either step, or both sides would take messages.
+#[test]
+fn a_late_promotion_is_refused() {
+    let mut machine = new_machine();
+    let mut log = mirror(&mut machine);
+    for (stage, step, run, words) in [
+        (Stage::Relay, 2, 1, ""),
+        (Stage::Fenced, 3, 1, ""),
+        (Stage::Relay, 4, 2, ""),
+        (Stage::Promoted, 4, 1, "another process"),
+        (Stage::Fenced, 5, 2, ""),
+        (Stage::Aborting, 6, 3, ""),
+        (Stage::Promoted, 6, 2, "another process"),
+        (Stage::Promoted, 7, 2, "cannot be promoted"),
+        (Stage::Relay, 7, 2, "cannot be relay"),
+    ] {
+        let mut next = set(stage, step);
+        next.link.run = run;
+        let remark = propose(&mut log, &mut machine, item(next, &[]));
+        assert!(remark.contains(words) && remark.is_empty() == words.is_empty(), "{stage:?} {step}: {remark}");
+        assert!(propose(&mut log, &mut machine, send("A", 0, &["early"], "", AutoCreate::No)).contains("is a mirror"));
+    }
+}
+
 /// Any other writer would take an offset that the source needs. An abort must leave a group that
 /// can be a mirror again.
 #[test]
