@@ -103,6 +103,9 @@ pub struct RelayState {
     pub members: BTreeMap<String, Settings>,
     /// The `brokerRole` of a master that is not fenced.
     pub master_role: String,
+    /// For each of the source's revive queues, the first offset that it had not settled before a
+    /// fence. Empty once the pops that expired behind that fence are safe.
+    pub unsettled_pops: BTreeMap<u32, u64>,
     /// Number of clients that have not reached the relay.
     pub bypassing: usize,
     /// The addresses of some of those clients.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ledgermq_protocol::link::Stage;
+use ledgermq_protocol::link::{RelayState, Stage};
 
 use crate::error::{LinkError, Result};
 use crate::fence::Members;
@@ -13,12 +13,12 @@ use crate::steps::Steps;
 impl Link {
     /// Puts back the settings that a relay has changed at the source. Then deletes the copied
     /// messages with their topics, and lets the Raft group serve clients. A later call finishes an
-    /// interrupted one.
+    /// interrupted one. Returns what a forced abort has left to do by hand.
     ///
     /// # Errors
     /// [`LinkError`] if the group is no mirror, or cannot be reached. Unless `is_forced`, also if a
     /// changed broker of the source cannot be reached.
-    pub async fn abort(&self, is_forced: bool) -> Result<()> {
+    pub async fn abort(&self, is_forced: bool) -> Result<Option<String>> {
         let (side, name) = (&self.target, self.broker_name());
         let begin = |steps: &mut Steps| {
             if steps.stage != Some(Stage::Aborting) {
@@ -28,14 +28,21 @@ impl Link {
         };
         // From this step on, no relay can promote.
         let mut steps = Steps::interject(side, begin).await?;
-        if let Some(members) = steps.progress.relay.take().map(|relay| Members::new(&self.source, &relay))
-            && let Err(error) = members.restore().await
-            && !is_forced
+        let mut left = None;
+        if let Some(relay) = steps.progress.relay.clone()
+            && let Err(error) = self.undo_relay(&relay).await
         {
-            let (why, former) = (error.brief(), members.former_settings());
-            let remedy = format!("repeat the command, or add --force and put them back by hand: {former}");
-            return Err(LinkError::stopped(format!("RocketMQ keeps settings of the relay: {why}"), &remedy));
+            let (why, former) = (error.brief(), Members::new(&self.source, &relay).former_settings());
+            let problem = format!("RocketMQ may keep settings of the relay: {why}. Before the relay, {former}");
+            if !is_forced {
+                return Err(LinkError::stopped(
+                    problem,
+                    "repeat the command, or add --force and put them back by hand",
+                ));
+            }
+            left = Some(problem);
         }
+        steps.progress.relay = None;
         steps.drop_waiting().await?;
         let settings = side.admin.settings(name).await.map_err(LinkError::Target)?;
         let cluster = settings.get("brokerClusterName").map_or("", String::as_str);
@@ -46,6 +53,17 @@ impl Link {
         for topic in BTreeSet::from_iter(used.map(|(queue, _)| queue.topic)) {
             side.admin.delete_topic_on(name, &topic).await.map_err(LinkError::Target)?;
         }
-        steps.enter(Stage::Aborted).await
+        steps.enter(Stage::Aborted).await.map(|()| left)
+    }
+
+    /// Puts the source's settings back, and mends what a fence has done to its pops.
+    pub(crate) async fn undo_relay(&self, relay: &RelayState) -> Result<()> {
+        let members = Members::new(&self.source, relay);
+        let restored = members.restore().await;
+        if !relay.unsettled_pops.is_empty() {
+            self.source.admin.pin_leader(self.broker_name(), &members.master("").await?.0);
+            self.renew_pops(&relay.unsettled_pops).await?;
+        }
+        restored
     }
 }

@@ -16,7 +16,7 @@ use crate::error::{LinkError, Result};
 use crate::side::{Side, plain};
 use crate::source::Broker;
 
-/// Time for which the fence waits for a member that is not the master.
+/// Time for which the clients wait for a member that is not the master.
 const OTHERS_PATIENCE: Duration = Duration::from_millis(200);
 
 /// Time for which a member may take to show its settings.
@@ -58,9 +58,10 @@ const fn change(key: &'static str, value: &'static str, moment: Moment, reason: 
     Change { key, value, moment, reason }
 }
 
-const CHANGES: [Change; 6] = [
+const CHANGES: [Change; 7] = [
     change(REGISTERS, "false", Moment::Relay, "leaves the routes to the relay"),
     change(KEEPS_TIMERS, "true", Moment::Relay, "keeps timers that fall due behind the fence"),
+    change("transactionOpBatchInterval", "20", Moment::Relay, "stores decisions before the fence drops them"),
     change("slaveReadEnable", "true", Moment::Fence, "lets the link read the fenced master"),
     change("startAcceptSendRequestTimeStamp", "4102444800000", Moment::Fence, "refuses sends, also after an election"),
     change(ROLE, FENCED_ROLE, Moment::Fence, "stops all appends of the master"),
@@ -132,36 +133,51 @@ impl Members {
         master.ok_or_else(|| self.source.malformed(&"none of its brokers answers as the master"))
     }
 
-    /// Makes the changes for the stage relay, and lifts a fence that a crash has left.
-    pub(crate) async fn prepare(&self) -> Result<()> {
-        self.lift().await?;
-        self.on_all(async |address| self.set(address, self.new_values(address, &[Moment::Relay])).await).await
+    /// Gives each member the settings of the stage relay, which lifts a fence. Fails only if that
+    /// does not succeed at `master`, because a later call can reach the others.
+    pub(crate) async fn prepare(&self, master: &str) -> Result<()> {
+        let prepare = async |address: &str| {
+            let now = self.settings(address).await?;
+            let mut values = self.former_values(address, &now, &[Moment::Fence]);
+            values.extend(
+                self.new_values(address, &[Moment::Relay]).into_iter().filter(|(key, it)| now.get(key) != Some(it)),
+            );
+            self.set(address, values).await
+        };
+        self.on_master_and_others(master, prepare).await
     }
 
     /// Stops the appends of `master`, and the sends to the other members if they answer in time.
     pub(crate) async fn fence(&self, master: &str) -> Result<()> {
-        let mut fence = self.new_values(master, &[Moment::Fence]);
-        fence.insert(ROLE.to_owned(), FENCED_ROLE.to_owned());
-        let others =
-            self.addresses().filter(|it| *it != master).map(|it| self.set(it, self.new_values(it, &[Moment::Fence])));
-        tokio::join!(self.set(master, fence), tokio::time::timeout(OTHERS_PATIENCE, join_all(others))).0
-    }
-
-    /// Lets the source take messages again.
-    pub(crate) async fn lift(&self) -> Result<()> {
-        self.on_all(async |address| self.lift_at(address).await).await
-    }
-
-    pub(crate) async fn lift_at(&self, address: &str) -> Result<()> {
-        self.put_back(address, &[Moment::Fence]).await
+        let fence = async |address: &str| {
+            let mut values = self.new_values(address, &[Moment::Fence]);
+            values.extend((address == master).then(|| (ROLE.to_owned(), FENCED_ROLE.to_owned())));
+            self.set(address, values).await
+        };
+        self.on_master_and_others(master, fence).await
     }
 
     /// Undoes all changes, and makes the brokers register at once.
     pub(crate) async fn restore(&self) -> Result<()> {
-        self.lift().await?;
+        // The second call reports a silent member.
+        let _ = self.put_back(&[Moment::Fence]).await;
         // A timer that the fence has refused is tried again after half a second.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        self.on_all(async |address| self.put_back(address, &[Moment::Relay, Moment::Fence]).await).await
+        self.put_back(&[Moment::Relay, Moment::Fence]).await
+    }
+
+    /// Undoes the changes of these moments.
+    pub(crate) async fn put_back(&self, moments: &[Moment]) -> Result<()> {
+        let put_back = async |address: &str| {
+            let now = self.settings(address).await?;
+            let mut values = self.former_values(address, &now, moments);
+            if moments.contains(&Moment::Relay) {
+                // A broker registers when a request names this setting, even with the same value.
+                values.extend(now.get_key_value("brokerPermission").map(|(key, it)| (key.clone(), it.clone())));
+            }
+            self.set(address, values).await
+        };
+        self.on_all(put_back).await
     }
 
     /// Fences the source for good, and takes its brokers out of the routes.
@@ -176,17 +192,15 @@ impl Members {
         self.on_all(retire).await
     }
 
-    async fn put_back(&self, address: &str, moments: &[Moment]) -> Result<()> {
-        let (now, mut values) = (self.settings(address).await?, self.state.members[address].clone());
-        let changed = self.new_values(address, moments);
+    /// Returns the former values of the settings that have changed at these moments.
+    fn former_values(&self, address: &str, now: &Settings, moments: &[Moment]) -> Settings {
+        let (changed, mut values) = (self.new_values(address, moments), self.state.members[address].clone());
         values.retain(|key, old| changed.contains_key(key) && now.get(key) != Some(old));
         // An election may have given the fenced member another role, which it must keep.
-        values.extend(is_fenced(&now).then(|| (ROLE.to_owned(), self.state.master_role.clone())));
-        if moments.contains(&Moment::Relay) {
-            // A broker registers when a request names this setting, even with the same value.
-            values.extend(now.get_key_value("brokerPermission").map(|(key, value)| (key.clone(), value.clone())));
+        if moments.contains(&Moment::Fence) && is_fenced(now) {
+            values.insert(ROLE.to_owned(), self.state.master_role.clone());
         }
-        self.set(address, values).await
+        values
     }
 
     fn new_values(&self, address: &str, moments: &[Moment]) -> Settings {
@@ -204,6 +218,12 @@ impl Members {
 
     fn addresses(&self) -> impl Iterator<Item = &String> {
         self.state.members.keys()
+    }
+
+    /// Returns the master's result, and does not wait long for the others.
+    async fn on_master_and_others(&self, master: &str, work: impl AsyncFn(&str) -> Result<()>) -> Result<()> {
+        let others = join_all(self.addresses().filter(|it| *it != master).map(|address| work(address)));
+        tokio::join!(work(master), tokio::time::timeout(OTHERS_PATIENCE, others)).0
     }
 
     /// Works on every member, even if one fails.

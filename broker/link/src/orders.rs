@@ -58,10 +58,13 @@ impl Link {
     /// Lets the promoted Raft group leave the source's name servers.
     ///
     /// # Errors
-    /// [`LinkError`] if the group is not promoted, or cannot be reached.
+    /// [`LinkError`] if the group is not promoted, its relay has not ended, or it cannot be reached.
     pub async fn finish(&self) -> Result<()> {
         let finish = |steps: &mut Steps| {
-            steps.progress.relay = None;
+            if steps.progress.relay.take().is_some_and(|relay| !relay.has_ended) {
+                let remedy = format!("wait for that. If its process is gone, {NO_RELAY}");
+                return Err(LinkError::stopped("the relay has not ended yet", &remedy));
+            }
             let unpromoted = || LinkError::stopped("the Raft group is not promoted", "promote it, or abort the link");
             steps.stage.filter(|stage| *stage == Stage::Promoted).ok_or_else(unpromoted)
         };

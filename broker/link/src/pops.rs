@@ -8,15 +8,34 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::Message;
 use ledgermq_protocol::names;
+use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde::Deserialize;
 
 use crate::error::{LinkError, Result};
-use crate::pending::{Pending, REVIVE_PREFIX, too_large};
+use crate::link::Link;
+use crate::pending::{Marks, Pending, REVIVE_PREFIX, too_large};
 use crate::record::{Queue, Record};
-use crate::side::REQUESTS_AT_ONCE;
+use crate::side::{REQUESTS_AT_ONCE, plain};
+use crate::source::Broker;
 
 /// The consumer group whose offsets name the last pop that the source has settled.
 const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
+
+/// Time in ms after which a renewed pop expires again.
+const RENEWED_MS: &str = "2000";
+
+/// For each revive queue, the first offset that the source has not settled.
+pub(crate) type Unsettled = BTreeMap<u32, u64>;
+
+pub(crate) fn unsettled(broker: &Broker, marks: &Marks) -> Unsettled {
+    let first = |id| (id, marks.offset(REVIVE_GROUP, &revive_queue(broker, id)).map_or(0, |last| last + 1));
+    (0..broker.setting("reviveQueueNum").parse().unwrap_or(0)).map(first).collect()
+}
+
+fn revive_queue(broker: &Broker, id: u32) -> Queue {
+    Queue::new(&format!("{REVIVE_PREFIX}{}", broker.setting("brokerClusterName")), id)
+}
 
 /// The body of the source's note of a pop, or of an acknowledgement.
 #[derive(Debug, Default, Deserialize)]
@@ -93,16 +112,54 @@ impl Pops {
     }
 }
 
+impl Link {
+    /// Hands the pops back to the source that it has settled since `before`. A fenced broker fails
+    /// to store the retry of an expired pop, and settles the pop all the same.
+    pub(crate) async fn renew_pops(&self, before: &Unsettled) -> Result<()> {
+        let (source, broker) = (&self.source, self.source_facts().await?);
+        let now = unsettled(&broker, &Marks::ask(self).await?);
+        for (id, from) in before.iter().filter(|(id, from)| now.get(id) > Some(from)) {
+            let (queue, mut pops) = (revive_queue(&broker, *id), Pops::default());
+            let span = source.span(&queue).await?;
+            let note = async |record: Record| {
+                // The acknowledgement of a settled pop may lie further on.
+                let is_later_pop = record.offset >= now[id] && record.property(name::TAGS) == Some("ck");
+                if is_later_pop { Ok(()) } else { pops.note(&record) }
+            };
+            source.scan(&queue, span.start.max(*from)..span.end, u64::MAX, note).await?;
+            for (group, popped, offset) in pops.open().into_keys() {
+                // The broker also acknowledges the pop that the receipt names, which is none.
+                let receipt = format!("{offset} 1 1 {id} 0 {} {} {offset}", self.broker_name(), popped.id);
+                let request = plain(RequestCode::CHANGE_MESSAGE_INVISIBLETIME)
+                    .with_ext("consumerGroup", &group)
+                    .with_ext("topic", &popped.topic)
+                    .with_ext("queueId", &popped.id.to_string())
+                    .with_ext("offset", &offset.to_string())
+                    .with_ext("extraInfo", &receipt)
+                    .with_ext("invisibleTime", RENEWED_MS);
+                let is_gone = |error: &LinkError| {
+                    matches!(error.refusal(), Some(ResponseCode::NO_MESSAGE | ResponseCode::TOPIC_NOT_EXIST))
+                };
+                source
+                    .request(request)
+                    .await
+                    .map(drop)
+                    .or_else(|error| if is_gone(&error) { Ok(()) } else { Err(error) })?;
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Pending<'_> {
     /// Moves the open pops, and those that have expired. No further pass may follow.
-    pub(crate) async fn move_pops(&mut self) -> Result<()> {
+    pub(crate) async fn move_pops(&mut self, unsettled: &Unsettled) -> Result<()> {
         let mut pops = Pops::default();
         self.found.pop_notes.iter().try_for_each(|record| pops.note(record))?;
         let (source, broker, cut) = (&self.link.source, self.broker, self.cut);
-        let revive_topic = format!("{REVIVE_PREFIX}{}", broker.setting("brokerClusterName"));
-        for id in 0..broker.setting("reviveQueueNum").parse().unwrap_or(0) {
-            let queue = Queue::new(&revive_topic, id);
-            let offsets = self.span_from(&queue, self.marks.offset(REVIVE_GROUP, &queue).map(|last| last + 1)).await?;
+        for (id, from) in unsettled {
+            let queue = revive_queue(broker, *id);
+            let offsets = self.span_from(&queue, Some(*from)).await?;
             source.scan(&queue, offsets, cut, async |record| pops.note(&record)).await?;
         }
         let read = async |((group, queue, offset), visible_ms): (Popped, u64)| {

@@ -41,7 +41,7 @@ use crate::steps::Steps;
 pub struct RelayAddress {
     /// By default, the address from which this machine reaches the source.
     pub host: Option<IpAddr>,
-    /// By default, the port of an interrupted relay, or else any free one.
+    /// By default, any free port. An interrupted relay keeps its port if it can.
     pub port: Option<u16>,
 }
 
@@ -118,7 +118,7 @@ impl Link {
 
 /// Clients that still know the address of an interrupted relay go on at once if it returns there.
 async fn open_port(state: &RelayState, wanted: RelayAddress) -> std::io::Result<Port> {
-    let fits = |it: &SocketAddr| wanted.host.is_none_or(|host| host == it.ip()) && wanted.port.is_none();
+    let fits = |it: &SocketAddr| wanted.host.is_none_or(|host| host == it.ip());
     if let Some(before) = state.address.parse().ok().filter(fits)
         && let Ok(port) = Port::open(before.ip(), before.port()).await
     {

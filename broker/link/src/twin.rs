@@ -8,6 +8,7 @@ use crate::error::{LinkError, Result};
 use crate::metadata::Modes;
 use crate::mirror::Mirror;
 use crate::pending::{Found, Marks, Moved, Pending};
+use crate::pops::{self, Unsettled};
 use crate::record::Queue;
 use crate::source::Broker;
 use crate::target::Target;
@@ -18,6 +19,8 @@ use crate::{obstacles, steps};
 pub(crate) struct Twin<'m, 'l> {
     pub(crate) mirror: &'m mut Mirror<'l>,
     pub(crate) found: Found,
+    /// From the last round before the one that moves the pops, and so from before a fence.
+    pub(crate) unsettled: Option<Unsettled>,
     modes: Modes,
 }
 
@@ -32,7 +35,7 @@ impl<'m, 'l> Twin<'m, 'l> {
         let mut found = Found::default();
         found.waiting = Waiting::new(&mirror.steps.drop_waiting().await?);
         mirror.arrivals = None;
-        Ok(Twin { mirror, found, modes: Modes::new() })
+        Ok(Twin { mirror, found, unsettled: None, modes: Modes::new() })
     }
 
     /// Copies a round with its waiting messages. Only the first call reads them all.
@@ -67,9 +70,11 @@ impl<'m, 'l> Twin<'m, 'l> {
         let mut pending =
             Pending { link, broker, marks: &marks, cut, steps, found, arrivals, records: BytesMut::new() };
         pending.pass().await?;
+        let unsettled = pops::unsettled(broker, &marks);
         if moves_pops {
-            pending.move_pops().await?;
+            pending.move_pops(self.unsettled.as_ref().unwrap_or(&unsettled)).await?;
         }
+        self.unsettled = Some(unsettled);
         link.copy_request_modes(broker, &mut self.modes).await?;
         Ok(marks)
     }

@@ -9,10 +9,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ledgermq_protocol::link::Stage;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::board::Board;
 use super::wire::{Frame, Line};
@@ -28,15 +29,17 @@ use crate::twin::Twin;
 /// Maximum number of rounds in which the copy may get close to the source.
 const CATCH_UP_ROUNDS_MAX: u32 = 20;
 
-/// Time in which the source stores a one-way request that has just been passed on, and ends the
-/// appends that the fence has come too late for.
-const GRACE: Duration = Duration::from_millis(30);
+/// Time in which the source stores a one-way request and its notes of decided transactions. After
+/// the fence, it ends the appends that have begun.
+const GRACE: Duration = Duration::from_millis(50);
 
 /// Time after the stage fenced in which no other relay can have reached its own cut-over.
 const LEASE: Duration = Duration::from_secs(30);
 
-/// Time for each step between the promotion and the release. Clients mend what is missing after it.
-const TURN_PATIENCE: Duration = Duration::from_secs(1);
+/// Time by which the turn to LedgerMQ may exceed the pause. Clients mend what is missing after it.
+const TURN_PATIENCE: Duration = Duration::from_millis(400);
+
+const LIFT_PATIENCE: Duration = Duration::from_secs(10);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -68,10 +71,10 @@ impl CutOver<'_> {
         self.rehearse(&leader).await?;
         let mut twin = Twin::begin(mirror, &self.link.source_facts().await?).await?;
         twin.advance().await?;
-        if let Some(why) = hindrance().await? {
-            return Err(LinkError::stopped(why, "wait for them"));
-        }
         for _ in 0..CATCH_UP_ROUNDS_MAX {
+            if let Some(why) = hindrance().await? {
+                return Err(LinkError::stopped(why, "wait for that"));
+            }
             let began = Instant::now();
             twin.advance().await?;
             if began.elapsed() < self.pause_max / 5 {
@@ -80,26 +83,22 @@ impl CutOver<'_> {
         }
 
         let (leased_at, master) = (Instant::now(), self.board.course().broker.clone());
+        let relay = twin.mirror.steps.progress.relay.as_mut().expect("the link has this relay");
+        relay.unsettled_pops = twin.unsettled.clone().expect("a round has ended");
         twin.mirror.steps.enter(Stage::Fenced).await?;
         let held_at = Instant::now();
         self.board.steer(|course| course.is_held = true);
-        let too_slow = |_| {
-            let problem = format!("the rest was not copied within {} ms", self.pause_max.as_millis());
-            Err(LinkError::stopped(problem, "choose a quieter time, or a longer --pause-max-ms"))
+        let (ended, may_lift) = match self.close(&mut twin, &master, held_at + self.pause_max).await {
+            Ok(moved) => {
+                let (promoted, is_own) = self.promote(&mut twin.mirror.steps).await;
+                (promoted.map(|()| moved), is_own)
+            }
+            Err(error) => (Err(error), leased_at.elapsed() < LEASE),
         };
-        let (ended, may_lift) =
-            match timeout(self.pause_max, self.close(&mut twin, &master)).await.unwrap_or_else(too_slow) {
-                Ok(moved) => {
-                    let (promoted, is_own) = self.promote(&mut twin.mirror.steps).await;
-                    (promoted.map(|()| moved), is_own)
-                }
-                Err(error) => (Err(error), leased_at.elapsed() < LEASE),
-            };
         if ended.is_ok() {
-            self.turn_over(leader).await;
+            self.turn_over(leader, Instant::now().max(held_at + self.pause_max) + TURN_PATIENCE).await;
         } else if may_lift {
-            // After a failure, the relay's next round lifts the fence.
-            let _ = self.members.lift_at(&master).await;
+            self.lift().await;
         }
         self.board.steer(|course| course.is_held = false);
         let moved = ended?;
@@ -109,7 +108,7 @@ impl CutOver<'_> {
         let steps = &mut twin.mirror.steps;
         steps.progress.relay.iter_mut().for_each(|relay| relay.pause_ms = Some(pause_ms));
         // The figure is only for the operator, and the clients must not wait for it.
-        let _ = timeout(TURN_PATIENCE, steps.enter(Stage::Promoted)).await;
+        let _ = timeout(3 * TURN_PATIENCE, steps.enter(Stage::Promoted)).await;
         Ok(moved)
     }
 
@@ -131,20 +130,36 @@ impl CutOver<'_> {
     }
 
     /// Fences the source once the open requests have their answers, and copies the rest.
-    async fn close(&self, twin: &mut Twin<'_, '_>, master: &str) -> Result<Moved> {
-        self.board.settled().await;
+    async fn close(&self, twin: &mut Twin<'_, '_>, master: &str, deadline: Instant) -> Result<Moved> {
+        let too_slow = |what: &str| {
+            let problem = format!("{what} within {} ms", self.pause_max.as_millis());
+            LinkError::stopped(problem, "choose a quieter time, or a longer --pause-max-ms")
+        };
+        timeout_at(deadline, self.board.settled()).await.map_err(|_| too_slow("the open requests have not ended"))?;
         sleep(GRACE).await;
+        // This request has no deadline, because it could otherwise arrive after the fence is lifted.
         self.members.fence(master).await?;
-        sleep(GRACE).await;
-        let moved = twin.complete().await?;
-        let is_fenced = fence::is_fenced(&self.members.settings(master).await?);
-        if !is_fenced || self.board.course().broker != master || Some(self.link.cut().await?) != twin.mirror.cut {
-            return Err(LinkError::stopped(
-                "RocketMQ has moved on behind its fence",
-                "wait until it has a steady master",
-            ));
-        }
-        Ok(moved)
+        let copy = async {
+            sleep(GRACE).await;
+            let moved = twin.complete().await?;
+            let is_fenced = fence::is_fenced(&self.members.settings(master).await?);
+            if is_fenced && self.board.course().broker == master && Some(self.link.cut().await?) == twin.mirror.cut {
+                return Ok(moved);
+            }
+            Err(LinkError::stopped("RocketMQ has moved on behind its fence", "wait until it has a steady master"))
+        };
+        timeout_at(deadline, copy).await.map_err(|_| too_slow("the rest was not copied"))?
+    }
+
+    /// Tries to lift the fence for a while. Held requests are better off than refused ones, because
+    /// Go's client drops a message whose send-back is refused. The relay's next round tries again.
+    async fn lift(&self) {
+        let lift = async {
+            while self.members.prepare(&self.board.course().broker).await.is_err() {
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let _ = timeout(LIFT_PATIENCE, lift).await;
     }
 
     /// Returns only when the log has decided. Also returns whether this process may lift the fence.
@@ -168,11 +183,9 @@ impl CutOver<'_> {
     }
 
     /// Tells LedgerMQ the members and the locks, before any client can ask for them.
-    async fn turn_over(&self, known_leader: String) {
-        let leader = timeout(TURN_PATIENCE, leader(self.link)).await.ok().and_then(Result::ok).unwrap_or(known_leader);
+    async fn turn_over(&self, known_leader: String, deadline: Instant) {
+        let leader = timeout(RETRY_PAUSE, leader(self.link)).await.ok().and_then(Result::ok).unwrap_or(known_leader);
         self.board.steer(|course| (course.broker, course.is_promoted) = (leader.clone(), true));
-        let _ =
-            timeout(TURN_PATIENCE, async { tokio::join!(self.board.settled(), self.board.locks.repeat_at(&leader)) })
-                .await;
+        let _ = timeout_at(deadline, join(self.board.settled(), self.board.locks.repeat_at(&leader))).await;
     }
 }

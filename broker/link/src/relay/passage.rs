@@ -226,7 +226,7 @@ impl Passage {
                 self.client.outgoing.extend_from_slice(&Frame::of(answer)?.bytes);
                 continue;
             }
-            if let Some(kind) = kind.filter(|_| !request.is_oneway()) {
+            if let Some(kind) = kind.filter(|_| gets_an_answer(request)) {
                 self.open.insert(request.opaque, Open { at: Instant::now(), kind });
             }
             self.broker.outgoing.extend_from_slice(&frame.bytes);
@@ -318,6 +318,13 @@ async fn read(socket: Option<&mut OwnedReadHalf>, buffer: &mut BytesMut) -> io::
 async fn write(socket: Option<&mut OwnedWriteHalf>, buffer: &mut BytesMut) -> io::Result<()> {
     let Some(socket) = socket.filter(|_| !buffer.is_empty()) else { return std::future::pending().await };
     socket.write_buf(buffer).await.map(drop)
+}
+
+/// Go's client does not mark its one-way requests, and RocketMQ does not answer an undecided end of
+/// a transaction.
+fn gets_an_answer(request: &RemotingCommand) -> bool {
+    let is_undecided = request.code == Code::END_TRANSACTION && request.ext.get("commitOrRollback") == Some("0");
+    !request.is_oneway() && !is_undecided
 }
 
 fn answer(request: &RemotingCommand, code: i32) -> RemotingCommand {

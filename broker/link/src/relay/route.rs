@@ -88,7 +88,13 @@ impl Route {
 
     /// Registers if that is needed. Returns the master that was listed before.
     async fn look(&mut self, claim: Claim) -> io::Result<Option<String>> {
-        let answer = self.own.ask(&Frame::of(plain(RequestCode::GET_BROKER_CLUSTER_INFO))?).await?;
+        let stands_in = claim.master.is_four && claim.aim != Aim::Source;
+        if !stands_in {
+            self.proxy.close();
+        }
+        // A name server closes an idle connection, and drops its registration.
+        let line = if stands_in { &mut self.proxy } else { &mut self.own };
+        let answer = line.ask(&Frame::of(plain(RequestCode::GET_BROKER_CLUSTER_INFO))?).await?;
         let brokers = ClusterInfo::from_json(&answer.body).map_err(io::Error::other)?.broker_addr_table;
         let (master, listed) = (&claim.master, brokers.get(&claim.master.broker_name).and_then(|it| it.leader_addr()));
         let is_told = self.told.as_ref().is_some_and(|(told, at)| *told == claim && at.elapsed() < RENEWAL);
@@ -102,7 +108,7 @@ impl Route {
         if is_wanted {
             // A broker of release 4 stays away while a name server knows its version. That
             // knowledge must end with this process, so it is tied to a connection of the relay.
-            if master.is_four && claim.aim != Aim::Source && listed != Some(&self.relay) {
+            if stands_in && listed != Some(&self.relay) {
                 register(&mut self.proxy, master, &master.address, master.topics.data_version.state_version).await?;
             }
             let state_version = if claim.aim == Aim::Source { 0 } else { RELAY_STATE_VERSION };

@@ -15,7 +15,7 @@ use super::cut_over::{CutOver, leader};
 use super::route::{Aim, Claim, Listed, Route};
 use super::{Ending, Operator, Relay, lookout};
 use crate::error::{LinkError, Result};
-use crate::fence::Members;
+use crate::fence::{Members, Moment};
 use crate::link::Link;
 use crate::mirror::{Mirror, ROUND_PAUSE};
 use crate::pending::Moved;
@@ -103,7 +103,7 @@ impl Relay<'_> {
         let (RelayState { owner, address, .. }, wish, told_at) = (state, Cell::new(None), Cell::new(Instant::now()));
         let mut run = Run { link, operator, owner, address, members, board, routes: Vec::new(), wish, told_at };
         let Some(master) = master else { return run.hand_over().await.map(|()| Ending::Promoted(None)) };
-        if let Err(error) = run.members.prepare().await {
+        if let Err(error) = run.members.prepare(&master.address).await {
             return run.withdraw().await.and(Err(error));
         }
         let claims = watch::Sender::new(Claim { master, aim: Aim::Relay });
@@ -165,9 +165,15 @@ impl Run<'_> {
             // The step proves that no other process has fenced the source.
             mirror.steps.report().await?;
             // A fence may have arrived late, or at a member that was silent when it was lifted.
-            let _ = self.members.lift().await;
+            self.members.prepare(&self.board.course().broker).await?;
             mirror.round(&|_| {}).await?;
             let relay = mirror.steps.progress.relay.as_mut().expect("the link has this relay");
+            if !relay.unsettled_pops.is_empty() {
+                // The source may still be settling a pop whose retry the fence has refused.
+                sleep(ROUND_PAUSE).await;
+                self.link.renew_pops(&relay.unsettled_pops).await?;
+                relay.unsettled_pops.clear();
+            }
             let hindrance = self.survey(relay).await?;
             let Some(pause_max) = relay.wanted_pause_ms.map(Duration::from_millis) else {
                 self.wish.set(None);
@@ -251,14 +257,25 @@ impl Run<'_> {
 
     /// Puts the source's settings back, and makes the link a plain mirror again.
     async fn withdraw(&self) -> Result<()> {
-        let remedy = "run `ledgermq admin link abort` or `link relay` once it answers";
-        let unrestored = |error: LinkError| format!("RocketMQ keeps settings of the relay: {}", error.brief());
-        self.members.restore().await.map_err(|error| LinkError::stopped(unrestored(error), remedy))?;
-        let mut steps = Steps::open(&self.link.target).await?;
-        if steps.progress.relay.take_if(|relay| relay.owner == self.owner).is_some() && steps.require_copy().is_ok() {
-            steps.enter(Stage::Mirror).await?;
+        let unfinished = |error: LinkError| {
+            let problem = format!("RocketMQ may keep settings of the relay: {}", error.brief());
+            LinkError::stopped(problem, "run `ledgermq admin link abort` or `link relay` once both sides answer")
+        };
+        let mut steps = match Steps::open(&self.link.target).await {
+            Ok(steps) => steps,
+            // Only the log tells whether another process has fenced the source.
+            Err(error) => return self.members.put_back(&[Moment::Relay]).await.and(Err(error)).map_err(unfinished),
+        };
+        match steps.progress.relay.take() {
+            _ if steps.stage == Some(Stage::Promoted) => Ok(()),
+            Some(relay) if relay.owner != self.owner => Ok(()),
+            Some(relay) if steps.require_copy().is_ok() => {
+                self.link.undo_relay(&relay).await.map_err(unfinished)?;
+                steps.enter(Stage::Mirror).await
+            }
+            // The brokers have registered during the abort, but the relay has still outbid them.
+            _ => self.members.restore().await.map_err(unfinished),
         }
-        Ok(())
     }
 
     /// Passes the clients on to the promoted Raft group, until they use it directly.

@@ -97,6 +97,9 @@ async fn a_cut_over_passes_each_request_to_one_side() {
         client.ask(code, opaque, "").await;
     }
     let (pull, _pop, send) = (source.next().await, source.next().await, source.next().await);
+    // The source never answers this request, which must not keep the relay busy.
+    client.send(RemotingCommand::request(Code::END_TRANSACTION, 9).with_ext("commitOrRollback", "0")).await;
+    source.next().await;
 
     scene.board.steer(|course| course.is_held = true);
     let empty = client.next().await;
@@ -108,8 +111,8 @@ async fn a_cut_over_passes_each_request_to_one_side() {
     assert!(timeout(MOMENT, scene.board.settled()).await.is_err(), "a send is open");
     source.send(RemotingCommand::response_to(&pull, 0).with_body("behind the cut")).await;
     source.send(RemotingCommand::response_to(&send, 0)).await;
-    scene.board.settled().await;
     assert_eq!(client.next().await.opaque, 4);
+    timeout(50 * MOMENT, scene.board.settled()).await.unwrap();
 
     scene.board.steer(|course| (course.broker, course.is_promoted) = (leader, true));
     let mut target = End::accept(&target).await;

@@ -62,6 +62,10 @@ impl Line {
         Line { address: address.to_owned(), socket: None }
     }
 
+    pub(super) fn close(&mut self) {
+        self.socket = None;
+    }
+
     /// Sends a request and returns its response.
     pub(super) async fn ask(&mut self, request: &Frame) -> io::Result<RemotingCommand> {
         let (mut socket, mut buffer) = match self.socket.take() {

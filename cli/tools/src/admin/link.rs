@@ -325,7 +325,8 @@ fn show_moved(session: &Session, moved: BTreeMap<&str, Moved>) {
 async fn abort(session: &Session, chosen: &LinkArgs, is_forced: bool) -> Result<()> {
     let links = chosen.links(session, |state| !state.stage.serves_clients(), "a mirror").await?;
     confirm(format_args!("delete the copied messages of {} with their topics", names(&links)), session.yes)?;
-    for_each(&links, async |link| link.abort(is_forced).await).await?;
+    let left = for_each(&links, async |link| link.abort(is_forced).await).await?;
+    left.into_iter().flatten().for_each(|text| note(format_args!("warning: {text}")));
     status(session).await
 }
 
