@@ -51,7 +51,8 @@ impl Link {
         Err(LinkError::stopped("the source's queues stay behind its log", "repeat the command under less load"))
     }
 
-    async fn log_end(&self) -> Result<(u64, u64)> {
+    /// Returns the end of the source's log, and how many of its bytes no queue lists yet.
+    pub(crate) async fn log_end(&self) -> Result<(u64, u64)> {
         let info = source::runtime_info(&self.source.admin, self.broker_name()).await.map_err(LinkError::Source)?;
         let figure = |key: &str| {
             let number = info.get(key).and_then(|value| value.parse::<i64>().ok());

@@ -55,14 +55,18 @@ pub(crate) struct Marks {
 impl Marks {
     pub(crate) async fn ask(link: &Link) -> Result<Marks> {
         let source = &link.source;
-        let offsets = source.body(plain(RequestCode::GET_ALL_CONSUMER_OFFSET)).await?;
-        let levels = source.body::<DelayOffsets>(plain(RequestCode::GET_ALL_DELAY_OFFSET)).await?.offset_table;
-        // A broker without timers has no checkpoint, and no record in the timer topic.
-        let has_timers = !source.span(&Queue::new(names::TIMER_TOPIC, 0)).await?.is_empty();
-        let checkpoint = match has_timers {
-            true => source.request(plain(RequestCode::GET_TIMER_CHECK_POINT)).await?.body,
-            false => bytes::Bytes::new(),
+        let checkpoint = async {
+            // A broker without timers has no checkpoint, and no record in the timer topic.
+            match source.span(&Queue::new(names::TIMER_TOPIC, 0)).await?.is_empty() {
+                true => Ok(bytes::Bytes::new()),
+                false => source.request(plain(RequestCode::GET_TIMER_CHECK_POINT)).await.map(|it| it.body),
+            }
         };
+        let (offsets, DelayOffsets { offset_table: levels }, checkpoint) = tokio::try_join!(
+            source.body(plain(RequestCode::GET_ALL_CONSUMER_OFFSET)),
+            source.body(plain(RequestCode::GET_ALL_DELAY_OFFSET)),
+            checkpoint
+        )?;
         let number =
             |at: usize| checkpoint.get(at..).and_then(|rest| rest.first_chunk()).map(|it| i64::from_be_bytes(*it));
         let number = |at| number(at).unwrap_or(0).max(0).unsigned_abs();

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;
 
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::Message;
@@ -157,9 +158,11 @@ impl Pending<'_> {
         let mut pops = Pops::default();
         self.found.pop_notes.iter().try_for_each(|record| pops.note(record))?;
         let (source, broker, cut) = (&self.link.source, self.broker, self.cut);
-        for (id, from) in unsettled {
+        let unread = async |(id, from): (&u32, &u64)| {
             let queue = revive_queue(broker, *id);
-            let offsets = self.span_from(&queue, Some(*from)).await?;
+            self.span_from(&queue, Some(*from)).await.map(|offsets| (queue, offsets))
+        };
+        for (queue, offsets) in try_join_all(unsettled.iter().map(unread)).await? {
             source.scan(&queue, offsets, cut, async |record| pops.note(&record)).await?;
         }
         let read = async |((group, queue, offset), visible_ms): (Popped, u64)| {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Range;
 
+use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ledgermq_client::{Admin, CallError};
 use ledgermq_protocol::json::Body;
@@ -94,7 +95,8 @@ impl Side {
             let OffsetResponse { offset } = answer.header().map_err(|error| self.malformed(&error))?;
             Ok(offset.max(0).unsigned_abs())
         };
-        Ok(end(RequestCode::GET_MIN_OFFSET).await?..end(RequestCode::GET_MAX_OFFSET).await?)
+        let (start, end) = try_join(end(RequestCode::GET_MIN_OFFSET), end(RequestCode::GET_MAX_OFFSET)).await?;
+        Ok(start..end)
     }
 
     /// Returns some consecutive records from `offset` on, and at least one. Commits no offset.

@@ -33,8 +33,12 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) async fn ask(admin: &Admin, name: &str) -> Result<Broker, CallError> {
-        let (info, settings) = (runtime_info(admin, name).await?, admin.settings(name).await?);
-        let (all, mut groups) = (admin.all_topics(name).await?, admin.subscription_groups(name).await?);
+        let (info, settings, all, mut groups) = tokio::try_join!(
+            runtime_info(admin, name),
+            admin.settings(name),
+            admin.all_topics(name),
+            admin.subscription_groups(name)
+        )?;
         groups.retain(|group, _| !names::is_system_group(group));
         let position = |key: &str| info.get(key).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
         let mut broker = Broker {

@@ -142,8 +142,8 @@ impl CutOver<'_> {
         let copy = async {
             sleep(GRACE).await;
             let moved = twin.complete().await?;
-            let is_fenced = fence::is_fenced(&self.members.settings(master).await?);
-            if is_fenced && self.board.course().broker == master && Some(self.link.cut().await?) == twin.mirror.cut {
+            let (settings, (end, _)) = tokio::try_join!(self.members.settings(master), self.link.log_end())?;
+            if fence::is_fenced(&settings) && self.board.course().broker == master && Some(end) == twin.mirror.cut {
                 return Ok(moved);
             }
             Err(LinkError::stopped("RocketMQ has moved on behind its fence", "wait until it has a steady master"))
