@@ -58,13 +58,14 @@ const fn change(key: &'static str, value: &'static str, moment: Moment, reason: 
     Change { key, value, moment, reason }
 }
 
-const CHANGES: [Change; 7] = [
+const CHANGES: [Change; 8] = [
     change(REGISTERS, "false", Moment::Relay, "leaves the routes to the relay"),
     change(KEEPS_TIMERS, "true", Moment::Relay, "keeps timers that fall due behind the fence"),
     change("transactionOpBatchInterval", "20", Moment::Relay, "stores decisions before the fence drops them"),
     change("slaveReadEnable", "true", Moment::Fence, "lets the link read the fenced master"),
     change("startAcceptSendRequestTimeStamp", "4102444800000", Moment::Fence, "refuses sends, also after an election"),
     change(ROLE, FENCED_ROLE, Moment::Fence, "stops all appends of the master"),
+    change("transactionTimeOut", "4102444800000", Moment::Promotion, "ends the checks, which would fail in a loop"),
     change("namesrvAddr", "127.0.0.1:1", Moment::Promotion, "takes the old brokers out of the routes"),
 ];
 
