@@ -71,7 +71,8 @@ const CHANGES: [Change; 8] = [
 
 /// Returns the changes that a move makes to the brokers of this release.
 pub(crate) fn changes(broker: &Broker) -> Vec<Change> {
-    // A name server of release 5 prefers the relay by itself, and takes the broker back if the relay dies.
+    // A name server of release 5 prefers the relay by itself, and takes the broker back if the
+    // relay dies.
     let applies = |it: &Change| broker.settings.contains_key(it.key) && (it.key != REGISTERS || broker.is_four());
     CHANGES.into_iter().filter(applies).collect()
 }

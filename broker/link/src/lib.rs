@@ -15,11 +15,11 @@
 //! users, twin                         the users and their rights; all that a mirror lacks
 //! pending, pops, waiting              the messages that wait at the source; their copies
 //! mirror                              copies the messages, round by round
-//! link, metadata, merge               both sides of a broker name; its topics; its queues in log order
-//! obstacles, settings, read_rate      what stands in the way; what to carry over; how fast a source reads
+//! link, metadata, merge               both sides; their topics; their queues in log order
+//! obstacles, settings, read_rate      what is in the way; what to carry over; the source's speed
 //! steps, fence, target                changes LedgerMQ; changes RocketMQ; the facts about LedgerMQ
 //! side                                reads the queues of either side
-//! source, record, error               the facts about RocketMQ; one message; why a command has failed
+//! source, record, error               the facts about RocketMQ; one message; why a command fails
 //! ```
 
 #![forbid(unsafe_code)]

@@ -22,7 +22,8 @@ impl Link {
     /// Returns the clients' pause in ms, if the relay has told it.
     ///
     /// # Errors
-    /// [`LinkError`] if no relay runs, or if it gives the cut-over up. The source then goes on serving.
+    /// [`LinkError`] if no relay runs, or if it gives the cut-over up. The source then goes on
+    /// serving.
     pub async fn promote_by_relay(&self, pause_max: Duration) -> Result<Option<u64>> {
         let wish = |steps: &mut Steps| {
             steps.require_copy()?;
@@ -58,7 +59,8 @@ impl Link {
     /// Lets the promoted Raft group leave the source's name servers.
     ///
     /// # Errors
-    /// [`LinkError`] if the group is not promoted, its relay has not ended, or it cannot be reached.
+    /// [`LinkError`] if the group is not promoted, its relay has not ended, or it cannot be
+    /// reached.
     pub async fn finish(&self) -> Result<()> {
         let finish = |steps: &mut Steps| {
             if steps.progress.relay.take().is_some_and(|relay| !relay.has_ended) {

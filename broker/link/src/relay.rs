@@ -1,6 +1,6 @@
-//! Moves running clients to LedgerMQ (docs/internals/link.md). The relay takes the master's place in
-//! the source's routes, and passes each connection on. Once all clients use it, it can hold their
-//! requests for a moment, and turn them over to the Raft group.
+//! Moves running clients to LedgerMQ (docs/internals/link.md). The relay takes the master's place
+//! in the source's routes, and passes each connection on. Once all clients use it, it can hold
+//! their requests for a moment, and turn them over to the Raft group.
 //!
 //! ```text
 //! stages, cut_over   the life of a relay; its pause
@@ -59,9 +59,11 @@ pub struct Operator<'a> {
 /// How a relay has ended. No client uses it any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// The Raft group serves the clients. The numbers are absent if an earlier process has promoted it.
+    /// The Raft group serves the clients. The numbers are absent if an earlier process has promoted
+    /// it.
     Promoted(Option<Moved>),
-    /// The source serves the clients, because an operator has stopped the relay or aborted the link.
+    /// The source serves the clients, because an operator has stopped the relay or aborted the
+    /// link.
     Withdrawn,
 }
 

@@ -102,8 +102,8 @@ async fn first_waiting(replica: &Replica) -> Result<Vec<TimerRef>, Refusal> {
     from_disk("a list of waiting messages", read).await?.map_err(|error| unreadable(&error))
 }
 
-/// Returns the ids of the waiting messages at these offsets. A mirror never moves such a message, so
-/// its present position is its first.
+/// Returns the ids of the waiting messages at these offsets. A mirror never moves such a message,
+/// so its present position is its first.
 async fn waiting_at(replica: &Arc<Replica>, named: Vec<WaitingRef>) -> Result<Vec<TimerRef>, Refusal> {
     if named.is_empty() {
         return Ok(Vec::new());

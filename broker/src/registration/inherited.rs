@@ -1,5 +1,5 @@
-//! Registers a promoted Raft group at the name servers of the RocketMQ that it has replaced. Clients
-//! that have moved through a relay still ask only those.
+//! Registers a promoted Raft group at the name servers of the RocketMQ that it has replaced.
+//! Clients that have moved through a relay still ask only those.
 
 use std::sync::Arc;
 

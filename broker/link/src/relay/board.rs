@@ -65,7 +65,8 @@ pub(super) struct Board {
     pub(super) course: watch::Sender<Arc<Course>>,
     pub(super) locks: Locks,
     views: Mutex<Vec<Weak<Mutex<View>>>>,
-    /// The consumer groups and ids of the clients that the source lists by a connection of their own.
+    /// The consumer groups and ids of the clients that the source lists by a connection of their
+    /// own.
     direct: Mutex<HashSet<(String, String)>>,
     opened_at: Instant,
     used_at: Mutex<Instant>,
@@ -134,8 +135,8 @@ impl Board {
             && consumer_groups.iter().all(|group| direct.contains(&(group.clone(), client_id.clone())))
     }
 
-    /// Whether the source must not get this heartbeat yet. It would list the consumer twice, and the
-    /// members that still ask it directly would give the second entry a share of the queues.
+    /// Whether the source must not get this heartbeat yet. It would list the consumer twice, and
+    /// the members that still ask it directly would give the second entry a share of the queues.
     pub(super) fn withholds(&self, heartbeat: &Heartbeat) -> bool {
         let course = self.course();
         let is_early = course.is_retreat || self.opened_at.elapsed() < FORMER_CONNECTION_LIFE;

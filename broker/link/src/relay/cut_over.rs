@@ -1,8 +1,8 @@
 //! The pause in which a Raft group takes its source's place.
 //!
 //! ```text
-//! catch up ─► stage fenced ─► hold ─► fence ─► copy the rest ─► stage promoted ─► turn over ─► release
-//!                              └────── too slow, or failed ──────┴─► lift the fence ─────────► release
+//! stage fenced ─► hold ─► fence ─► copy the rest ─► stage promoted ─► turn over ─► release
+//!                  └────── too slow, or failed ──────┴─► lift the fence ─────────► release
 //! ```
 //! The fence is lifted only if no promotion can reach the log any more. So the two sides never both
 //! take messages.
@@ -27,7 +27,7 @@ use crate::steps::Steps;
 use crate::twin::Twin;
 
 /// Maximum number of rounds in which the copy may get close to the source.
-const CATCH_UP_ROUNDS_MAX: u32 = 20;
+const CATCH_UP_ROUNDS_MAX: u32 = 10;
 
 /// Time in which the source stores a one-way request and its notes of decided transactions. After
 /// the fence, it ends the appends that have begun.
@@ -71,13 +71,16 @@ impl CutOver<'_> {
         self.rehearse(&leader).await?;
         let mut twin = Twin::begin(mirror, &self.link.source_facts().await?).await?;
         twin.advance().await?;
+        let mut last_round = Duration::MAX;
         for _ in 0..CATCH_UP_ROUNDS_MAX {
             if let Some(why) = hindrance().await? {
                 return Err(LinkError::stopped(why, "wait for that"));
             }
             let began = Instant::now();
             twin.advance().await?;
-            if began.elapsed() < self.pause_max / 5 {
+            // A round that is no shorter than the last one has got as close as the load allows.
+            let round = began.elapsed();
+            if round < self.pause_max / 5 || round >= std::mem::replace(&mut last_round, round) {
                 break;
             }
         }
@@ -112,7 +115,8 @@ impl CutOver<'_> {
         Ok(moved)
     }
 
-    /// Fails if LedgerMQ would turn a client away. After the promotion, that news would come too late.
+    /// Fails if LedgerMQ would turn a client away. After the promotion, that news would come too
+    /// late.
     async fn rehearse(&self, leader: &str) -> Result<()> {
         let rehearse = async |(client_id, heartbeat): (String, Frame)| match Line::to(leader).ask(&heartbeat).await {
             Ok(answer) if answer.code != ResponseCode::NO_PERMISSION => Ok(()),
@@ -137,7 +141,8 @@ impl CutOver<'_> {
         };
         timeout_at(deadline, self.board.settled()).await.map_err(|_| too_slow("the open requests have not ended"))?;
         sleep(GRACE).await;
-        // This request has no deadline, because it could otherwise arrive after the fence is lifted.
+        // This request has no deadline, because it could otherwise arrive after the fence is
+        // lifted.
         self.members.fence(master).await?;
         let copy = async {
             sleep(GRACE).await;

@@ -175,7 +175,8 @@ impl Passage {
             }
             if hangs_up {
                 self.end_polls(|_| true)?;
-                // The other requests get no answer: Go's client takes a refused send-back for a success.
+                // The other requests get no answer: Go's client takes a refused send-back for a
+                // success.
                 (broker, self.broker, self.open) = (None, Buffers::default(), HashMap::new());
             }
         }

@@ -192,7 +192,7 @@ impl Run<'_> {
     }
 
     async fn cut_over(&self, mirror: &mut Mirror<'_>, pause_max: Duration, attempt: u32) -> Result<Option<Turn>> {
-        self.tell("all clients use the relay, so the cut-over begins");
+        self.tell("all clients use the relay. The cut-over follows once the waiting messages are read");
         let Run { link, members, board, owner, .. } = self;
         let may_go_on = async || {
             let hindrance = self.survey(&mut RelayState::default()).await?;

@@ -30,7 +30,8 @@ impl Frame {
         Ok(Frame { bytes: bytes.freeze(), command })
     }
 
-    /// Takes a frame off the front of `buffer`, once it is whole. The frame does not keep the buffer alive.
+    /// Takes a frame off the front of `buffer`, once it is whole. The frame does not keep the
+    /// buffer alive.
     pub(super) fn take(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
         let limits = FrameLimits::for_answers();
         let head = frame::peek(buffer, &limits).map_err(io::Error::other)?;

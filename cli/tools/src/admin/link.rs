@@ -78,7 +78,8 @@ pub(super) enum LinkCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Put RocketMQ's settings back, delete the copied messages with their topics, and end the links
+    /// Put RocketMQ's settings back, delete the copied messages with their topics, and end the
+    /// links
     Abort {
         #[command(flatten)]
         links: LinkArgs,
