@@ -1,8 +1,11 @@
-//! Runs Apache RocketMQ (one name server, one broker), so that our client and our nodes can be
-//! tested against it. The first build downloads it from Maven Central (`tests/rocketmq`).
+//! Runs Apache RocketMQ (one name server, and brokers in one of several shapes), so that our client
+//! and our nodes can be tested against it. The first build downloads it from Maven Central
+//! (`tests/rocketmq`).
 //!
-//! Both processes keep their files in a temporary folder, and die with the test. Release 5 listens
-//! only on loopback. Release 4 has no setting for that.
+//! All processes keep their files in a temporary folder, listen only on loopback, and die with the
+//! test.
+
+mod shape;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,11 +14,14 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
+pub use self::shape::Shape;
 use crate::alone::{self, Alone};
-use crate::cluster::{POLL, leader_address, report, tail};
+use crate::built_once::built_once;
+use crate::cluster::{POLL, cluster_info_of, report, tail};
 use crate::java::built_by_maven;
 use crate::peer::START_PATIENCE;
 use crate::program;
+use crate::user::{Registration, User};
 
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rocketmq");
 
@@ -26,10 +32,6 @@ const LOWEST_PORT: u16 = 18_000;
 /// Number of ports reserved for each Apache RocketMQ instance.
 const PORT_SPAN: u16 = 20;
 const RUNS: u16 = 50;
-
-/// Offset of the broker's port from the name server's. The broker also listens two ports below its
-/// own.
-const BROKER_PORT: u16 = 10;
 
 /// Name, main class and heap limit of one of Apache RocketMQ's servers.
 type Kind = (&'static str, &'static str, &'static str);
@@ -73,20 +75,69 @@ pub(crate) fn server(release: Release, (name, class, heap): Kind, home: &Path) -
     Ok(command)
 }
 
-/// A running Apache RocketMQ name server and broker.
+/// Builds the library that keeps a server on loopback. Release 4 and DLedger have no such setting.
+fn loopback_library() -> Result<PathBuf> {
+    program::require("cc", "gcc")?;
+    let sources = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/rocketmq-proxy"));
+    let dir = built_once("rocketmq-bind", sources, |dir| {
+        let mut compiler = Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-o"]).arg(dir.join("bind.so")).arg(sources.join("bind.c"));
+        program::run(&mut compiler).map(drop)
+    })?;
+    Ok(dir.join("bind.so"))
+}
+
+/// A name server or a broker. Its folder holds `server.conf` and `server.log`.
+#[derive(Debug)]
+struct Server {
+    address: String,
+    home: PathBuf,
+    process: Child,
+}
+
+impl Server {
+    fn start(release: Release, kind: Kind, port: u16, home: PathBuf, config: &str) -> Result<Server> {
+        std::fs::create_dir(&home)?;
+        std::fs::write(home.join("server.conf"), format!("bindAddress=127.0.0.1\nlistenPort={port}\n{config}"))?;
+        Ok(Server { address: format!("127.0.0.1:{port}"), process: Server::spawn(release, kind, &home)?, home })
+    }
+
+    fn spawn(release: Release, kind: Kind, home: &Path) -> Result<Child> {
+        let log = File::create(home.join("server.log"))?;
+        server(release, kind, home)?
+            .arg("-c")
+            .arg(home.join("server.conf"))
+            .env("LD_PRELOAD", loopback_library()?)
+            .env("BIND_ADDRESS", "127.0.0.1")
+            .env("JDK_JAVA_OPTIONS", "-Djava.net.preferIPv4Stack=true")
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()
+            .with_context(|| format!("cannot start RocketMQ's {}", kind.0))
+    }
+
+    fn kill(&mut self) -> Result<()> {
+        self.process.kill()?;
+        Ok(self.process.wait().map(drop)?)
+    }
+}
+
+/// A running Apache RocketMQ name server with its brokers.
 #[derive(Debug)]
 pub struct Rocketmq {
     release: Release,
-    namesrv: String,
-    processes: Vec<Child>,
+    /// The name server, and then the brokers.
+    servers: Vec<Server>,
+    _super_user: Option<Registration>,
     folder: tempfile::TempDir,
     _ports: Alone,
     _alone: Alone,
 }
 
 impl Rocketmq {
-    /// Starts RocketMQ's name server and broker, and waits until the broker has registered. Takes
-    /// the tests' cluster lock in shared mode.
+    /// Starts RocketMQ's name server and one broker, and waits until the broker has registered.
+    /// Takes the tests' cluster lock in shared mode.
     ///
     /// # Errors
     /// When they cannot be built or started, or the broker does not come up.
@@ -99,110 +150,126 @@ impl Rocketmq {
     /// # Errors
     /// As [`Self::start`].
     pub fn start_with(release: Release, settings: &str) -> Result<Rocketmq> {
+        Self::start_as(release, Shape::Single, None, settings)
+    }
+
+    /// Like [`Self::start_with`], with the brokers of `shape`. A `super_user` turns ACL 2.0 on, and
+    /// the harness signs its requests as that user.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_as(release: Release, shape: Shape, super_user: Option<&User>, settings: &str) -> Result<Rocketmq> {
         release.built()?;
         let alone = alone::share()?;
         let folder = tempfile::Builder::new().prefix("ledgermq-test-rocketmq-").tempdir()?;
         let (port, ports) = alone::claim_ports(LOWEST_PORT, PORT_SPAN, RUNS)?;
-        let namesrv = format!("127.0.0.1:{port}");
-        let mut running = Rocketmq { release, namesrv, processes: Vec::new(), folder, _ports: ports, _alone: alone };
-        running.run(NAMESRV, &format!("bindAddress=127.0.0.1\nlistenPort={port}\n"))?;
-        let config = running.broker_config(port + BROKER_PORT) + settings;
-        running.run(BROKER, &config)?;
-        running.await_broker()?;
+        let mut running = Rocketmq {
+            release,
+            servers: vec![Server::start(release, NAMESRV, port, folder.path().join("namesrv"), "")?],
+            _super_user: super_user.map(|user| Registration::new(port..port + PORT_SPAN, user.clone())),
+            folder,
+            _ports: ports,
+            _alone: alone,
+        };
+        for (n, (own_port, role)) in shape.brokers(port).into_iter().enumerate() {
+            let home = running.folder.path().join(format!("broker-{n}"));
+            let config = shape::shared_config(running.namesrv(), &home, super_user) + &role + settings;
+            running.servers.push(Server::start(release, BROKER, own_port, home, &config)?);
+            // A slave that registers before its master replicates nothing for 30 s.
+            if shape == Shape::MasterAndSlave {
+                running.await_brokers()?;
+            }
+        }
+        running.await_brokers()?;
         Ok(running)
     }
 
     /// Address of the name server.
     pub fn namesrv(&self) -> &str {
-        &self.namesrv
+        &self.servers[0].address
     }
 
-    /// Kills the broker, and leaves the name server running.
+    /// Addresses of all brokers, also of slaves and of killed ones.
+    pub fn brokers(&self) -> Vec<String> {
+        self.servers[1..].iter().map(|server| server.address.clone()).collect()
+    }
+
+    /// Kills the first broker, and leaves the name server running.
     ///
     /// # Errors
     /// When the process cannot be ended.
     pub fn kill_broker(&mut self) -> Result<()> {
-        let broker = self.processes.last_mut().context("the broker has not started")?;
-        broker.kill()?;
-        Ok(broker.wait().map(drop)?)
+        self.servers[1].kill()
     }
 
-    /// Starts the killed broker again, with its data. Does not wait for it.
+    /// Kills the broker at `address`.
+    ///
+    /// # Errors
+    /// When no broker has that address, or its process cannot be ended.
+    pub fn kill_broker_at(&mut self, address: &str) -> Result<()> {
+        let broker = self.servers[1..].iter_mut().find(|server| server.address == address);
+        broker.with_context(|| format!("RocketMQ has no broker at {address}"))?.kill()
+    }
+
+    /// Starts each killed broker again, with its data. Does not wait for it.
     ///
     /// # Errors
     /// When the process cannot be started.
     pub fn restart_broker(&mut self) -> Result<()> {
-        self.processes.pop();
-        self.run(BROKER, &std::fs::read_to_string(self.folder.path().join("broker.conf"))?)
-    }
-
-    /// Returns the Apache broker's config: the defaults, with SQL92 filters and recall enabled,
-    /// smaller log files, and transaction checks after a few seconds instead of 30 s. With even
-    /// earlier checks, the broker would also check finished transactions, because it takes up to 3
-    /// s to record their end.
-    fn broker_config(&self, port: u16) -> String {
-        let store = self.folder.path().join("store");
-        format!(
-            "brokerClusterName=DefaultCluster\nbrokerName=broker-a\nbrokerId=0\nbrokerIP1=127.0.0.1\nbindAddress=127.0.0.1\n\
-             listenPort={port}\nnamesrvAddr={}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n\
-             enablePropertyFilter=true\nrecallMessageEnable=true\ntransactionCheckInterval=2000\n\
-             mappedFileSizeCommitLog=67108864\n",
-            self.namesrv,
-            store = store.display(),
-        )
-    }
-
-    fn run(&mut self, kind: Kind, config: &str) -> Result<()> {
-        let (dir, name) = (self.folder.path(), kind.0);
-        let file = dir.join(format!("{name}.conf"));
-        std::fs::write(&file, config)?;
-        let log = File::create(dir.join(format!("{name}.log")))?;
-        let process = server(self.release, kind, dir)?
-            .arg("-c")
-            .arg(file)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("cannot start RocketMQ's {name}"))?;
-        self.processes.push(process);
+        for broker in &mut self.servers[1..] {
+            if broker.process.try_wait()?.is_some() {
+                broker.process = Server::spawn(self.release, BROKER, &broker.home)?;
+            }
+        }
         Ok(())
     }
 
-    fn await_broker(&mut self) -> Result<()> {
+    /// Waits until the name server lists exactly these brokers, with a master for each broker name.
+    ///
+    /// # Errors
+    /// When a process has ended, or the name server lists others after [`START_PATIENCE`].
+    pub fn await_brokers(&mut self) -> Result<()> {
         let deadline = Instant::now() + START_PATIENCE;
-        loop {
-            let why = match leader_address(&self.namesrv) {
-                Ok(_) => return Ok(()),
-                Err(why) => why,
-            };
-            for process in &mut self.processes {
-                let ended = process.try_wait()?;
+        while let Err(why) = self.check_listed() {
+            for server in &mut self.servers {
+                let ended = server.process.try_wait()?;
                 ensure!(ended.is_none(), "a process of RocketMQ has ended: {}", self.log_tails());
             }
             ensure!(
                 Instant::now() < deadline,
-                "no broker of RocketMQ within {START_PATIENCE:?}: {why:#}; {}",
+                "RocketMQ is not complete within {START_PATIENCE:?}: {why:#}; {}",
                 self.log_tails()
             );
             std::thread::sleep(POLL);
         }
+        Ok(())
+    }
+
+    fn check_listed(&self) -> Result<()> {
+        let (info, mut listed) = (cluster_info_of(self.namesrv())?, Vec::new());
+        for name in info["brokerAddrTable"].as_object().into_iter().flat_map(|names| names.values()) {
+            let members = name["brokerAddrs"].as_object().filter(|members| members.contains_key("0"));
+            listed.extend(members.with_context(|| format!("{name} has no master"))?.values().map(|it| it.as_str()));
+        }
+        listed.sort_unstable();
+        ensure!(listed.into_iter().flatten().eq(self.brokers()), "the name server lists {info}");
+        Ok(())
     }
 
     fn log_tails(&self) -> String {
-        let of = |name| format!("--- {name}\n{}", tail(&self.folder.path().join(format!("{name}.log")), 5));
-        [of("namesrv"), of("broker")].join("\n")
+        let of = |server: &Server| format!("--- {}\n{}", server.address, tail(&server.home.join("server.log"), 5));
+        Vec::from_iter(self.servers.iter().map(of)).join("\n")
     }
 }
 
 impl Drop for Rocketmq {
     fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
+        for server in &mut self.servers {
+            let _ = server.kill();
         }
         if std::thread::panicking() {
             report(&self.log_tails());
+            self.folder.disable_cleanup(std::env::var_os("LEDGERMQ_TEST_KEEP").is_some());
         }
     }
 }
