@@ -24,7 +24,7 @@ const failedPauseMs = 100
 // right after the last send.
 func later(options options, history *history, leash *leash) error {
 	numbers := map[string]int{"fail": 0, "max-times": 16, "retry-level": 0, "work-ms": 0, "ordered": 0, "trace": 0}
-	numbers["send-first"] = 0
+	numbers["send-first"], numbers["pause-ms"] = 0, 0
 	if err := options.numbers(numbers); err != nil {
 		return err
 	}
@@ -85,9 +85,10 @@ func later(options options, history *history, leash *leash) error {
 	if err := writer.Start(); err != nil {
 		return err
 	}
+	pause := time.Duration(numbers["pause-ms"]) * time.Millisecond
 	sendsFirst := numbers["send-first"] != 0
 	if sendsFirst {
-		if err := sendLater(writer, plan, connection, history, leash); err != nil {
+		if err := sendLater(writer, plan, pause, connection, history, leash); err != nil {
 			return err
 		}
 	}
@@ -108,7 +109,7 @@ func later(options options, history *history, leash *leash) error {
 	}
 	history.mark("started")
 	if !sendsFirst {
-		if err := sendLater(writer, plan, connection, history, leash); err != nil {
+		if err := sendLater(writer, plan, pause, connection, history, leash); err != nil {
 			return err
 		}
 	}
@@ -142,7 +143,9 @@ func startReader(
 	return reader, reader.Start()
 }
 
-func sendLater(writer rocketmq.Producer, plan string, connection connection, history *history, leash *leash) error {
+func sendLater(
+	writer rocketmq.Producer, plan string, pause time.Duration, connection connection, history *history, leash *leash,
+) error {
 	number := 0
 	for _, part := range strings.Split(plan, ",") {
 		words := strings.FieldsFunc(part, func(r rune) bool { return r == '=' || r == '*' })
@@ -163,6 +166,7 @@ func sendLater(writer rocketmq.Producer, plan string, connection connection, his
 			if err := sendOneLater(writer, connection.topic, id, words[0], value, history, leash); err != nil {
 				return err
 			}
+			leash.pause(pause)
 		}
 	}
 	return nil

@@ -7,14 +7,18 @@ import (
 )
 
 // leash stops this process's work when standard input ends. A test that dies closes that input too,
-// so no peer outlives its test.
+// so no peer outlives its test. Any input stops only the sending: consumers and transaction checks
+// go on.
 type leash struct {
-	end chan struct{}
+	halt chan struct{}
+	end  chan struct{}
 }
 
 func newLeash() *leash {
-	l := &leash{end: make(chan struct{})}
+	l := &leash{halt: make(chan struct{}), end: make(chan struct{})}
 	go func() {
+		_, _ = os.Stdin.Read(make([]byte, 1))
+		close(l.halt)
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		close(l.end)
 	}()
@@ -23,7 +27,7 @@ func newLeash() *leash {
 
 func (l *leash) cut() bool {
 	select {
-	case <-l.end:
+	case <-l.halt:
 		return true
 	default:
 		return false

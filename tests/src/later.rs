@@ -167,8 +167,15 @@ pub fn await_dead_letters(
 /// # Errors
 /// When a message is missing, or stored twice although its send did not fail.
 pub fn check_stored(stage: &Stage, topic: &str, files: &[PathBuf]) -> Result<usize> {
-    let history = load::history(&stage.cluster, topic, files)?;
-    let notes = Notes::of(&history)?;
+    check_stored_in(&load::history(&stage.cluster, topic, files)?)
+}
+
+/// Like [`check_stored`], for a history that already has the topic's stored messages.
+///
+/// # Errors
+/// As [`check_stored`].
+pub fn check_stored_in(history: &History) -> Result<usize> {
+    let notes = Notes::of(history)?;
     let mut stored = BTreeMap::<&str, usize>::new();
     for event in &history.events {
         if let Event::Final { id, .. } = event {

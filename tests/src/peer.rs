@@ -3,6 +3,7 @@
 //! `Transact`, `Admin`) and one history format.
 
 use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -174,6 +175,15 @@ impl Peer {
             );
             std::thread::sleep(POLL);
         }
+    }
+
+    /// Tells the program to send no further message. It goes on consuming and answering checks.
+    ///
+    /// # Errors
+    /// When the program has ended.
+    pub fn stop_sending(&mut self) -> Result<()> {
+        let written = self.stdin_pipe.as_mut().context("the program has no input")?.write_all(b"\n");
+        written.with_context(|| format!("{} has ended: {}", self.process, self.errors()))
     }
 
     /// Stops the program gracefully and returns the file with its recorded events.

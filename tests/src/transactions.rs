@@ -79,7 +79,14 @@ pub fn await_settled(cluster: &Cluster) -> Result<()> {
 /// # Errors
 /// When a committed message is missing or duplicated, or an uncommitted one is visible.
 pub fn check(cluster: &Cluster, topic: &str, files: &[PathBuf]) -> Result<Settled> {
-    let history = load::history(cluster, topic, files)?;
+    check_in(&load::history(cluster, topic, files)?)
+}
+
+/// Like [`check`], for a history that already has the topic's stored messages.
+///
+/// # Errors
+/// As [`check`].
+pub fn check_in(history: &History) -> Result<Settled> {
     let mut visible = BTreeMap::<&str, usize>::new();
     for event in &history.events {
         if let Event::Final { id, .. } = event {
@@ -90,9 +97,9 @@ pub fn check(cluster: &Cluster, topic: &str, files: &[PathBuf]) -> Result<Settle
         ensure!(is_committed(id), "{BROKEN_PROMISE}: {id} was rolled back, and is there");
         ensure!(*count == 1, "{BROKEN_PROMISE}: {id} is there {count} times");
     }
-    let half = notes(&history, "half");
+    let half = notes(history, "half");
     let lost: Vec<&&str> = half.iter().filter(|id| is_committed(id) && !visible.contains_key(**id)).take(5).collect();
     ensure!(lost.is_empty(), "{BROKEN_PROMISE}: committed, and not there: {lost:?}");
-    let (failed, asked) = (notes(&history, "failed").len(), notes(&history, "asked").len());
+    let (failed, asked) = (notes(history, "failed").len(), notes(history, "asked").len());
     Ok(Settled { half: half.len(), failed, asked, visible: visible.len() })
 }

@@ -292,6 +292,8 @@ pub struct Record {
     pub queue_offset: u64,
     /// Position of the message's record in the CommitLog.
     pub physical_offset: u64,
+    /// When the producer made the message, ms since 1970.
+    pub born_ms: i64,
     /// When the leader stored the message, ms since 1970.
     pub store_ms: i64,
     /// Number of earlier delivery attempts (reconsume times).
@@ -325,7 +327,7 @@ pub fn records(mut bytes: &[u8]) -> Result<Vec<Record>> {
         let queue_offset = at.u64()?;
         let physical_offset = at.u64()?;
         let sys_flag = at.u32()?;
-        at.skip(8)?;
+        let born_ms = at.u64()? as i64;
         at.skip(if sys_flag & 0x10 == 0 { 8 } else { 20 })?;
         let store_ms = at.u64()? as i64;
         at.skip(if sys_flag & 0x20 == 0 { 8 } else { 20 })?;
@@ -345,6 +347,7 @@ pub fn records(mut bytes: &[u8]) -> Result<Vec<Record>> {
             queue,
             queue_offset,
             physical_offset,
+            born_ms,
             store_ms,
             tries,
             topic,

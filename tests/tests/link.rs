@@ -1,12 +1,13 @@
 //! Tests `ledgermq admin link` against Apache RocketMQ.
 
 mod copy;
+mod live;
 mod shop;
 
 use anyhow::Result;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, claim_ports, leader_address};
-use ledgermq_tests::rocketmq::{Release, Rocketmq};
+use ledgermq_tests::rocketmq::{Release, Rocketmq, Shape};
 use ledgermq_tests::user::User;
 use ledgermq_tests::wire::{Connection, code, send_fields};
 use ledgermq_tests::{load, program};
@@ -96,17 +97,9 @@ fn release_4_is_checked_with_apache_rocketmq() -> Result<()> {
 #[test]
 #[ignore = "drill: starts Apache's brokers"]
 fn release_5_is_checked_with_its_users_with_apache_rocketmq() -> Result<()> {
-    let settings = format!(
-        "fileReservedTime=100\nauthenticationEnabled=true\nauthenticationMetadataProvider=\
-         org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider\n\
-         authorizationEnabled=true\nauthorizationMetadataProvider=\
-         org.apache.rocketmq.auth.authorization.provider.LocalAuthorizationMetadataProvider\n\
-         initAuthenticationUser={}\n",
-        json!({"username": "mover", "password": PASSWORD})
-    );
-    let (source, file) = (Rocketmq::start_with(Release::Five, &settings)?, tempfile::NamedTempFile::new()?);
-    let mut master =
-        Connection::open(&leader_address(source.namesrv())?)?.signed_by(Some(User::new("mover", PASSWORD)));
+    let mover = User::new("mover", PASSWORD);
+    let source = Rocketmq::start_as(Release::Five, Shape::Single, Some(&mover), "fileReservedTime=100\n")?;
+    let (mut master, file) = (Connection::open(&leader_address(source.namesrv())?)?, tempfile::NamedTempFile::new()?);
     std::fs::write(&file, format!("user = 'mover'\npassword = '{PASSWORD}'"))?;
     let options = ["--source-credentials", file.path().to_str().unwrap()];
     let target = a_plain_source_can_move(&source, &mut master, &options)?;

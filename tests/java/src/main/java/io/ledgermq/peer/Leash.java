@@ -6,23 +6,25 @@ import java.util.concurrent.locks.LockSupport;
 
 /**
  * Stops this process's work when standard input ends. A test that dies closes that input too, so no
- * peer outlives its test.
+ * peer outlives its test. Any input stops only the sending: consumers and transaction checks go on.
  */
 final class Leash {
     private static final long WAKE_INTERVAL_NS = 100_000_000;
 
     private volatile boolean cut;
+    private volatile boolean ended;
 
     Leash() {
         Thread watcher = new Thread(() -> {
             try {
                 while (System.in.read() >= 0) {
-                    // Discard the input, and wait for its end.
+                    cut = true;
                 }
             } catch (IOException e) {
                 // Treat a read error as the end of the input.
             }
             cut = true;
+            ended = true;
             synchronized (this) {
                 notifyAll();
             }
@@ -48,12 +50,12 @@ final class Leash {
     }
 
     synchronized void await() throws InterruptedException {
-        while (!cut) {
+        while (!ended) {
             wait();
         }
     }
 
-    /** Waits for at most the given time. Returns true if standard input has ended. */
+    /** Waits for at most the given time. Returns true if the sending must stop. */
     synchronized boolean await(long millis) throws InterruptedException {
         if (!cut && millis > 0) {
             wait(millis);

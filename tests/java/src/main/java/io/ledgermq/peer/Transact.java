@@ -51,7 +51,9 @@ public final class Transact implements TransactionListener {
         String process = options.text("process");
         TransactionMQProducer producer = new TransactionMQProducer(options.text("group"), options.signer());
         options.connect(producer, process, 1_000);
-        producer.setHeartbeatBrokerInterval(1_000);
+        if (options.number("defaults", 0) == 0) {
+            producer.setHeartbeatBrokerInterval(1_000);
+        }
         // A retry inside the client could store a message twice without a record in the history.
         producer.setRetryTimesWhenSendFailed(0);
         producer.setTransactionListener(this);
