@@ -35,9 +35,17 @@ impl Link {
         Broker::ask(&self.source.admin, self.broker_name()).await.map_err(LinkError::Source)
     }
 
+    pub(crate) async fn source_tables(&self) -> Result<Broker> {
+        Broker::ask_tables(&self.source.admin, self.broker_name()).await.map_err(LinkError::Source)
+    }
+
     /// Returns the present end of the source's log, once the queues list every message before it.
     pub(crate) async fn cut(&self) -> Result<u64> {
-        let (cut, _) = self.log_end().await?;
+        // The broker reads the end first.
+        let (cut, unlisted_bytes) = self.log_end().await?;
+        if unlisted_bytes == 0 {
+            return Ok(cut);
+        }
         let mut earlier_end = cut;
         for _ in 0..DISPATCH_LOOKS_MAX {
             // The broker reads its two figures at different moments, so the earlier end counts.

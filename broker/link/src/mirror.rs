@@ -128,7 +128,7 @@ impl<'a> Mirror<'a> {
         let (began_ms, cut) = (now_ms(), self.link.cut().await?);
         if self.cut != Some(cut) {
             // Each topic with a message before the cut exists by now.
-            let broker = self.link.source_facts().await?;
+            let broker = self.link.source_tables().await?;
             self.link.copy_metadata(&self.broker, &broker).await?;
             let lanes = self.lanes(&broker).await?;
             self.copy_lanes(lanes, cut, tell).await?;

@@ -117,7 +117,7 @@ impl Link {
     /// Hands the pops back to the source that it has settled since `before`. A fenced broker fails
     /// to store the retry of an expired pop, and settles the pop all the same.
     pub(crate) async fn renew_pops(&self, before: &Unsettled) -> Result<()> {
-        let (source, broker) = (&self.source, self.source_facts().await?);
+        let (source, broker) = (&self.source, self.source_tables().await?);
         let now = unsettled(&broker, &Marks::ask(self).await?);
         for (id, from) in before.iter().filter(|(id, from)| now.get(id) > Some(from)) {
             let (queue, mut pops) = (revive_queue(&broker, *id), Pops::default());

@@ -63,7 +63,7 @@ impl Promotion<'_> {
         tokio::time::sleep_until(self.cut_at + QUIET).await;
         let (link, cut) = (self.mirror.link, self.mirror.cut.expect("a round has ended"));
         link.cut().await?;
-        let (source, broker) = (&link.source, link.source_facts().await?);
+        let (source, broker) = (&link.source, link.source_tables().await?);
         let is_users = |topic: &str| broker.topics.contains_key(topic) && !names::is_group_topic(topic);
         let mut later = source.all_spans(&broker.topics).await?;
         later.retain(|(queue, _)| is_users(&queue.topic));

@@ -33,22 +33,23 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) async fn ask(admin: &Admin, name: &str) -> Result<Broker, CallError> {
-        let (info, settings, all, mut groups) = tokio::try_join!(
-            runtime_info(admin, name),
-            admin.settings(name),
-            admin.all_topics(name),
-            admin.subscription_groups(name)
-        )?;
-        groups.retain(|group, _| !names::is_system_group(group));
+        let (info, broker) = tokio::try_join!(runtime_info(admin, name), Self::ask_tables(admin, name))?;
         let position = |key: &str| info.get(key).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
+        let log_bytes = position("commitLogMaxOffset").saturating_sub(position("commitLogMinOffset"));
+        Ok(Broker { release: info.get("brokerVersionDesc").cloned().unwrap_or_default(), log_bytes, ..broker })
+    }
+
+    /// Like [`Self::ask`], without the release and the size of the log.
+    pub(crate) async fn ask_tables(admin: &Admin, name: &str) -> Result<Broker, CallError> {
+        let (settings, all, mut groups) =
+            tokio::try_join!(admin.settings(name), admin.all_topics(name), admin.subscription_groups(name))?;
+        groups.retain(|group, _| !names::is_system_group(group));
         let mut broker = Broker {
-            release: info.get("brokerVersionDesc").cloned().unwrap_or_default(),
             settings,
             static_topics: all.static_topics().map(str::to_owned).collect(),
             topics: all.topic_config_table,
-            pop_retries: BTreeMap::new(),
             groups,
-            log_bytes: position("commitLogMaxOffset").saturating_sub(position("commitLogMinOffset")),
+            ..Broker::default()
         };
         let cluster = broker.setting("brokerClusterName").to_owned();
         broker.topics.retain(|topic, _| is_users_topic(topic, &cluster, name));
@@ -94,7 +95,7 @@ pub(crate) fn is_users_topic(topic: &str, cluster: &str, name: &str) -> bool {
     !is_system && ![cluster, name, &names::reply_topic(cluster)].contains(&topic)
 }
 
-/// Returns the figures of a broker name's master.
+/// Returns the figures of a broker name's master. Release 5 reads its whole timer wheel for them.
 pub(crate) async fn runtime_info(admin: &Admin, name: &str) -> Result<BTreeMap<String, String>, CallError> {
     let request = RemotingCommand::request(RequestCode::GET_BROKER_RUNTIME_INFO, 0);
     Ok(read::<KvTable>(admin, name, &request).await?.table)

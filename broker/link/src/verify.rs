@@ -34,7 +34,7 @@ impl Link {
     /// [`crate::LinkError`] if the Raft group is no mirror, or a side cannot be read.
     pub async fn verify(&self) -> Result<Comparison> {
         Steps::open(&self.target).await?.require_copy()?;
-        let topics = self.source_facts().await?.topics;
+        let topics = self.source_tables().await?.topics;
         // The copy's ends come first, so that a running copy cannot seem to be ahead.
         let copied = BTreeMap::from_iter(self.target.spans(topics.keys()).await?);
         let compare = async |(queue, held): (Queue, Range<u64>)| {

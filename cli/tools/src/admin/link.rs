@@ -202,7 +202,8 @@ pub(super) async fn run(session: &Session, command: LinkCommand) -> Result<()> {
 }
 
 async fn check(session: &Session, from: &SourceArgs) -> Result<Report> {
-    let source = Client::new(from.links.source_config(&from.source)?).context("--source is not valid")?;
+    let config = from.links.source_config(&from.source)?.with_attempt_timeout(ATTEMPT_TIMEOUT);
+    let source = Client::new(config.with_deadline(ATTEMPT_TIMEOUT)).context("--source is not valid")?;
     let mut report =
         ledgermq_link::check(&source, from.namesrvs().len(), &session.cluster.admin, &from.links.broker).await?;
     let missing = missing_groups(session, &report).await?;
