@@ -253,7 +253,8 @@ impl Passage {
             Code::SEND_MESSAGE | Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE => self.is_application = true,
             _ => self.is_application |= !matches!(kind, Kind::Other),
         }
-        if self.is_application {
+        // A producer answers a transaction check where it came from, even after it has moved on.
+        if self.is_application && request.code != Code::END_TRANSACTION {
             self.board.note_use();
         }
         kind

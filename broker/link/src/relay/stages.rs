@@ -139,9 +139,12 @@ impl Run<'_> {
 
     /// Serves the clients whatever happens to LedgerMQ. Fails only if the copy cannot go on.
     async fn relay(&self) -> Result<Turn> {
+        let mut failed_at: Option<Instant> = None;
         while !*self.operator.stop.borrow() {
             match self.relay_until_failure().await {
                 Err(error @ LinkError::Stopped { .. }) => return Err(error),
+                // A single failure is no news: each order of an operator costs the relay a step.
+                Err(_) if failed_at.replace(Instant::now()).is_none_or(|at| at.elapsed() > READY_PATIENCE) => {}
                 Err(error) => self.tell_now_and_then(&error.brief()),
                 Ok(Some(turn)) => return Ok(turn),
                 Ok(None) => continue,
