@@ -1,6 +1,7 @@
 //! Tests `ledgermq admin link` against Apache RocketMQ.
 
 mod copy;
+mod fence;
 mod live;
 mod shop;
 

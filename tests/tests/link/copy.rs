@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::shop::{HALF, SOON_MS, Shop, read, send};
 
 /// Runs `admin link` with these words. Returns the JSON output, or all output on a failure.
-fn link(target: &Cluster, words: &str) -> Result<Result<Value, String>> {
+pub(super) fn link(target: &Cluster, words: &str) -> Result<Result<Value, String>> {
     let output = program::output(target.admin(&["--json", "--yes", "link"])?.args(words.split(' ')))?;
     let text = program::words(&output);
     println!("link {words}: {text}");
