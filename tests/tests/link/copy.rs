@@ -17,7 +17,7 @@ use ledgermq_tests::wire::{Connection, code};
 use ledgermq_tests::{load, payload, program};
 use serde_json::{Value, json};
 
-use super::shop::{HALF, SOON_MS, Shop, read, send};
+use super::shop::{HALF, SOON_MS, Shop, read, recall, send};
 
 /// Runs `admin link` with these words. Returns the JSON output, or all output on a failure.
 pub(super) fn link(target: &Cluster, words: &str) -> Result<Result<Value, String>> {
@@ -108,8 +108,8 @@ fn everything_moves(release: Release) -> Result<()> {
     let create = format!("create --source {}", shop.rocketmq.namesrv());
     shop.take_orders()?;
     shop.transact("early")?;
+    let tomorrow = shop.is_five.then(|| shop.plan_ahead()).transpose()?;
     if shop.is_five {
-        shop.plan_ahead()?;
         shop.pop_jobs("Jobs", 1_000)?;
     }
     // Consumers may not read this topic, so the link must find its messages by position.
@@ -177,6 +177,7 @@ fn everything_moves(release: Release) -> Result<()> {
     for record in read(&mut leader(&target)?, "Later", 0)? {
         assert!(delayed.iter().any(|(id, due_ms)| *id == payload::id(&record.body) && record.store_ms >= *due_ms));
     }
+    tomorrow.iter().try_for_each(|sent| recall(&mut leader(&target)?, sent))?;
     fails_with(&target, "abort", "no Raft group is a mirror")?;
     java_goes_on(&target, shop.is_five)
 }

@@ -55,6 +55,13 @@ pub(super) fn read(broker: &mut Connection, topic: &str, queue: i32) -> Result<V
     Ok(records.into_iter().map(|record| Record { physical_offset: 0, ..record }).collect())
 }
 
+/// Recalls a timer of the topic `Later` with the handle that its send has got.
+pub(super) fn recall(broker: &mut Connection, sent: &Answer) -> Result<()> {
+    let header = [("topic", "Later"), ("producerGroup", "payers"), ("recallHandle", text(sent, "recallHandle")?)];
+    let header = header.map(|(name, value)| (name, value.to_owned()));
+    broker.call(Code::RECALL_MESSAGE, &header, &[])?.success("a recall").map(drop)
+}
+
 fn text<'a>(answer: &'a Answer, name: &str) -> Result<&'a str> {
     answer.fields.get(name).and_then(|value| value.as_str()).with_context(|| format!("the response has no {name}"))
 }
@@ -144,12 +151,11 @@ impl Shop {
         kinds.map(send).collect()
     }
 
-    /// Sends two timers for tomorrow, and recalls one.
-    pub(super) fn plan_ahead(&mut self) -> Result<()> {
-        self.send("Later", 1, "tomorrow", "TIMER_DELAY_SEC=86400")?;
+    /// Sends two timers for tomorrow, and recalls one. Returns the send's answer for the other.
+    pub(super) fn plan_ahead(&mut self) -> Result<Answer> {
         let sent = self.send("Later", 1, "recalled", "TIMER_DELAY_SEC=86400")?;
-        let header = format!("producerGroup=payers topic=Later recallHandle={}", text(&sent, "recallHandle")?);
-        self.call(Code::RECALL_MESSAGE, &header).map(drop)
+        recall(&mut self.master, &sent)?;
+        self.send("Later", 1, "tomorrow", "TIMER_DELAY_SEC=86400")
     }
 
     /// Pops three jobs from a topic, and acknowledges the second. Use each topic once, because a

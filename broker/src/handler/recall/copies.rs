@@ -36,6 +36,10 @@ const EARLIER_MS_MAX: u64 = 600_000;
 /// abandoned attempt after the repeat.
 const LATER_MS_MAX: u64 = 60_000;
 
+/// A handle of RocketMQ names the start of a slot in its timer wheel. A timer that has moved here
+/// is due at the end of that slot.
+const ROCKETMQ_SLOT_MS_MAX: u64 = 1_000;
+
 /// Maximum number of key index hits, including hash collisions, that one search examines.
 const SEARCHED_MAX: usize = 1_024;
 
@@ -102,15 +106,16 @@ impl Recalled {
     }
 
     fn find_named(replica: &Replica, handle: RecallHandle) -> Result<Option<Self>, Refusal> {
-        let due_ms = handle.due_ms as u64;
+        let slack_ms = if replica.tables().link().is_some() { ROCKETMQ_SLOT_MS_MAX } else { 0 };
+        let named_ms = handle.due_ms as u64..=(handle.due_ms as u64).saturating_add(slack_ms);
         for pos in positions(replica, names::TIMER_TOPIC, &handle, 0..=u64::MAX)? {
             let Some(bytes) = record_at(replica, pos)? else { continue };
             let record = RecordRef::decode(&bytes).map_err(|error| unreadable(&error))?;
-            if due_of(&record, &handle) == Some(due_ms) {
+            if let Some(due_ms) = due_of(&record, &handle).filter(|due_ms| named_ms.contains(due_ms)) {
                 // A message that was due before this send is no copy. An application has received
                 // that message, and has sent it again.
                 let sent_ms = record.store_timestamp_ms().unsigned_abs();
-                let earliest_ms = due_ms.saturating_sub(EARLIER_MS_MAX).max(sent_ms + 1).min(due_ms);
+                let earliest_ms = due_ms.saturating_sub(EARLIER_MS_MAX).max(sent_ms + 1).min(*named_ms.start());
                 return Ok(Some(Self {
                     fingerprint: fingerprint(&record),
                     earliest_ms,
