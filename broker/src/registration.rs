@@ -187,6 +187,9 @@ impl Reporter {
         if self.session.is_none() {
             self.told = None;
             let mut session = Session::connect(&self.namesrv, &self.replica.dialer).await?;
+            if !self.is_configured {
+                session.excuse_plain_text();
+            }
             self.is_apache = apache::is_apache(&mut session).await?;
             self.session = Some(session);
         }

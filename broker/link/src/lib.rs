@@ -10,7 +10,8 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
-//! relay, orders                       moves running clients; what a second process orders
+//! orders                              what a second process orders while a relay runs
+//! relay                               moves running clients
 //! promotion, abort, verify, report    the other commands besides the copy
 //! users, twin                         the users and their rights; all that a mirror lacks
 //! pending, pops, waiting              the messages that wait at the source; their copies

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::{LinkError, Result};
 use crate::link::{Link, now_ms};
+use crate::relay;
 use crate::steps::{self, Steps};
 
 /// A living relay makes a step within this time, unless it reads very many timers.
@@ -48,7 +49,7 @@ impl Link {
                 }
             } else if relay.wanted_pause_ms.is_none() || !stage.copies() {
                 let why = relay.refusal.unwrap_or_else(|| "the relay has been stopped or started anew".to_owned());
-                return Err(LinkError::stopped(why, "mend that, and repeat the command"));
+                return Err(LinkError::stopped(why, "RocketMQ goes on serving"));
             } else if stepped_at.elapsed() > SILENCE_MAX {
                 let problem = "the relay is silent, and still promotes if it is alive";
                 return Err(LinkError::stopped(problem, &format!("if its process has ended, {NO_RELAY}")));
@@ -62,11 +63,13 @@ impl Link {
     /// [`LinkError`] if the group is not promoted, its relay has not ended, or it cannot be
     /// reached.
     pub async fn finish(&self) -> Result<()> {
+        if let Some(relay) = Steps::open(&self.target).await?.progress.relay
+            && relay::is_alive(&relay).await
+        {
+            return Err(LinkError::stopped("the relay has not ended yet", "wait for that"));
+        }
         let finish = |steps: &mut Steps| {
-            if steps.progress.relay.take().is_some_and(|relay| !relay.has_ended) {
-                let remedy = format!("wait for that. If its process is gone, {NO_RELAY}");
-                return Err(LinkError::stopped("the relay has not ended yet", &remedy));
-            }
+            steps.progress.relay = None;
             let unpromoted = || LinkError::stopped("the Raft group is not promoted", "promote it, or abort the link");
             steps.stage.filter(|stage| *stage == Stage::Promoted).ok_or_else(unpromoted)
         };

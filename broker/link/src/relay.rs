@@ -89,7 +89,7 @@ impl Link {
         let is_open = |relay: &RelayState| !relay.has_ended && steps.stage != Some(Stage::Aborting);
         let resumed = steps.progress.relay.clone().filter(is_open);
         let (mut state, changes) = match &resumed {
-            Some(state) if wire::dial(&state.address).await.is_ok() => {
+            Some(state) if is_alive(state).await => {
                 let problem = format!("a relay runs at {} already", state.address);
                 return Err(LinkError::stopped(problem, "let it go on, or end that process"));
             }
@@ -116,6 +116,11 @@ impl Link {
         }
         Ok((Members::note(&self.source, &broker, addresses).await?, fence::changes(&broker)))
     }
+}
+
+/// Whether the process of a relay still listens.
+pub(crate) async fn is_alive(state: &RelayState) -> bool {
+    !state.has_ended && wire::dial(&state.address).await.is_ok()
 }
 
 /// Clients that still know the address of an interrupted relay go on at once if it returns there.
@@ -152,6 +157,12 @@ impl Relay<'_> {
     /// Returns the address that every client must be able to reach.
     pub fn address(&self) -> SocketAddr {
         self.port.address
+    }
+
+    /// Whether this relay goes on with an interrupted one, whose operator has agreed to all that it
+    /// will do. `promotes` says whether it will promote by itself.
+    pub fn is_agreed(&self, promotes: bool) -> bool {
+        self.resumed.as_ref().is_some_and(|before| !promotes || before.wanted_pause_ms.is_some())
     }
 
     /// Returns the addresses of the source's brokers.

@@ -83,6 +83,12 @@ impl Session {
         self.is_fallback
     }
 
+    /// Omits the warning about plain text, for a name server that can never have the cluster's
+    /// keys.
+    pub(crate) fn excuse_plain_text(&mut self) {
+        self.unreported = None;
+    }
+
     /// Logs one warning if this connection is plain text while access control is enforced.
     fn report_plain_text(&mut self) {
         if let Some((_, namesrv)) =

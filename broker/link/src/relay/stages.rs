@@ -216,7 +216,7 @@ impl Run<'_> {
     async fn refuse(&self, why: String) -> Result<()> {
         let why = format!("the cut-over is given up: {why}");
         if self.operator.pause_max.is_some() {
-            return Err(LinkError::stopped(why, "mend that, and repeat the command"));
+            return Err(LinkError::stopped(why, "RocketMQ goes on serving"));
         }
         self.tell(&why);
         self.amend(|relay| (relay.wanted_pause_ms, relay.refusal) = (None, Some(why.clone()))).await?;

@@ -87,8 +87,10 @@ impl Page for Migration {
                 html! { @for link in &self.links { (link.render(l)) } },
                 l.t("No Raft group copies a broker of RocketMQ.", "没有 Raft 组在复制 RocketMQ 的 Broker。"),
             ))
-            p { (l.t("This command starts a copy, or goes on with it:", "以下命令会开始或继续复制：")) }
-            (widgets::command(l, "ledgermq admin link create --source ADDRESS --follow"))
+            @if self.links.is_empty() || self.links.iter().any(|link| link.stage != Stage::Promoted) {
+                p { (l.t("This command starts the move, or goes on with it:", "以下命令会开始或继续迁移：")) }
+                (widgets::command(l, "ledgermq migrate --source ADDRESS"))
+            }
         } }
     }
 }

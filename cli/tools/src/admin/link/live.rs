@@ -48,7 +48,7 @@ pub(in crate::admin) struct RelayArgs {
 pub(in crate::admin) struct PauseArgs {
     /// Go back to RocketMQ if the rest is not copied within this time. Official clients give a send
     /// up after 3000 ms
-    #[arg(long, value_name = "MS", default_value_t = 2_500, value_parser = clap::value_parser!(u64).range(1..=25_000))]
+    #[arg(long, value_name = "MS", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..=25_000))]
     pause_max_ms: u64,
 }
 
@@ -119,7 +119,9 @@ async fn run_relays(session: &Session, links: &[Link], args: &RelayArgs, pause_m
         }
         None => format!("change RocketMQ, and lead the clients of {} through this process", names(links)),
     };
-    confirm(question, session.yes).context("the copy stays, and RocketMQ is as it was")?;
+    // The clients of an interrupted relay must not wait for a second answer.
+    let is_agreed = relays.iter().all(|relay| relay.is_agreed(pause_max.is_some()));
+    confirm(question, session.yes || is_agreed).context("the copy stays, and RocketMQ is as it was")?;
 
     let (mut signals, stop) = (Signals::watch_as_server()?, watch::Sender::new(false));
     let run = async |(relay, link): (Relay<'_>, &Link)| {
@@ -179,7 +181,13 @@ fn show_plan(relay: &Relay<'_>) {
 }
 
 pub(super) async fn promote(session: &Session, chosen: &LinkArgs, pause: &PauseArgs) -> Result<()> {
-    let (links, states) = (chosen.mirrors(session).await?, states(session).await?);
+    let states = states(session).await?;
+    let mut stages = states.iter().filter(|(name, _)| chosen.includes(name)).map(|(_, state)| state.stage).peekable();
+    // The command may be repeated after an interruption, which the relay has not noticed.
+    if stages.peek().is_some() && stages.all(|stage| stage == Stage::Promoted) {
+        return super::status(session).await;
+    }
+    let links = chosen.mirrors(session).await?;
     let is_unfenced = |link: &Link| states.get(link.broker_name()).is_some_and(|state| state.stage == Stage::Mirror);
     ensure!(!links.iter().any(is_unfenced), UNFENCED);
     super::confirm_promotion(session, &links)?;
@@ -199,11 +207,15 @@ pub(super) async fn promote(session: &Session, chosen: &LinkArgs, pause: &PauseA
 }
 
 pub(super) async fn finish(session: &Session, chosen: &LinkArgs) -> Result<()> {
-    let links = chosen.links(session, |state| !state.inherited_namesrvs().is_empty(), "in RocketMQ's routes").await?;
+    let links =
+        chosen.links(session, |state| !state.inherited_namesrvs().is_empty(), "promoted through a relay").await?;
     confirm(
         format_args!("cut off the clients of {} that still ask RocketMQ's name servers", names(&links)),
         session.yes,
     )?;
-    for_each(&links, async |link| link.finish().await).await?;
+    let finish = async |link: &Link| {
+        link.finish().await.inspect(|()| note(format_args!("{} leaves RocketMQ's name servers", link.broker_name())))
+    };
+    for_each(&links, finish).await?;
     super::status(session).await
 }

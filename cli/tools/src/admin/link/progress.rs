@@ -13,6 +13,9 @@ use crate::terminal::{grouped, note, say, show_table};
 /// Minimum time between two lines about one broker name.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A relay reports every second, unless it reads many waiting messages.
+const RELAY_SILENCE_SECONDS: u64 = 30;
+
 /// Returns a function that prints the progress of a running copy now and then.
 pub(super) fn printer(broker_name: &str) -> impl Fn(&Progress) {
     let told_at = Cell::new(Instant::now());
@@ -50,16 +53,18 @@ pub(super) fn show(states: &BTreeMap<String, LinkState>) {
         progress.problem.iter().for_each(|problem| say(format_args!("{name} has stopped: {problem}")));
     }
     for (name, state) in states {
-        state.progress.relay.iter().for_each(|relay| say(format_args!("{name}: {}", described(state.stage, relay))));
+        state.progress.relay.iter().for_each(|relay| say(format_args!("{name}: {}", described(state, relay))));
     }
 }
 
-fn described(stage: Stage, relay: &RelayState) -> String {
+fn described(state: &LinkState, relay: &RelayState) -> String {
+    let is_silent = state.progress.lag_seconds(moment::now_ms().unsigned_abs()) > Some(RELAY_SILENCE_SECONDS);
     let RelayState { address, bypassing, bypassing_addresses, .. } = relay;
-    match stage {
+    match state.stage {
         Stage::Promoted if relay.has_ended => "the nodes also register at RocketMQ's name servers".to_owned(),
-        Stage::Promoted => format!("the clients are leaving the relay at {address}"),
+        Stage::Promoted => format!("the relay at {address} has not reported its end"),
         Stage::Aborting => "RocketMQ may keep settings of the relay".to_owned(),
+        _ if is_silent => format!("the relay at {address} is silent: if its process has ended, run it again"),
         _ if relay.is_ready => format!("all clients use the relay at {address}"),
         _ if *bypassing == 0 => format!("the clients are moving to the relay at {address}"),
         _ => format!(
