@@ -25,7 +25,8 @@ fn pop(shop: &mut Shop, invisible_ms: i64) -> Result<Option<String>> {
     Ok(wire::records(&answer.body)?.first().map(|record| payload::id(&record.body)))
 }
 
-/// A fenced broker settles an expired pop without storing its retry. The abort must make up for that.
+/// A fenced broker settles an expired pop without storing its retry. The abort must make up for
+/// that.
 #[test]
 #[ignore = "drill: starts Apache's brokers"]
 fn pops_that_expire_behind_a_fence_come_again_with_apache_rocketmq() -> Result<()> {
@@ -43,7 +44,8 @@ fn pops_that_expire_behind_a_fence_come_again_with_apache_rocketmq() -> Result<(
         Ok(link(&target, "status")?.unwrap()["broker-a"]["progress"]["relay"]["is_ready"] == true)
     })?;
 
-    // The broker settles a pop some seconds after its expiry, so some of these are due at any moment.
+    // The broker settles a pop some seconds after its expiry, so some of these are due at any
+    // moment.
     for n in 0..JOBS {
         await_that("a job is popped", START_PATIENCE, || Ok(pop(&mut shop, 5_000 + n * 300)?.is_some()))?;
     }

@@ -20,6 +20,7 @@ use serde_json::Value;
 
 use super::clients::{Clients, LATER, ORDERS, PAYMENTS};
 use super::verdict::{Stored, judge, pauses};
+use crate::link::shop::now_ms;
 
 /// A busy source must neither refuse sends, nor check a transaction whose end it has yet to record.
 /// Each of its threads keeps a buffer of `maxMessageSize`, and 4 MiB would exhaust its memory.
@@ -256,7 +257,8 @@ impl Scene {
         let began = Instant::now();
         loop {
             let mut stored = Stored::read(serving)?;
-            let repeats = stored.excuse_repeats(&Stored::read(&self.masters)?, repeatable);
+            let began_ms = now_ms() - ((monotonic_ns() - self.began) / 1_000_000) as i64;
+            let repeats = stored.excuse_repeats(&Stored::read(&self.masters)?, repeatable, began_ms);
             match judge(&self.clients, &stored) {
                 Err(_) if began.elapsed() < SETTLING_PATIENCE => std::thread::sleep(8 * SLOW_POLL),
                 verdict => return Ok(format!("{}, {repeats} repeated by the source", verdict?)),

@@ -48,12 +48,15 @@ impl Stored {
         Ok(source.0.values().map(Vec::len).sum())
     }
 
-    /// Forgets the messages of these `topics` that the `source` itself has stored again. Returns
-    /// their number.
-    pub(super) fn excuse_repeats(&mut self, source: &Stored, topics: &[&str]) -> usize {
+    /// Forgets the messages of these `topics` that the `source` itself has stored again. A slow source
+    /// also commits transactions twice, so that is excused before `began_ms`, the start of the move.
+    /// Returns the number of forgotten messages.
+    pub(super) fn excuse_repeats(&mut self, source: &Stored, topics: &[&str], began_ms: i64) -> usize {
         let (mut seen, mut repeats) = (HashSet::new(), HashSet::new());
-        for (queue, records) in source.0.iter().filter(|((topic, _), _)| topics.contains(topic)) {
-            repeats.extend(records.iter().filter(|it| !seen.insert(&it.body)).map(|it| (*queue, it.queue_offset)));
+        for (queue @ (topic, _), records) in &source.0 {
+            let is_excused = |it: &&Record| topics.contains(topic) || *topic == PAYMENTS && it.store_ms < began_ms;
+            let again = records.iter().filter(is_excused).filter(|it| !seen.insert(&it.body));
+            repeats.extend(again.map(|it| (*queue, it.queue_offset)));
         }
         for (queue, records) in &mut self.0 {
             records.retain(|record| !repeats.contains(&(*queue, record.queue_offset)));
