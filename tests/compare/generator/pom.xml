@@ -52,6 +52,7 @@
             <root>${project.basedir}/../../grpc/bench/src/main/java</root>
           </compileSourceRoots>
           <includes>
+            <include>**/Backlog.java</include>
             <include>**/Console.java</include>
             <include>**/Generator.java</include>
             <include>**/Window.java</include>
