@@ -63,10 +63,12 @@ class Source:
         build, self.folder, self.namesrv = clusters.RocketMqProxies.build(), folder, f"{HOST}:{port}"
         self.count = 0
         self.pids: list[int] = []
-        broker = {"brokerName": "broker-a", "brokerIP1": HOST, "listenPort": port + 10, "namesrvAddr": self.namesrv}
-        # By default, a broker refuses sends when its disk is nine tenths full.
-        broker |= {"diskMaxUsedSpaceRatio": 95, "storePathRootDir": folder / "broker/store"}
-        for name, heap, settings in [("namesrv", "256m", {"listenPort": port}), ("broker", "2g", broker)]:
+        namesrv: dict[str, object] = {"listenPort": port}
+        broker: dict[str, object] = {"brokerName": "broker-a", "brokerIP1": HOST, "listenPort": port + 10}
+        broker |= {"namesrvAddr": self.namesrv, "storePathRootDir": folder / "broker/store"}
+        # By default, a broker deletes its log when its disk is three quarters full.
+        broker |= {"diskMaxUsedSpaceRatio": 95}
+        for name, heap, settings in [("namesrv", "256m", namesrv), ("broker", "2g", broker)]:
             home, main_class = folder / name, f"{name}.{name.capitalize()}Startup"
             home.mkdir(parents=True)
             clusters.write_properties(home / "config", settings)

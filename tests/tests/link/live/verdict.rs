@@ -48,9 +48,9 @@ impl Stored {
         Ok(source.0.values().map(Vec::len).sum())
     }
 
-    /// Forgets the messages of these `topics` that the `source` itself has stored again. A slow source
-    /// also commits transactions twice, so that is excused before `began_ms`, the start of the move.
-    /// Returns the number of forgotten messages.
+    /// Forgets the messages of these `topics` that the `source` itself has stored again. A slow
+    /// source also commits transactions twice, so that is excused before `began_ms`, the start of
+    /// the move. Returns the number of forgotten messages.
     pub(super) fn excuse_repeats(&mut self, source: &Stored, topics: &[&str], began_ms: i64) -> usize {
         let (mut seen, mut repeats) = (HashSet::new(), HashSet::new());
         for (queue @ (topic, _), records) in &source.0 {
