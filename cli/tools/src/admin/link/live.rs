@@ -126,7 +126,7 @@ async fn run_relays(session: &Session, links: &[Link], args: &RelayArgs, pause_m
     let (mut signals, stop) = (Signals::watch_as_server()?, watch::Sender::new(false));
     let run = async |(relay, link): (Relay<'_>, &Link)| {
         let tell = |line: &str| note(format_args!("{}: {line}", link.broker_name()));
-        relay.run(Operator { pause_max, stop: stop.subscribe(), tell: &tell }).await
+        Box::pin(relay.run(Operator { pause_max, stop: stop.subscribe(), tell: &tell })).await
     };
     let interrupt = async {
         signals.next().await;
