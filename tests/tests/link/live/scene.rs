@@ -257,7 +257,8 @@ impl Scene {
         let began = Instant::now();
         loop {
             let mut stored = Stored::read(serving)?;
-            let began_ms = now_ms() - ((monotonic_ns() - self.began) / 1_000_000) as i64;
+            let began_ns = self.cut_over.as_ref().map_or(self.began, |cut_over| cut_over.start);
+            let began_ms = now_ms() - ((monotonic_ns() - began_ns) / 1_000_000) as i64;
             let repeats = stored.excuse_repeats(&Stored::read(&self.masters)?, repeatable, began_ms);
             match judge(&self.clients, &stored) {
                 Err(_) if began.elapsed() < SETTLING_PATIENCE => std::thread::sleep(8 * SLOW_POLL),

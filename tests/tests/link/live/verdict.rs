@@ -50,7 +50,7 @@ impl Stored {
 
     /// Forgets the messages of these `topics` that the `source` itself has stored again. A slow
     /// source also commits transactions twice, so that is excused before `began_ms`, the start of
-    /// the move. Returns the number of forgotten messages.
+    /// the cut-over. Returns the number of forgotten messages.
     pub(super) fn excuse_repeats(&mut self, source: &Stored, topics: &[&str], began_ms: i64) -> usize {
         let (mut seen, mut repeats) = (HashSet::new(), HashSet::new());
         for (queue @ (topic, _), records) in &source.0 {
