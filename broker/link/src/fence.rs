@@ -1,4 +1,4 @@
-//! The only code that changes the source: the settings of a relay, the fence, and their undoing.
+//! Changes the source's settings for a relay and for the fence, and puts them back.
 //!
 //! Only the role SLAVE stops all appends of a master. An election resets that role, so every member
 //! also gets a start time far ahead, which stops the sends.

@@ -1,9 +1,9 @@
 //! The link between a running RocketMQ cluster, the *source*, and LedgerMQ, the *target*
 //! (docs/internals/link.md).
 //!
-//! The crate reaches both sides through the Rust client. Only `fence` changes the source. The
-//! crate keeps nothing itself: the stage and the progress are in the target's log. Start reading at
-//! [`Link::copy`], and then at [`Relay::run`].
+//! The crate reaches both sides through the Rust client. Only a relay and its abort change the
+//! source. The crate keeps nothing itself: the stage and the progress are in the target's log.
+//! Start reading at [`Link::copy`], and then at [`Relay::run`].
 //!
 //! # Layers
 //!

@@ -41,14 +41,14 @@ use crate::steps::Steps;
 pub struct RelayAddress {
     /// By default, the address from which this machine reaches the source.
     pub host: Option<IpAddr>,
-    /// By default, any free port. An interrupted relay keeps its port if it can.
+    /// The port, by default any free one. A resumed relay prefers its former port.
     pub port: Option<u16>,
 }
 
 /// What the caller of [`Relay::run`] decides and hears.
 pub struct Operator<'a> {
-    /// If set, the relay promotes by itself, with at most this pause. It gives the clients back to
-    /// the source if it cannot.
+    /// If set, the relay promotes by itself, with at most this pause. After a failed promotion, the
+    /// clients return to the source.
     pub pause_max: Option<Duration>,
     /// Becomes true when the relay should give the clients back to the source.
     pub stop: watch::Receiver<bool>,

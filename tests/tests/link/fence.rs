@@ -17,7 +17,7 @@ use super::shop::{Shop, fields, now_ms};
 
 const JOBS: i64 = 60;
 
-/// Pops at most one job, and returns its id.
+/// Pops at most one job, and returns that job's id.
 fn pop(shop: &mut Shop, invisible_ms: i64) -> Result<Option<String>> {
     let how = format!("maxMsgNums=1 invisibleTime={invisible_ms} pollTime=0 bornTime={} initMode=0", now_ms());
     let header = format!("consumerGroup=workers topic=Jobs queueId=0 {how} expType=TAG exp=* order=false");

@@ -1,4 +1,4 @@
-//! Follows the source while a relay runs: its master, its topics and its clients.
+//! Watches the source's master, topics and clients while a relay runs.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;

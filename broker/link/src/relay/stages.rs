@@ -51,7 +51,7 @@ const NAMESRV_PERIOD_MS: u64 = 120_000;
 /// Why the stage relay has ended.
 enum Turn {
     Promoted(Moved),
-    /// The source gets its settings and its clients back.
+    /// The relay restores the source's settings, and the clients return to the source.
     Back,
     /// Another process owns the link, and so the source's settings.
     Replaced,

@@ -26,7 +26,7 @@ pub(super) const DEAD_LETTERS: &str = "%DLQ%later";
 /// Transactions, of which three in ten wait for a check.
 pub(super) const PAYMENTS: &str = "Payments";
 
-/// Each topic with its number of queues under one broker name.
+/// The topics, and each topic's number of queues per broker name.
 pub(super) const TOPICS: [(&str, i32); 5] = [(ORDERS, 4), (LATER, 4), (RETRIES, 1), (DEAD_LETTERS, 1), (PAYMENTS, 4)];
 
 /// The consumer groups of [`ORDERS`].

@@ -40,7 +40,7 @@ const SLOW_POLL: Duration = Duration::from_millis(250);
 /// Time for which the clients go on sending after the cut-over, at least.
 const AFTERMATH: Duration = Duration::from_secs(5);
 
-/// The faults of a case, which decide what its verdict excuses.
+/// The faults that a case injects. The verdict excuses the effects of those faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Faults {
     None,
