@@ -91,6 +91,28 @@ impl Peer {
         Ok(peer)
     }
 
+    /// Like [`Self::start`], but starts the program again if its client's first call fails.
+    ///
+    /// # Errors
+    /// As [`Self::start`], after `starts_max` starts at most.
+    pub fn start_up_to(
+        starts_max: usize,
+        library: Library,
+        program: &str,
+        process: &str,
+        dir: &Path,
+        options: &[(&str, &str)],
+    ) -> Result<Peer> {
+        let start = || Peer::start(library, program, process, dir, options);
+        (1..starts_max).fold(start(), |started, _| match started {
+            Err(error) if format!("{error:#}").contains("remoting.exception") => {
+                std::fs::remove_file(dir.join(format!("{process}.jsonl")))?;
+                start()
+            }
+            started => started,
+        })
+    }
+
     /// Returns the events that the program has recorded so far.
     ///
     /// # Errors

@@ -86,14 +86,7 @@ impl Applications {
                 let shared = [("namesrv", NAMESRVS), ("topic", topic), ("group", &name), ("defaults", "1")];
                 let options = [&shared[..], &user.options(), own, changes].concat();
                 let (file, history) = (machines.dir().join(format!("{name}.jsonl")), History::default());
-                let start = || Peer::start(library, program, &name, machines.dir(), &options);
-                let peer = (1..STARTS_MAX).fold(start(), |started, _| match started {
-                    Err(error) if format!("{error:#}").contains("remoting.exception") => {
-                        std::fs::remove_file(&file)?;
-                        start()
-                    }
-                    started => started,
-                })?;
+                let peer = Peer::start_up_to(STARTS_MAX, library, program, &name, machines.dir(), &options)?;
                 all.push(Application { library, role, peer, file, read_bytes: 0, history, successes: BTreeMap::new() });
             }
         }

@@ -108,14 +108,7 @@ impl Clients {
         let file = self.dir.path().join(format!("{name}.jsonl"));
         let text = format!("{} group={group} topic={topic} {own}", self.shared_options);
         let options = Vec::from_iter(text.split(' ').filter_map(|pair| pair.split_once('=')));
-        let start = || Peer::start(library, program, &name, self.dir.path(), &options);
-        let peer = (1..STARTS_MAX).fold(start(), |started, _| match started {
-            Err(error) if format!("{error:#}").contains("remoting.exception") => {
-                std::fs::remove_file(&file)?;
-                start()
-            }
-            started => started,
-        })?;
+        let peer = Peer::start_up_to(STARTS_MAX, library, program, &name, self.dir.path(), &options)?;
         self.all.push(Client { topic, sends: program != "Consume", file, peer });
         Ok(name)
     }
