@@ -203,6 +203,19 @@ impl Survey {
         Ok(lost)
     }
 
+    /// Whether balancing is paused, or pauses as soon as the balancer sees a group that an operator
+    /// has recovered, or has created with few voters.
+    fn pauses(&self, layout: &Layout) -> bool {
+        let is_operators = |group: &Invitation| match layout.groups.get(&group.broker_name) {
+            Some(known) => known.id != group.group,
+            None => {
+                group.members.len().saturating_sub(group.learners.len())
+                    < layout.settings.voters.min(layout.nodes.len())
+            }
+        };
+        layout.balancing != Balancing::On || self.groups.values().any(is_operators)
+    }
+
     /// Draws new replicas for `order`: one for each group of the lost node. A further node gets one
     /// for each group, or none if the cluster balances.
     /// Members at this node's own address leave in any case. `is_command` is false for the config
@@ -213,12 +226,9 @@ impl Survey {
             let node = canonical(&member.peer);
             node == self.own || Some(node) == lost
         };
-        // A forced recovery leaves groups that must not wait for more voters. It gives them new
-        // ids, and balancing pauses as soon as the balancer sees those.
+        // A group with few voters must not wait for a paused balancer.
         let is_wanted = |group: &Invitation| {
-            let Some(layout) = &self.layout else { return true };
-            let is_recovered = layout.groups.get(&group.broker_name).is_some_and(|known| known.id != group.group);
-            (is_recovered || layout.balancing != Balancing::On) && group.members.len() < layout.settings.voters
+            self.layout.as_ref().is_none_or(|it| self.pauses(it) && group.members.len() < it.settings.voters)
         };
         let replaces_in = |group: &Invitation| group.members.iter().any(|it| is_lost(&it));
         let groups = self.groups.values().filter(|group| replaces_in(group) || (lost.is_none() && is_wanted(group)));
@@ -256,6 +266,7 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
+    use ledgermq_placement::Group;
     use serde_json::{Value, json};
 
     use super::*;
@@ -323,6 +334,26 @@ mod tests {
         assert!(full.plan(&add, true, true).unwrap().replicas.is_empty());
         full.groups.get_mut("broker-a").unwrap().members.truncate(1);
         assert_eq!(replaced(&full, add), Ok(vec![]), "a recovered group needs voters while balancing is paused");
+    }
+
+    /// A join can be quicker than the balancer's next look at the groups.
+    #[test]
+    fn a_join_foresees_a_pause_of_balancing() {
+        let mut survey = survey("z", Uuid::from_u128(3 << 100));
+        survey.groups.get_mut("broker-a").unwrap().members.truncate(1);
+        let mut extra = survey.groups["broker-a"].clone();
+        extra.broker_name = "extra".into();
+        survey.groups.insert("extra".into(), extra);
+        let (same, former) = (Some(Uuid::nil()), Some(Uuid::max()));
+        for (known_ids, replicas) in [([same, same], 0), ([same, None], 2), ([former, same], 2), ([former, None], 2)] {
+            let known = ["broker-a", "extra"].into_iter().zip(known_ids);
+            let groups = known.filter_map(|(name, id)| Some((name.into(), Group { id: id?, ..Group::default() })));
+            let nodes = ["a", "b", "c"].map(|name| (name.into(), Default::default())).into();
+            let balancing = Balancing::On;
+            survey.layout = Some(Layout { balancing, groups: groups.collect(), nodes, ..Layout::default() });
+            let plan = survey.plan(&Order::Word(JoinWord::Add), true, true).unwrap();
+            assert_eq!(plan.replicas.len(), replicas, "{known_ids:?}");
+        }
     }
 
     #[test]
