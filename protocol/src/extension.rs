@@ -76,9 +76,12 @@ pub mod code {
     /// Changes the stage of a Raft group's link. The body is a [`crate::link::Step`] without
     /// records. The Raft group needs data format level 3.
     pub const LEDGER_LINK_STAGE: i32 = 91131;
-    /// Copies messages or offsets into a mirror. The body is a [`crate::link::Step`] with its
+    /// Copies progress and offsets into a mirror. The body is a [`crate::link::Step`] without
     /// records.
     pub const LEDGER_LINK_COPY: i32 = 91132;
+    /// Copies messages into a mirror. The body is a [`crate::link::Step::to`] with records. A
+    /// process may send the next such step before the response.
+    pub const LEDGER_LINK_RECORDS: i32 = 91133;
     /// Sent by a member to its group's stable address, to learn who answers there. No fields. The
     /// response has [`super::field::GROUP`], and the broker name as its remark.
     pub const LEDGER_WHICH_GROUP: i32 = 91082;
@@ -206,6 +209,7 @@ pub mod code {
             LEDGER_LINK_STATUS => Some("LEDGER_LINK_STATUS"),
             LEDGER_LINK_STAGE => Some("LEDGER_LINK_STAGE"),
             LEDGER_LINK_COPY => Some("LEDGER_LINK_COPY"),
+            LEDGER_LINK_RECORDS => Some("LEDGER_LINK_RECORDS"),
             LEDGER_WHICH_GROUP => Some("LEDGER_WHICH_GROUP"),
             LEDGER_WATCH_ROUTE => Some("LEDGER_WATCH_ROUTE"),
             LEDGER_HALF_MESSAGES => Some("LEDGER_HALF_MESSAGES"),

@@ -7,7 +7,6 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ledgermq_protocol::link::{Progress, QueueOffset, Stage};
 use ledgermq_protocol::topic::QUEUES_PER_TOPIC_MAX;
@@ -19,7 +18,7 @@ use crate::merge::{BUFFERED_BYTES_MAX, Cursor, Lane, Merge, reused};
 use crate::record::{Arrival, Queue, Record};
 use crate::side::REQUESTS_AT_ONCE;
 use crate::source::Broker;
-use crate::steps::Steps;
+use crate::steps::{Batch, Steps};
 
 /// Pause between two rounds of a copy that follows its source.
 pub(crate) const ROUND_PAUSE: Duration = Duration::from_secs(1);
@@ -208,28 +207,26 @@ impl<'a> Mirror<'a> {
     }
 
     async fn copy_lanes(&mut self, lanes: Vec<Lane>, cut: u64, tell: &dyn Fn(&Progress)) -> Result<()> {
-        let (source, bytes_max) = (&self.link.source, self.steps.records_bytes_max);
+        let (source, bytes_max, limit) = (&self.link.source, self.steps.records_bytes_max, self.bytes_per_second);
         let read = async |queue: &Queue, offset| source.read(queue, offset).await;
-        let mut merge = Merge::new(lanes, cut, BUFFERED_BYTES_MAX);
-        let (began, copied_before) = (Instant::now(), self.steps.progress.bytes);
-        let mut batch = merge.next(bytes_max, &read).await?;
-        let first_position = batch.first().map_or(cut, |record| record.position);
-        while let Some(position) = batch.last().map(|record| record.position) {
-            self.arrivals.iter_mut().for_each(|arrivals| arrivals.extend(batch.iter().map(Record::arrival)));
-            let progress = &mut self.steps.progress;
-            progress.remaining_bytes = cut - position;
-            let seconds_per_byte =
-                began.elapsed().as_secs_f64() / position.saturating_sub(first_position).max(1) as f64;
-            progress.remaining_seconds = (progress.remaining_bytes as f64 * seconds_per_byte) as u64;
-            // The step must end even if the read fails, or the next step would get a used number.
-            let reading = async { Ok(merge.next(bytes_max, &read).await) };
-            batch = try_join(self.steps.copy(batch), reading).await?.1?;
-            tell(&self.steps.progress);
-            if let Some(limit) = self.bytes_per_second {
-                let seconds = (self.steps.progress.bytes - copied_before) as f64 / limit.get() as f64;
-                tokio::time::sleep_until(began + Duration::from_secs_f64(seconds)).await;
+        let (mut merge, began) = (Merge::new(lanes, cut, BUFFERED_BYTES_MAX), Instant::now());
+        let read_batches = stream::try_unfold((&mut merge, 0), async |(merge, bytes)| {
+            if let Some(limit) = limit {
+                tokio::time::sleep_until(began + Duration::from_secs_f64(bytes as f64 / limit.get() as f64)).await;
             }
-        }
+            let records = merge.next(bytes_max, &read).await?;
+            let bytes = bytes + records.iter().map(|record| record.bytes().len()).sum::<usize>();
+            Ok((!records.is_empty()).then_some((records, (merge, bytes))))
+        });
+        let mut first_position = None;
+        let batches = read_batches.map_ok(|records: Vec<Record>| {
+            self.arrivals.iter_mut().for_each(|arrivals| arrivals.extend(records.iter().map(Record::arrival)));
+            let position = records[records.len() - 1].position;
+            let read_bytes = position - *first_position.get_or_insert(records[0].position);
+            let remaining_seconds = began.elapsed().as_secs_f64() * (cut - position) as f64 / read_bytes.max(1) as f64;
+            Batch { records, remaining_bytes: cut - position, remaining_seconds: remaining_seconds as u64 }
+        });
+        self.steps.copy(batches, tell).await?;
         self.cursors.extend(merge.lanes.into_iter().map(|lane| (lane.queue, lane.taken)));
         Ok(())
     }

@@ -290,7 +290,7 @@ impl Pending<'_> {
 
     /// Stores the collected records.
     pub(crate) async fn flush(&mut self) -> Result<()> {
-        if self.records.is_empty() { Ok(()) } else { self.steps.store(&[&self.records.split()]).await }
+        if self.records.is_empty() { Ok(()) } else { self.steps.store(&self.records.split()).await }
     }
 }
 

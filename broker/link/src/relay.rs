@@ -19,7 +19,7 @@ mod port;
 mod route;
 mod stages;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod wire;
 
 use std::net::{IpAddr, SocketAddr};

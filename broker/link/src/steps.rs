@@ -1,9 +1,15 @@
-//! Changes a Raft group of the target, one numbered step at a time.
+//! Changes a Raft group of the target, in numbered steps.
 
+use std::collections::VecDeque;
+use std::pin::pin;
+
+use futures_util::stream::FuturesOrdered;
+use futures_util::{Stream, StreamExt};
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::link::{
     LinkState, LinkStatus, OFFSETS_PER_STEP_MAX, Progress, QueueOffset, Stage, Step, WaitingRef,
 };
+use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 use crate::error::{LinkError, Result};
@@ -12,6 +18,19 @@ use crate::side::{Side, plain};
 
 /// Number of times that a step may lose its number to another process.
 const RACES_MAX: u32 = 100;
+
+/// Number of steps with messages that are under way at a time. The nodes then receive, sync and
+/// apply different steps at once. 16 were no faster.
+const COPIES_AT_ONCE: usize = 8;
+
+/// The messages of one step, in the order of the source's log.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    pub(crate) records: Vec<Record>,
+    /// Size of the source's log after these messages, and the time for that rest.
+    pub(crate) remaining_bytes: u64,
+    pub(crate) remaining_seconds: u64,
+}
 
 /// This process's turn at a link. It ends when another process makes a step.
 #[derive(Debug)]
@@ -26,7 +45,10 @@ pub(crate) struct Steps {
     /// The store time of the last copied message.
     pub(crate) last_store_ms: u64,
     run: u64,
+    /// Number of the last step that is known to be made.
     step: u64,
+    /// Whether this process has made that step.
+    has_turn: bool,
 }
 
 impl Steps {
@@ -36,7 +58,7 @@ impl Steps {
         let (stage, step) = (state.as_ref().map(|it| it.stage), state.as_ref().map_or(0, |it| it.step));
         let progress = state.map(|state| state.progress).unwrap_or_default();
         let (target, run) = (target.clone(), rand::random());
-        Ok(Steps { target, progress, stage, records_bytes_max, last_store_ms, run, step })
+        Ok(Steps { target, progress, stage, records_bytes_max, last_store_ms, run, step, has_turn: false })
     }
 
     /// Makes one step, even while another process makes steps. `change` returns the next stage.
@@ -88,7 +110,7 @@ impl Steps {
 
     /// Stores the progress.
     pub(crate) async fn report(&mut self) -> Result<()> {
-        self.store(&[]).await
+        self.make(code::LEDGER_LINK_COPY, self.next(), &[]).await
     }
 
     pub(crate) async fn start_queues(&mut self, starts: &[QueueOffset]) -> Result<()> {
@@ -106,9 +128,47 @@ impl Steps {
         Ok(())
     }
 
-    /// Stores messages with their offsets. They must come in the order of the source's log.
-    pub(crate) async fn copy(&mut self, mut records: Vec<Record>) -> Result<()> {
-        for record in &mut records {
+    /// Stores messages with their offsets. `tell` gets the progress after each step. After an error
+    /// of `batches`, the steps under way end first, or the next step would get a used number.
+    pub(crate) async fn copy(
+        &mut self,
+        batches: impl Stream<Item = Result<Batch>>,
+        tell: &dyn Fn(&Progress),
+    ) -> Result<()> {
+        let (mut batches, target, mut read) = (pin!(batches), self.target.clone(), None);
+        let (mut under_way, mut responses) = (VecDeque::<(RemotingCommand, Progress)>::new(), FuturesOrdered::new());
+        while read.is_none() || !under_way.is_empty() {
+            tokio::select! {
+                biased;
+                Some(response) = responses.next() => match response {
+                    Ok(_) => self.confirm(under_way.pop_front(), tell),
+                    // After a change of leader, a step may have overtaken the one before it.
+                    Err(error) if LinkError::refusal(&error) == Some(ResponseCode::INVALID_PARAMETER) => {
+                        responses.clear();
+                        while let Some((request, _)) = under_way.front() {
+                            target.request(request.clone()).await?;
+                            self.confirm(under_way.pop_front(), tell);
+                        }
+                    }
+                    Err(error) => return Err(error),
+                },
+                batch = batches.next(), if read.is_none() && under_way.len() < COPIES_AT_ONCE => match batch {
+                    Some(Ok(batch)) => {
+                        self.take_turn().await?;
+                        let request = self.request_for(batch, under_way.len());
+                        responses.push_back(target.request(request.clone()));
+                        under_way.push_back((request, self.progress.clone()));
+                    }
+                    end => read = Some(end.transpose().map(drop)),
+                },
+            }
+        }
+        read.unwrap_or(Ok(()))
+    }
+
+    /// Counts a batch, and returns its step, which follows the `under_way` unanswered ones.
+    fn request_for(&mut self, mut batch: Batch, under_way: usize) -> RemotingCommand {
+        for record in &mut batch.records {
             // A search by time needs store times that never fall.
             if record.store_ms < self.last_store_ms {
                 record.set_store_ms(self.last_store_ms);
@@ -118,13 +178,28 @@ impl Steps {
             self.progress.messages += 1;
             self.progress.bytes += record.bytes().len() as u64;
         }
-        self.progress.copied_until_ms = self.progress.copied_until_ms.max(Some(self.last_store_ms));
-        self.store(&Vec::from_iter(records.iter().map(Record::bytes))).await
+        let progress = &mut self.progress;
+        progress.copied_until_ms = progress.copied_until_ms.max(Some(self.last_store_ms));
+        (progress.remaining_bytes, progress.remaining_seconds) = (batch.remaining_bytes, batch.remaining_seconds);
+        let mut step = self.next();
+        step.state.step += under_way as u64;
+        plain(code::LEDGER_LINK_RECORDS).with_body(step.encode(batch.records.iter().map(Record::bytes)))
+    }
+
+    fn confirm(&mut self, made: Option<(RemotingCommand, Progress)>, tell: &dyn Fn(&Progress)) {
+        self.step += 1;
+        tell(&made.expect("each response has its step").1);
     }
 
     /// Stores records as they are. Those of the timer and the half topic get the next offsets.
-    pub(crate) async fn store(&mut self, records: &[&[u8]]) -> Result<()> {
-        self.make(code::LEDGER_LINK_COPY, self.next(), records).await
+    pub(crate) async fn store(&mut self, records: &[u8]) -> Result<()> {
+        self.take_turn().await?;
+        self.make(code::LEDGER_LINK_RECORDS, self.next(), records).await
+    }
+
+    /// Makes a first step, because records must follow a step of the same process.
+    async fn take_turn(&mut self) -> Result<()> {
+        if self.has_turn { Ok(()) } else { self.report().await }
     }
 
     /// Deletes these delayed and half messages.
@@ -152,13 +227,66 @@ impl Steps {
         Step::to(LinkState { stage, run: self.run, step: self.step + 1, progress: self.progress.clone() })
     }
 
-    async fn make(&mut self, code: i32, step: Step, records: &[&[u8]]) -> Result<()> {
-        self.target.request(plain(code).with_body(step.encode(records.iter().copied()))).await?;
-        (self.stage, self.step) = (Some(step.state.stage), step.state.step);
+    async fn make(&mut self, code: i32, step: Step, records: &[u8]) -> Result<()> {
+        self.target.request(plain(code).with_body(step.encode([records].into_iter()))).await?;
+        (self.stage, self.step, self.has_turn) = (Some(step.state.stage), step.state.step, true);
         Ok(())
     }
 }
 
 pub(crate) async fn ask(target: &Side) -> Result<LinkStatus> {
     target.admin.link_status(&target.broker_name).await.map_err(LinkError::Target)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use futures_util::stream;
+    use ledgermq_client::{Client, ClientConfig};
+
+    use super::*;
+    use crate::record::example;
+    use crate::relay::tests::{End, listen};
+
+    /// A new leader can get repeated steps in any order, and refuses those that come too early. A
+    /// failed read must not leave a step under way.
+    #[tokio::test]
+    async fn refused_copies_are_repeated_in_order() {
+        let (listener, address) = listen().await;
+        let admin = Client::new(ClientConfig::new([&address])).unwrap().admin();
+        admin.pin_leader("b", &address);
+        let (target, told) = (Side { admin, broker_name: "b".into(), failed: LinkError::Target }, RefCell::new(vec![]));
+        let batch = |n| Ok(Batch { records: vec![example(|_| {}, n, 0)], remaining_bytes: 0, remaining_seconds: 0 });
+        let last_step = COPIES_AT_ONCE as u64 + 2;
+        let copy = async {
+            let mut steps = Steps::open(&target).await.unwrap();
+            let batches =
+                stream::iter((0..=COPIES_AT_ONCE).map(batch).chain([Err(LinkError::stopped("unreadable", "wait"))]));
+            let copied = steps.copy(batches, &|progress| told.borrow_mut().push(progress.messages)).await;
+            assert!(matches!(copied, Err(LinkError::Stopped { .. })), "{copied:?}");
+            assert_eq!(steps.step, last_step);
+        };
+        let lead = async {
+            let mut leader = End::accept(&listener).await;
+            leader.serve(code::LEDGER_LINK_STATUS, 0, "{}").await;
+            leader.serve(code::LEDGER_LINK_COPY, 0, "").await;
+            let refused = ResponseCode::INVALID_PARAMETER;
+            let at_once = Vec::from_iter((2..last_step).map(|step| (step, refused)));
+            for round in [at_once].into_iter().chain((2..=last_step).map(|step| vec![(step, 0)])) {
+                let mut responses = Vec::new();
+                for (step, code) in round {
+                    let request = leader.next().await;
+                    assert_eq!(Step::decode(&request.body).unwrap().0.state.step, step);
+                    responses.push(RemotingCommand::response_to(&request, code));
+                }
+                for response in responses {
+                    leader.send(response).await;
+                }
+            }
+            leader
+        };
+        let _ = tokio::join!(copy, lead);
+        assert_eq!(told.into_inner(), Vec::from_iter(1..last_step));
+    }
 }

@@ -1,10 +1,11 @@
-//! LEDGER_LINK_STATUS, LEDGER_LINK_STAGE and LEDGER_LINK_COPY: the Raft group's side of a link
-//! (docs/internals/link.md). The process that reads RocketMQ sends these requests.
+//! The requests LEDGER_LINK_*: the Raft group's side of a link (docs/internals/link.md). The
+//! process that reads RocketMQ sends these requests.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use ledgermq_dledger::Outcome;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::link::{LinkStatus, QueueOffset, Stage, Step, WaitingRef};
@@ -13,7 +14,7 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{LinkRow, OffsetCommit, QueueStart, SetLink, TIMERS_PER_COMMAND_MAX, TimerRef};
-use ledgermq_state::stamp::{Item, LinkItem, Refusal, unreadable};
+use ledgermq_state::stamp::{Answer, Item, LinkItem, Refusal, unreadable};
 use ledgermq_state::wait::TIMER_QUEUE;
 
 use super::answer::{Handled, committed, confirm_leader, success};
@@ -45,7 +46,7 @@ pub async fn status(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) ->
     Ok(success().with_body(status.to_json()))
 }
 
-/// Proposes one step of a link, and responds after the replica has applied the step.
+/// Proposes a step without records, and responds after the replica has applied the step.
 pub async fn step(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     let (Step { state, starts, offsets, drops_waiting, ended }, records) =
         Step::decode(&request.body).map_err(bad_body)?;
@@ -53,8 +54,11 @@ pub async fn step(replica: Arc<Replica>, request: RemotingCommand, _: &Responder
     replica.catch_up().await;
     // The audit trail and the check for a full disk go by the request code.
     let keeps_mirror = state.stage.copies() && replica.tables().is_mirror();
-    if if request.code == code::LEDGER_LINK_COPY { !keeps_mirror } else { !records.is_empty() } {
+    if request.code == code::LEDGER_LINK_COPY && !keeps_mirror {
         return Err(invalid("the link is in another stage: see `ledgermq admin link status`".to_owned()));
+    }
+    if !records.is_empty() {
+        return Err(invalid("only LEDGER_LINK_RECORDS takes records".to_owned()));
     }
     let commit = |(group, QueueOffset { topic, queue, offset })| {
         Ok(OffsetCommit { group, incarnation: topic_named(&replica, &topic)?.incarnation(), topic, queue, offset })
@@ -66,9 +70,33 @@ pub async fn step(replica: Arc<Replica>, request: RemotingCommand, _: &Responder
         offsets: offsets.into_iter().map(commit).collect::<Result<_, Refusal>>()?,
         dropped: if drops_waiting { first_waiting(&replica).await? } else { waiting_at(&replica, ended).await? },
     };
-    let item = Item::Link(Box::new(LinkItem::new(set, stored_here(&replica, records)?)));
-    let index = committed(&replica, replica.log.call_item(item).await)?;
-    replica.applied.reach(index).await;
+    let outcome = replica.log.call_item(Item::Link(Box::new(LinkItem::new(set, BytesMut::new()))));
+    applied(&replica, outcome).await
+}
+
+/// Proposes a step with records before the next request is read, so that the steps of a connection
+/// keep their order. Responds after the replica has applied the step.
+pub fn records(replica: Arc<Replica>, request: RemotingCommand, responder: Responder) -> impl Future<Output = ()> {
+    let outcome = records_item(&replica, &request.body).map(|item| replica.log.call_item(item));
+    async move {
+        match outcome {
+            Ok(outcome) => responder.respond(applied(&replica, outcome).await),
+            Err(refusal) => responder.refuse(refusal),
+        }
+    }
+}
+
+fn records_item(replica: &Replica, body: &[u8]) -> Result<Item, Refusal> {
+    let (step, records) = Step::decode(body).map_err(bad_body)?;
+    let set = SetLink { link: LinkRow::from(&step.state), ..SetLink::default() };
+    if records.is_empty() || step != Step::to(step.state.clone()) {
+        return Err(invalid("LEDGER_LINK_RECORDS takes records, and nothing else".to_owned()));
+    }
+    Ok(Item::Link(Box::new(LinkItem::new(set, stored_here(replica, records)?))))
+}
+
+async fn applied(replica: &Replica, outcome: impl Future<Output = Outcome<Answer>>) -> Handled {
+    replica.applied.reach(committed(replica, outcome.await)?).await;
     Ok(success())
 }
 

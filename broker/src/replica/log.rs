@@ -123,9 +123,9 @@ impl Log {
         outcome(waiting).await
     }
 
-    /// Like [`Self::call`], for any kind of log item.
-    pub async fn call_item(&self, item: Item) -> Outcome<Answer> {
-        outcome(self.propose_item(item)).await
+    /// Like [`Self::call`], for any kind of log item. The item is proposed before the first poll.
+    pub fn call_item(&self, item: Item) -> impl Future<Output = Outcome<Answer>> + use<> {
+        outcome(self.propose_item(item))
     }
 
     /// Waits until this replica is confirmed as the leader and has applied everything committed

@@ -384,6 +384,8 @@ requests! {
         code::LEDGER_LINK_STATUS => Leader, ClusterGet, Operator, [is_repeatable], task!(link::status);
         code::LEDGER_LINK_STAGE => Leader, Super, Operator, [is_private, is_audited], task!(link::step);
         code::LEDGER_LINK_COPY => Leader, Super, Operator, [is_private, stores_messages], task!(link::step);
+        code::LEDGER_LINK_RECORDS => Leader, Super, Operator, [is_private, stores_messages],
+            task_with_responder!(link::records);
 
         // Requests about the catalogue.
         code::LEDGER_CATALOGUE_COPY => AnyMember, Node, Peer, [is_private], task!(catalogue::copy, keeper, replica);

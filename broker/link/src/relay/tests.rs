@@ -22,14 +22,15 @@ const MOMENT: Duration = Duration::from_millis(100);
 
 const HEARTBEAT: &str = r#"{"clientID":"c1","consumerDataSet":[{"groupName":"g"}]}"#;
 
-struct End(TcpStream, BytesMut);
+/// One end of a connection.
+pub(crate) struct End(TcpStream, BytesMut);
 
 impl End {
-    async fn accept(listener: &TcpListener) -> End {
+    pub(crate) async fn accept(listener: &TcpListener) -> End {
         End(listener.accept().await.unwrap().0, BytesMut::new())
     }
 
-    async fn send(&mut self, command: RemotingCommand) {
+    pub(crate) async fn send(&mut self, command: RemotingCommand) {
         self.0.write_all(&Frame::of(command).unwrap().bytes).await.unwrap();
     }
 
@@ -37,7 +38,7 @@ impl End {
         self.send(RemotingCommand::request(code, opaque).with_ext("queueOffset", "7").with_body(body)).await;
     }
 
-    async fn next(&mut self) -> RemotingCommand {
+    pub(crate) async fn next(&mut self) -> RemotingCommand {
         loop {
             if let Some(frame) = Frame::take(&mut self.1).unwrap() {
                 return frame.command;
@@ -47,7 +48,7 @@ impl End {
     }
 
     /// Takes the next request, which must have this code, and answers it.
-    async fn serve(&mut self, code: i32, answer: i32, body: &'static str) {
+    pub(crate) async fn serve(&mut self, code: i32, answer: i32, body: &'static str) {
         let request = self.next().await;
         assert_eq!(request.code, code);
         self.send(RemotingCommand::response_to(&request, answer).with_body(body)).await;
@@ -61,7 +62,7 @@ struct Scene {
     _tasks: JoinSet<()>,
 }
 
-async fn listen() -> (TcpListener, String) {
+pub(crate) async fn listen() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (listener, address)

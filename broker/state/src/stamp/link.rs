@@ -120,15 +120,17 @@ pub(super) fn admit_link(
     let command = Command::SetLink(Box::new(item.set.clone()));
     check_level(tables, LINK_LEVEL)?;
     check(&command)?;
-    let (before, link) = (projection.link, &item.set.link);
-    if let Some(ProjectedLink { index, .. }) = before.filter(|it| (it.run, it.step) == (link.run, link.step)) {
-        // The process has missed the response, and repeats its step.
+    let (before, link, has_records) = (projection.link, &item.set.link, !item.records.is_empty());
+    // Several steps with records are under way at a time, so a repeated one need not be the last.
+    let is_repeated = |last: &ProjectedLink| last.step == link.step || has_records && last.step > link.step;
+    if let Some(ProjectedLink { index, .. }) = before.filter(|last| last.run == link.run && is_repeated(last)) {
+        // The process has missed the response.
         return Ok(Verdict::Join { index, answer: Answer::Done { index } });
     }
-    check_turn(before, link)?;
+    check_turn(before, link, has_records)?;
     let before = before.map(|before| before.stage);
-    let copies = !(item.records.is_empty() && item.set.starts.is_empty() && item.set.offsets.is_empty());
-    if copies && !(before.is_some_and(Stage::copies) && link.stage().copies()) {
+    let copies = has_records || !item.set.starts.is_empty() || !item.set.offsets.is_empty();
+    if copies && !(before == Some(link.stage()) && link.stage().copies()) {
         return Err(invalid("only a mirror takes messages and offsets".to_owned()));
     }
     if link.begins_after(before) {
@@ -175,8 +177,10 @@ pub(super) fn admit_link(
 }
 
 /// Checks that a step follows the last one, and that its stage may follow.
-fn check_turn(before: Option<ProjectedLink>, link: &LinkRow) -> Result<(), Refusal> {
-    if link.step != before.map_or(0, |before| before.step) + 1 {
+fn check_turn(before: Option<ProjectedLink>, link: &LinkRow, has_records: bool) -> Result<(), Refusal> {
+    // A process sends records ahead, so another process may have taken the number before theirs.
+    let follows_stranger = has_records && before.is_some_and(|before| before.run != link.run);
+    if follows_stranger || link.step != before.map_or(0, |before| before.step) + 1 {
         return Err(invalid("another process has changed the link meanwhile: let only one command run".to_owned()));
     }
     match (before.map(|before| before.stage), link.stage()) {

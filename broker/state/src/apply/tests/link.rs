@@ -146,6 +146,33 @@ fn a_wrong_step_changes_nothing() {
     assert_eq!(machine.tables().topic("A").unwrap().messages(), 1);
 }
 
+/// A process sends several steps with records before the first response. Each must be stored once,
+/// and none may pass over a step of another process.
+#[test]
+fn steps_that_are_sent_ahead_are_stored_once() {
+    let mut machine = new_machine();
+    let mut log = mirror(&mut machine);
+    // Each queue's offsets alone would admit these steps in any order.
+    let copy = |step, queue, offset| item(set(Stage::Mirror, step), &[("A", queue, offset, 20, "")]);
+    let mut order = set(Stage::Mirror, 4);
+    order.link.run = 2;
+    for (next, words) in [
+        (copy(3, 1, 0), "another process"),
+        (copy(2, 0, 0), ""),
+        (copy(3, 1, 0), ""),
+        (copy(2, 0, 0), ""),
+        (item(set(Stage::Promoted, 2), &[]), "another process"),
+        (item(set(Stage::Relay, 4), &[("A", 0, 1, 20, "")]), "only a mirror"),
+        (item(order, &[]), ""),
+        (copy(4, 0, 1), "another process"),
+        (copy(5, 1, 1), "another process"),
+    ] {
+        let remark = propose(&mut log, &mut machine, next);
+        assert!(remark.contains(words) && remark.is_empty() == words.is_empty(), "{words}: {remark}");
+    }
+    assert_eq!(machine.tables().topic("A").unwrap().messages(), 2);
+}
+
 /// A relay lifts its fence after a step of its own, and so does an abort. No promotion may follow
 /// either step, or both sides would take messages.
 #[test]
