@@ -18,6 +18,10 @@ pub const OFFSETS_PER_STEP_MAX: usize = 512;
 /// one. The source's is a small epoch, and a promoted Raft group adds its term to this one.
 pub const RELAY_STATE_VERSION: i64 = 1 << 40;
 
+/// Time within which a living relay reports. It does so every second, unless it reads very many
+/// waiting messages.
+pub const RELAY_SILENCE_SECONDS_MAX: u64 = 60;
+
 /// Maximum size of the JSON of a [`Step`] in bytes.
 const STEP_JSON_LEN_MAX: usize = 1 << 20;
 
@@ -126,6 +130,16 @@ impl Progress {
     /// Returns by how much the copy is behind at `now_ms`. It grows while no process copies.
     pub fn lag_seconds(&self, now_ms: u64) -> Option<u64> {
         self.copied_until_ms.map(|until_ms| now_ms.saturating_sub(until_ms) / 1_000)
+    }
+
+    /// Whether the last report is so old that a relay has probably died.
+    pub fn is_silent(&self, now_ms: u64) -> bool {
+        self.lag_seconds(now_ms) > Some(RELAY_SILENCE_SECONDS_MAX)
+    }
+
+    /// Returns the relay that runs, or that was interrupted before its clients had left.
+    pub fn open_relay(&self, stage: Stage) -> Option<&RelayState> {
+        self.relay.as_ref().filter(|relay| !relay.has_ended && stage != Stage::Aborting)
     }
 }
 

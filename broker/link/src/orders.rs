@@ -3,16 +3,13 @@
 
 use std::time::Duration;
 
-use ledgermq_protocol::link::{LinkState, Stage};
+use ledgermq_protocol::link::{LinkState, RELAY_SILENCE_SECONDS_MAX, Stage};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{LinkError, Result};
 use crate::link::{Link, now_ms};
 use crate::relay;
 use crate::steps::{self, Steps};
-
-/// A living relay makes a step within this time, unless it reads very many timers.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
@@ -28,7 +25,7 @@ impl Link {
     pub async fn promote_by_relay(&self, pause_max: Duration) -> Result<Option<u64>> {
         let wish = |steps: &mut Steps| {
             steps.require_copy()?;
-            let is_alive = steps.progress.lag_seconds(now_ms()) < Some(SILENCE_MAX.as_secs());
+            let is_alive = !steps.progress.is_silent(now_ms());
             let relay = steps.progress.relay.as_mut().filter(|_| is_alive && steps.stage == Some(Stage::Relay));
             let relay = relay.ok_or_else(|| LinkError::stopped("no relay waits for an order", NO_RELAY))?;
             (relay.wanted_pause_ms, relay.refusal) = (Some(pause_max.as_millis() as u64), None);
@@ -50,7 +47,7 @@ impl Link {
             } else if relay.wanted_pause_ms.is_none() || !stage.copies() {
                 let why = relay.refusal.unwrap_or_else(|| "the relay has been stopped or started anew".to_owned());
                 return Err(LinkError::stopped(why, "RocketMQ goes on serving"));
-            } else if stepped_at.elapsed() > SILENCE_MAX {
+            } else if stepped_at.elapsed().as_secs() > RELAY_SILENCE_SECONDS_MAX {
                 let problem = "the relay is silent, and still promotes if it is alive";
                 return Err(LinkError::stopped(problem, &format!("if its process has ended, {NO_RELAY}")));
             }

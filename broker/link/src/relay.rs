@@ -25,7 +25,7 @@ mod wire;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use ledgermq_protocol::link::{RelayState, Stage};
+use ledgermq_protocol::link::RelayState;
 use tokio::sync::watch;
 
 use self::port::Port;
@@ -86,8 +86,7 @@ impl Link {
     /// [`LinkError`] if a side cannot be asked, the source has an obstacle, or another relay runs.
     pub async fn open_relay(&self, wanted: RelayAddress) -> Result<Relay<'_>> {
         let steps = Steps::open(&self.target).await?;
-        let is_open = |relay: &RelayState| !relay.has_ended && steps.stage != Some(Stage::Aborting);
-        let resumed = steps.progress.relay.clone().filter(is_open);
+        let resumed = steps.stage.and_then(|stage| steps.progress.open_relay(stage)).cloned();
         let (mut state, changes) = match &resumed {
             Some(state) if is_alive(state).await => {
                 let problem = format!("a relay runs at {} already", state.address);

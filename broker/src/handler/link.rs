@@ -27,9 +27,6 @@ use crate::replica::Replica;
 /// Size up to which a step should fill up with records. A look-up by id reads a whole log entry.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
 
-/// A relay reports every second, unless it reads many waiting messages.
-const RELAY_SILENCE_SECONDS: u64 = 30;
-
 /// Responds with the link's state.
 pub async fn status(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
     confirm_leader(&replica).await?;
@@ -149,13 +146,13 @@ async fn waiting_at(replica: &Arc<Replica>, named: Vec<WaitingRef>) -> Result<Ve
 /// Describes a link that keeps clients out, for `admin health`.
 pub(super) fn problem(replica: &Replica) -> Option<String> {
     let state = replica.tables().link().filter(|link| !link.stage().serves_clients())?.state();
-    let (source, progress) = (state.progress.source.join(","), &state.progress);
-    let how = match (state.stage, &progress.problem, progress.lag_seconds(replica.log.time_ms())) {
+    let (source, progress, now_ms) = (state.progress.source.join(","), &state.progress, replica.log.time_ms());
+    let how = match (state.stage, &progress.problem, progress.lag_seconds(now_ms)) {
         (Stage::Aborting, ..) => "its copy is half deleted: run `ledgermq admin link abort`".to_owned(),
         (Stage::Fenced, ..) => {
             "RocketMQ is fenced: if this lasts, run `ledgermq admin link relay` or `link abort`".to_owned()
         }
-        (Stage::Relay, _, Some(RELAY_SILENCE_SECONDS..)) => {
+        (Stage::Relay, ..) if progress.is_silent(now_ms) => {
             "its relay is silent: if that process has ended, run `ledgermq admin link relay` or `link abort`".to_owned()
         }
         (_, Some(problem), _) => format!("its copy has stopped: {problem}"),

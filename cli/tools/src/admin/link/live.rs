@@ -53,7 +53,7 @@ pub(in crate::admin) struct PauseArgs {
 }
 
 fn has_open_relay(state: &LinkState) -> bool {
-    state.stage != Stage::Aborting && state.progress.relay.as_ref().is_some_and(|relay| !relay.has_ended)
+    state.progress.open_relay(state.stage).is_some()
 }
 
 pub(super) async fn migrate(session: &Session, MoveArgs { from, rate, relay, pause }: &MoveArgs) -> Result<()> {

@@ -13,9 +13,6 @@ use crate::terminal::{grouped, note, say, show_table};
 /// Minimum time between two lines about one broker name.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A relay reports every second, unless it reads many waiting messages.
-const RELAY_SILENCE_SECONDS: u64 = 30;
-
 /// Returns a function that prints the progress of a running copy now and then.
 pub(super) fn printer(broker_name: &str) -> impl Fn(&Progress) {
     let told_at = Cell::new(Instant::now());
@@ -58,7 +55,7 @@ pub(super) fn show(states: &BTreeMap<String, LinkState>) {
 }
 
 fn described(state: &LinkState, relay: &RelayState) -> String {
-    let is_silent = state.progress.lag_seconds(moment::now_ms().unsigned_abs()) > Some(RELAY_SILENCE_SECONDS);
+    let is_silent = state.progress.is_silent(moment::now_ms().unsigned_abs());
     let RelayState { address, bypassing, bypassing_addresses, .. } = relay;
     match state.stage {
         Stage::Promoted if relay.has_ended => "the nodes also register at RocketMQ's name servers".to_owned(),
