@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use futures_util::future::join_all;
 use ledgermq_link::{Change, Ending, Link, Moment, Operator, Relay, RelayAddress};
-use ledgermq_protocol::link::{LinkState, Stage};
+use ledgermq_protocol::link::{LinkState, RelayState, Stage};
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -111,6 +111,12 @@ async fn run_relays(session: &Session, links: &[Link], args: &RelayArgs, pause_m
             args.relay_port.map(|first| first.checked_add(step).context("--relay-port is too high")).transpose()?;
         let opened = link.open_relay(RelayAddress { host: args.relay_host, port }).await;
         relays.push(opened.with_context(|| link.broker_name().to_owned())?);
+    }
+    // The clients of an interrupted relay would reach the brokers of another name.
+    for (name, state) in states(session).await? {
+        let Some(RelayState { address, .. }) = state.progress.open_relay(state.stage) else { continue };
+        let is_taken = relays.iter().any(|it| it.broker_name() != name && it.address().to_string() == *address);
+        ensure!(!is_taken, "{address} belongs to the interrupted relay of {name}: choose another --relay-port");
     }
     relays.iter().for_each(show_plan);
     let question = match pause_max {
