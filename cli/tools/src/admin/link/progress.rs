@@ -34,7 +34,8 @@ pub(super) fn show(states: &BTreeMap<String, LinkState>) {
         let has_stopped = state.stage.copies() && state.progress.problem.is_some();
         match state.stage {
             Stage::Aborting | Stage::Aborted => figures.fill("-".to_owned()),
-            stage if stage.copies() && !has_stopped => {}
+            // The rest is unknown before the first copied message.
+            stage if stage.copies() && !has_stopped && state.progress.copied_until_ms.is_some() => {}
             _ => figures[2..].fill("-".to_owned()),
         }
         let stage = if has_stopped && state.stage == Stage::Mirror { "stopped" } else { state.stage.name() };
