@@ -2,8 +2,9 @@
 """Measures how fast `admin link create` copies a backlog, beside the official Java consumer on the same source.
 
 The source is one broker of Apache RocketMQ. The target has three nodes, three Raft groups and users, and is
-new in each turn. The two readers alternate their turns, after one turn each that warms the source up. A run
-takes about 10 minutes after its build, and needs an idle machine with 20 GB of free disk.
+new in each turn. A second target has one node, so that no further replicas share the processors. The readers
+alternate their turns, after one turn each that warms the source up. A run takes about 15 minutes after its
+build, and needs an idle machine with 20 GB of free disk.
 """
 
 import argparse
@@ -94,13 +95,13 @@ class Source:
         turn.seconds = float(output.splitlines()[-1])
         return turn
 
-    def copy(self, program: Path, port: int) -> Turn:
+    def copy(self, program: Path, port: int, node_count: int = REPLICAS) -> Turn:
         """Copies into a new cluster. The time excludes the command's check, which a second run measures."""
         folder = self.folder / "target"
         folder.mkdir()
         with ExitStack() as cleanup:
             cleanup.callback(shutil.rmtree, folder)
-            target = clusters.LedgerMq(str(program), 3, folder, port, "--secure")
+            target = clusters.LedgerMq(str(program), 3, folder, port, "--secure", "--nodes", str(node_count))
             cleanup.callback(target.stop)
             nodes, credentials = target.pids(), str(target.dir / "credentials.toml")
             clusters.until("a quiet disk", lambda: not any(target.dir.glob("**/log/spare-*.new")))
@@ -125,16 +126,27 @@ def synced_bytes_per_second(folder: Path) -> float:
 
 def rate_rows(source: Source, program: Path, args: argparse.Namespace) -> list[list[str]]:
     source.fill(args.count, LARGE_BYTES)
-    pairs = [(source.consume(f"g{n}"), source.copy(program, args.base_port + 100)) for n in range(args.turns + 1)][1:]
-    reads, copies = [read for read, _ in pairs], [copy for _, copy in pairs]
-    disk_limits = [synced_bytes_per_second(source.folder) / REPLICAS / LARGE_BYTES for _ in pairs]
+    port = args.base_port + 100
+    turns = [
+        (source.copy(program, port), source.consume(f"g{n}"), source.copy(program, port, 1))
+        for n in range(args.turns + 1)
+    ]
+    copies, reads, singles = zip(*turns[1:], strict=True)
+    disk_limits = [synced_bytes_per_second(source.folder) / REPLICAS / LARGE_BYTES for _ in copies]
     busy_s = [(turn.source_s + turn.reader_s + turn.nodes_s) / len(os.sched_getaffinity(0)) for turn in copies]
+
+    def percents(all_seconds: list[float]) -> list[float]:
+        return [100 * read.seconds / seconds for read, seconds in zip(reads, all_seconds, strict=True)]
+
     figures = {
         "Java consumer, messages/s": [args.count / turn.seconds for turn in reads],
         "Copy, messages/s": [args.count / turn.seconds for turn in copies],
-        "Copy, % of the Java consumer": [100 * read.seconds / copy.seconds for read, copy in pairs],
+        "Copy, % of the Java consumer": percents([turn.seconds for turn in copies]),
+        "Copy to one node, messages/s": [args.count / turn.seconds for turn in singles],
+        "Copy to one node, % of the Java consumer": percents([turn.seconds for turn in singles]),
         "Limit of the disk for three copies of each body, messages/s": disk_limits,
         "Limit of the processors for the copy's work, messages/s": [args.count / seconds for seconds in busy_s],
+        "That limit, % of the Java consumer": percents(busy_s),
         "Processor time of the Java consumer, s": [turn.reader_s for turn in reads],
         "Processor time of the source for it, s": [turn.source_s for turn in reads],
         "Processor time of the copying process, s": [turn.reader_s for turn in copies],
@@ -158,7 +170,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", type=programs.executable, help="the ledgermq to measure; default: a release build")
     parser.add_argument("--count", type=int, default=1_000_000, help="number of messages of 1 KiB")
-    parser.add_argument("--turns", type=int, default=3, help="number of turns of each reader")
+    parser.add_argument("--turns", type=int, default=5, help="number of turns of each reader")
     parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="folder for the data of both sides")
     parser.add_argument("--base-port", type=int, default=27_000, help="first of 200 ports")
     args = parser.parse_args()
