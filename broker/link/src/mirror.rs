@@ -210,13 +210,16 @@ impl<'a> Mirror<'a> {
         let (source, bytes_max, limit) = (&self.link.source, self.steps.records_bytes_max, self.bytes_per_second);
         let read = async |queue: &Queue, offset| source.read(queue, offset).await;
         let (mut merge, began) = (Merge::new(lanes, cut, BUFFERED_BYTES_MAX), Instant::now());
-        let read_batches = stream::try_unfold((&mut merge, 0), async |(merge, bytes)| {
-            if let Some(limit) = limit {
-                tokio::time::sleep_until(began + Duration::from_secs_f64(bytes as f64 / limit.get() as f64)).await;
+        let read_batches = stream::try_unfold((&mut merge, began), async |(merge, mut due)| {
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
             }
             let records = merge.next(bytes_max, &read).await?;
-            let bytes = bytes + records.iter().map(|record| record.bytes().len()).sum::<usize>();
-            Ok((!records.is_empty()).then_some((records, (merge, bytes))))
+            let bytes: usize = records.iter().map(|record| record.bytes().len()).sum();
+            let share = Duration::from_secs_f64(limit.map_or(0.0, |limit| bytes as f64 / limit.get() as f64));
+            // The time of a stall is not made up, because the limit must spare the source.
+            due = Instant::now().max(due + share);
+            Ok((!records.is_empty()).then_some((records, (merge, due))))
         });
         let mut first_position = None;
         let batches = read_batches.map_ok(|records: Vec<Record>| {
