@@ -53,12 +53,9 @@ impl LinkError {
 
     /// Whether the failure may pass by itself, as a change of leader does.
     pub(crate) fn may_pass(&self) -> bool {
-        match self {
-            LinkError::Stopped { .. } => false,
-            // A broker that has just started fails to compute its figures.
-            LinkError::Source(_) => self.refusal().is_none_or(|code| code == ResponseCode::SYSTEM_ERROR),
-            LinkError::Target(_) => self.refusal().is_none(),
-        }
+        // SYSTEM_ERROR comes from a source that has just started, and from a deposed leader that
+        // does not know a step's outcome.
+        !matches!(self, LinkError::Stopped { .. }) && self.refusal().is_none_or(|it| it == ResponseCode::SYSTEM_ERROR)
     }
 }
 
