@@ -267,6 +267,7 @@ fn cluster() -> Vec<Case> {
         case(CLUSTER_GET, fields(code::LEDGER_LINK_STATUS, "")),
         case("Super", fields(code::LEDGER_LINK_STAGE, "")).answered(Answer::SYSTEM_ERROR),
         case("Super", fields(code::LEDGER_LINK_COPY, "")).answered(Answer::SYSTEM_ERROR),
+        case("Super", fields(code::LEDGER_LINK_RECORDS, "")).answered(Answer::SYSTEM_ERROR),
         case(CLUSTER_UPDATE, body(code::LEDGER_RAISE_LEVEL, json!({"level": LEVEL}))),
         case(CLUSTER_UPDATE, body(code::LEDGER_PLAY_FAULT, json!({"fault": "none"}))),
         // No node of these tests reports, so no layout exists.
