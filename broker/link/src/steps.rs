@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::stream::FuturesOrdered;
 use futures_util::{Stream, StreamExt};
@@ -19,9 +20,16 @@ use crate::side::{Side, plain};
 /// Number of times that a step may lose its number to another process.
 const RACES_MAX: u32 = 100;
 
+/// Pause after such a loss, in which the steps of the other process can end.
+const RACE_PAUSE: Duration = Duration::from_millis(50);
+
 /// Number of steps with messages that are under way at a time. The nodes then receive, sync and
 /// apply different steps at once. 16 were no faster.
 const COPIES_AT_ONCE: usize = 8;
+
+/// No further step is sent while this many bytes are under way. Large messages would otherwise
+/// time out behind each other on a slow network.
+const UNDER_WAY_BYTES_MAX: usize = COPIES_AT_ONCE << 20;
 
 /// The messages of one step, in the order of the source's log.
 #[derive(Debug)]
@@ -69,7 +77,8 @@ impl Steps {
             let stage = change(&mut steps)?;
             match steps.enter(stage).await {
                 Err(error) if error.refusal() == Some(ResponseCode::INVALID_PARAMETER) && tries < RACES_MAX => {
-                    tries += 1
+                    tries += 1;
+                    tokio::time::sleep(RACE_PAUSE).await;
                 }
                 made => return made.map(|()| steps),
             }
@@ -138,6 +147,8 @@ impl Steps {
         let (mut batches, target, mut read) = (pin!(batches), self.target.clone(), None);
         let (mut under_way, mut responses) = (VecDeque::<(RemotingCommand, Progress)>::new(), FuturesOrdered::new());
         while read.is_none() || !under_way.is_empty() {
+            let bytes: usize = under_way.iter().map(|(request, _)| request.body.len()).sum();
+            let has_room = under_way.len() < COPIES_AT_ONCE && bytes < UNDER_WAY_BYTES_MAX;
             tokio::select! {
                 biased;
                 Some(response) = responses.next() => match response {
@@ -152,7 +163,7 @@ impl Steps {
                     }
                     Err(error) => return Err(error),
                 },
-                batch = batches.next(), if read.is_none() && under_way.len() < COPIES_AT_ONCE => match batch {
+                batch = batches.next(), if read.is_none() && has_room => match batch {
                     Some(Ok(batch)) => {
                         self.take_turn().await?;
                         let request = self.request_for(batch, under_way.len());

@@ -25,6 +25,9 @@ use crate::wait::TIMER_QUEUE;
 /// messages of the Raft group would inherit a wrong time.
 const CLOCK_LEAD_MAX_MS: u64 = 3_600_000;
 
+/// Time in ms for which a copy gives way to another process that has missed its step's number.
+const GIVE_WAY_MS: u64 = 500;
+
 /// A proposal to make one step of a link.
 #[derive(Debug)]
 pub struct LinkItem {
@@ -127,6 +130,7 @@ pub(super) fn admit_link(
         // The process has missed the response.
         return Ok(Verdict::Join { index, answer: Answer::Done { index } });
     }
+    projection.link.iter_mut().try_for_each(|last| give_way(last, link, has_records, now_ms))?;
     check_turn(before, link, has_records)?;
     let before = before.map(|before| before.stage);
     let copies = has_records || !item.set.starts.is_empty() || !item.set.offsets.is_empty();
@@ -174,6 +178,18 @@ pub(super) fn admit_link(
     projection.link = Some(ProjectedLink::of(link, index));
     command.each_touched_group(|group| projection.touch_group(group, index));
     Ok(Verdict::Take { len, records: records as u16 })
+}
+
+/// Holds a copy back for an operator's order. A copy always has steps under way, so the order could
+/// otherwise never learn the next number.
+fn give_way(last: &mut ProjectedLink, link: &LinkRow, has_records: bool, now_ms: u64) -> Result<(), Refusal> {
+    if has_records && now_ms < last.held_until_ms {
+        return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, "another process wants to change the link"));
+    }
+    if !has_records && link.run != last.run && link.step <= last.step {
+        last.held_until_ms = now_ms + GIVE_WAY_MS;
+    }
+    Ok(())
 }
 
 /// Checks that a step follows the last one, and that its stage may follow.

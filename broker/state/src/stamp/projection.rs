@@ -53,11 +53,13 @@ pub(super) struct ProjectedLink {
     pub(super) step: u64,
     /// The step is in the log at this Raft index or before.
     pub(super) index: u64,
+    /// Steps with records must wait until this time, so that another process can make a step.
+    pub(super) held_until_ms: u64,
 }
 
 impl ProjectedLink {
     pub(super) fn of(link: &LinkRow, index: u64) -> Self {
-        ProjectedLink { stage: link.stage(), run: link.run, step: link.step, index }
+        ProjectedLink { stage: link.stage(), run: link.run, step: link.step, index, held_until_ms: 0 }
     }
 }
 

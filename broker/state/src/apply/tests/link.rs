@@ -138,6 +138,8 @@ fn a_wrong_step_changes_nothing() {
         let remark = propose(&mut log, &mut machine, wrong);
         assert!(remark.contains(words), "{words}: {remark}");
     }
+    // The copy gives way to the other run for a moment.
+    log.now_ms += 1_000;
     // A new leader must recognise the repetition too.
     for _ in 0..2 {
         assert_eq!(propose(&mut log, &mut machine, item(second(), &[first])), "");
@@ -171,6 +173,33 @@ fn steps_that_are_sent_ahead_are_stored_once() {
         assert!(remark.contains(words) && remark.is_empty() == words.is_empty(), "{words}: {remark}");
     }
     assert_eq!(machine.tables().topic("A").unwrap().messages(), 2);
+}
+
+/// An abort must get its turn beside a copy at full speed. A copy must go on if the abort has died.
+#[test]
+fn a_copy_gives_way_to_an_order() {
+    let mut machine = new_machine();
+    let mut log = mirror(&mut machine);
+    let copy = |step: u64| item(set(Stage::Mirror, step), &[("A", 0, step as i64 - 2, 20, "")]);
+    let abort = |step| {
+        let mut order = set(Stage::Aborting, step);
+        order.link.run = 2;
+        item(order, &[])
+    };
+    for (pause_ms, next, words) in [
+        (0, copy(2), ""),
+        (0, abort(2), "has changed the link"),
+        (499, copy(3), "wants to change the link"),
+        (1, copy(3), ""),
+        (0, abort(3), "has changed the link"),
+        (0, copy(4), "wants to change the link"),
+        (0, abort(4), ""),
+        (0, copy(4), "has changed the link"),
+    ] {
+        log.now_ms += pause_ms;
+        let remark = propose(&mut log, &mut machine, next);
+        assert!(remark.contains(words) && remark.is_empty() == words.is_empty(), "{words}: {remark}");
+    }
 }
 
 /// A relay lifts its fence after a step of its own, and so does an abort. No promotion may follow
