@@ -66,7 +66,8 @@ pub(crate) fn server(release: Release, (name, class, heap): Kind, home: &Path) -
         std::fs::create_dir_all(home.join("conf"))?;
         std::fs::write(home.join(format!("conf/logback_{name}.xml")), "<configuration/>")?;
     }
-    command.args([heap, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:MaxDirectMemorySize=256m"]);
+    // Each thread of a broker that stores a message keeps a direct buffer of 4 MiB.
+    command.args([heap, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:MaxDirectMemorySize=1g"]);
     command.args(
         ["java.nio", "sun.nio.ch", "jdk.internal.ref"].map(|it| format!("--add-opens=java.base/{it}=ALL-UNNAMED")),
     );
