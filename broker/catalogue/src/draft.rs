@@ -387,6 +387,17 @@ mod tests {
         }
     }
 
+    /// A group that misses the removal of a retention goes on deleting messages.
+    #[test]
+    fn a_missed_removal_of_an_attribute_is_reported() {
+        let (mut stored, topic, plain) = (Stored::default(), Item::Topic("T".to_owned()), TopicConfig::new("T", 1, 6));
+        let short = with_attribute(&plain, "retention.ms", "1000");
+        put(&mut stored, &[("a", &short), ("b", &short)]);
+        let change = Change::Asked { value: Some(Value::Topic(plain)), index: 5, for_all_ms: 9, asked_ms: 9 };
+        stored.report("a", 5, &topic, change);
+        assert!(stored.entry(&topic).differs_unasked("b"));
+    }
+
     /// A group that has refused a change differs unasked, unless no other group has that change.
     #[test]
     fn a_refused_change_is_reported_as_missed() {

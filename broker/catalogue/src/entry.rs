@@ -57,9 +57,10 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// Returns the parts that `copy` sets.
-    fn all_of(copy: &TopicConfig) -> impl Iterator<Item = Part> {
-        copy.attributes.keys().cloned().map(Part::Attribute).chain([Part::Queues])
+    /// Returns the parts in which two copies differ, also by an attribute that one of them lacks.
+    fn changed(a: &TopicConfig, b: &TopicConfig) -> BTreeSet<Part> {
+        let attributes = a.attributes.keys().chain(b.attributes.keys()).cloned().map(Part::Attribute);
+        attributes.chain([Part::Queues]).filter(|part| part.differs(a, b)).collect()
     }
 
     fn differs(&self, a: &TopicConfig, b: &TopicConfig) -> bool {
@@ -153,8 +154,8 @@ impl Entry {
     pub(crate) fn mark_missed(&mut self, group: &str, new: &TopicConfig) {
         let mut others = self.topics();
         let changed = match others.remove(group) {
-            Some(old) => Vec::from_iter(Part::all_of(new).filter(|part| part.differs(&old, new))),
-            None => vec![Part::Attribute(MESSAGE_TYPE.to_owned())],
+            Some(old) => Part::changed(&old, new),
+            None => [Part::Attribute(MESSAGE_TYPE.to_owned())].into(),
         };
         for (name, other) in others {
             self.missed.entry(name).or_default().extend(changed.iter().filter(|it| it.differs(&other, new)).cloned());
@@ -169,9 +170,11 @@ impl Entry {
         let is_asked = copy.is_some() && self.variant_of(group).is_some_and(|variant| variant.is_asked);
         self.set(group, copy.cloned().map(Value::Topic), is_asked);
         let (Some(refused), Some(copy)) = (refused, copy) else { return };
-        let is_missed =
-            |part: &Part| part.differs(copy, &refused) && others.values().any(|other| !part.differs(other, &refused));
-        self.missed.entry(group.to_owned()).or_default().extend(Part::all_of(&refused).filter(is_missed));
+        let is_missed = |part: &Part| others.values().any(|other| !part.differs(other, &refused));
+        self.missed
+            .entry(group.to_owned())
+            .or_default()
+            .extend(Part::changed(copy, &refused).into_iter().filter(is_missed));
     }
 
     /// Clears the marks of the parts in which all copies are alike, as after a change is undone.
