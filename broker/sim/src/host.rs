@@ -10,6 +10,7 @@ mod once;
 mod pops;
 mod prunes;
 mod retention;
+mod trims;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -123,6 +124,8 @@ pub struct BrokerHost {
     access_rng: SmallRng,
     /// Random generator for gRPC addresses, keys and filters, separate from the simulation's own.
     grpc_rng: SmallRng,
+    /// Random generator for trims, separate from the simulation's own.
+    trim_rng: SmallRng,
     /// The instant that represents virtual time 0.
     began: Instant,
     counters: BTreeMap<&'static str, u64>,
@@ -167,6 +170,7 @@ impl BrokerHost {
             prune_rng: SmallRng::seed_from_u64(seed ^ 0x0070_7275_6e65),
             access_rng: SmallRng::seed_from_u64(seed ^ 0x6163_6365_7373),
             grpc_rng: SmallRng::seed_from_u64(seed ^ 0x6772_7063),
+            trim_rng: SmallRng::seed_from_u64(seed ^ 0x7472_696d),
             began: Instant::now(),
             counters: BTreeMap::new(),
         }
@@ -380,6 +384,7 @@ impl BrokerHost {
         }
         self.counters.insert("topic deletion", oracle.deletions);
         self.counters.insert("old messages given up", oracle.truncations);
+        self.counters.insert("queue trimmed", oracle.trims);
         self.counters.insert("lock taken over", oracle.taken_over);
         self.counters.insert("group pruned", oracle.groups.pruned);
         self.counters.insert("older access table skipped", oracle.access.skipped);
@@ -437,7 +442,7 @@ fn check_topic(
                 expected.len()
             ));
         }
-        let mut from = expected.iter().filter(|stored| stored.physical_offset < kept_pos).count() as u64;
+        let mut from = topic.first_offset(queue, kept_pos);
         if there.min_offset(queue) != from {
             return Err(format!("queue {queue} starts at {}, but the log says {from}", there.min_offset(queue)));
         }
@@ -551,7 +556,7 @@ impl Host for BrokerHost {
             return operation;
         }
         let rare = self.transient(node).or_else(|| self.set_access(node)).or_else(|| self.set_grpc());
-        if let Some(operation) = rare.or_else(|| self.set_member_filters(node)) {
+        if let Some(operation) = rare.or_else(|| self.set_member_filters(node)).or_else(|| self.trim(node)) {
             return operation;
         }
         let topic = *TOPICS.choose(rng).expect("not empty");

@@ -8,7 +8,7 @@ use ledgermq_dledger::log::LogView;
 use ledgermq_dledger::{Frame, FrameKind};
 use ledgermq_protocol::message::record::{RecordRef, Records};
 use ledgermq_protocol::names;
-use ledgermq_state::command::{Command, LockQueues, OffsetCommit, TopicSettings, UnlockQueues};
+use ledgermq_state::command::{Command, LockQueues, OffsetCommit, TopicSettings, TrimQueues, UnlockQueues};
 use ledgermq_state::tables::Tables;
 
 use super::access::OracleAccess;
@@ -39,6 +39,17 @@ pub(super) struct OracleTopic {
     pub(super) resets: BTreeSet<(String, u32)>,
     /// Queue locks by group and queue: the holder and the end of its lease.
     pub(super) locks: BTreeMap<(String, u32), (String, u64)>,
+    /// The highest offset up to which each queue was trimmed.
+    trimmed: BTreeMap<u32, u64>,
+}
+
+impl OracleTopic {
+    /// Returns the offset of a queue's first message, if the log is deleted before `kept_pos`.
+    pub(super) fn first_offset(&self, queue: u32, kept_pos: u64) -> u64 {
+        let messages = self.messages.get(&queue).map_or(&[][..], Vec::as_slice);
+        let deleted = messages.partition_point(|stored| stored.physical_offset < kept_pos) as u64;
+        deleted.max(self.trimmed.get(&queue).copied().unwrap_or(0))
+    }
 }
 
 /// Location of a message: topic, incarnation (which tells a recreated topic from its predecessor),
@@ -59,6 +70,8 @@ pub(super) struct Oracle {
     /// Position before which retention has deleted messages.
     pub(super) kept_pos: u64,
     pub(super) truncations: u64,
+    /// Number of times that a trim has deleted messages of a queue.
+    pub(super) trims: u64,
     /// The reference model's pending delayed and half messages.
     pub(super) timers: OracleTimers,
     /// Store time of each message of the deduplicating topic, by id.
@@ -169,6 +182,7 @@ impl Oracle {
                     self.pops.truncate(&self.topics, truncate.pos);
                 }
             }
+            Command::TrimQueues(trim) => self.trim(trim),
             Command::MoveTimers(timers) => {
                 // A command without message records can only drop messages: it recalls a delayed
                 // message or rolls back a half message.
@@ -223,6 +237,19 @@ impl Oracle {
             }
         }
         Ok(())
+    }
+
+    fn trim(&mut self, trim: TrimQueues) {
+        let topic = self.topics.get_mut(&trim.topic).filter(|topic| topic.incarnation == trim.incarnation);
+        let Some(topic) = topic else { return };
+        for (queue, first) in (0..).zip(trim.first_offsets) {
+            let end = topic.messages.get(&queue).map_or(0, Vec::len) as u64;
+            if first <= end && first > topic.first_offset(queue, self.kept_pos) {
+                topic.trimmed.insert(queue, first);
+                self.trims += 1;
+            }
+        }
+        self.pops.truncate(&self.topics, self.kept_pos);
     }
 
     fn lock(&mut self, lock: LockQueues) -> Result<(), String> {

@@ -59,7 +59,7 @@ impl OraclePops {
                 topic.offsets.get(&at).is_none_or(|offset| *offset == of.from) && of.to <= messages.len() as u64;
             let wanted = of.again.iter().chain(of.fresh.iter().filter(|_| is_new));
             for offset in wanted {
-                if messages.get(*offset as usize).is_none_or(|stored| stored.physical_offset < kept_pos) {
+                if !(topic.first_offset(of.queue, kept_pos)..messages.len() as u64).contains(offset) {
                     continue;
                 }
                 let place = (pop.topic.clone(), pop.incarnation, pop.group.clone(), of.queue, *offset);
@@ -134,11 +134,11 @@ impl OraclePops {
         self.in_flight.retain(|(of, ..), _| of != topic);
     }
 
-    /// Forgets the messages before `kept_pos`, which retention has deleted.
+    /// Forgets the messages that are trimmed, or lie before `kept_pos`.
     pub(super) fn truncate(&mut self, topics: &BTreeMap<String, OracleTopic>, kept_pos: u64) {
+        self.changed = true;
         self.in_flight.retain(|(topic, _, _, queue, offset), _| {
-            let stored = topics.get(topic).and_then(|topic| topic.messages.get(queue)?.get(*offset as usize));
-            stored.is_some_and(|stored| stored.physical_offset >= kept_pos)
+            topics.get(topic).is_some_and(|topic| *offset >= topic.first_offset(*queue, kept_pos))
         });
     }
 

@@ -14,7 +14,7 @@ const TWICE: u64 = 50;
 
 /// Events that must each occur at least once in a simulation of many seeds; otherwise it proves
 /// nothing.
-const SOMETIMES: [&str; 39] = [
+const SOMETIMES: [&str; 40] = [
     "grown from one member",
     "last founder replaced",
     "return to the old program",
@@ -40,6 +40,7 @@ const SOMETIMES: [&str; 39] = [
     "unknown outcome",
     "topic deletion",
     "old messages given up",
+    "queue trimmed",
     "prefix removal",
     "delayed message delivered",
     "delayed message carried",

@@ -29,6 +29,7 @@ mod pop;
 mod settings;
 mod start;
 mod timers;
+mod trim;
 mod truncate;
 
 #[cfg(test)]
@@ -64,6 +65,7 @@ pub use settings::{
 };
 pub use start::{START_LEVEL, SetStart};
 pub use timers::{MoveTimers, TIMERS_PER_COMMAND_MAX, TimerRef};
+pub use trim::{TRIM_LEVEL, TrimQueues};
 pub use truncate::TruncatePrefix;
 
 /// Maximum number of offsets in one [`CommitOffsets`]. Bounds the work of one log entry; larger
@@ -154,6 +156,8 @@ pub enum Command {
     NotedChange(NotedChange),
     /// Makes one step of the link that copies a broker name of RocketMQ.
     SetLink(Box<SetLink>),
+    /// Deletes the first messages of a topic's queues.
+    TrimQueues(TrimQueues),
 }
 
 /// The first command of a replica group: its permanent constants, and its initial topics and
@@ -315,6 +319,7 @@ impl Command {
             Command::SetCatalogue(_) => 38,
             Command::NotedChange(_) => 39,
             Command::SetLink(_) => 43,
+            Command::TrimQueues(_) => 44,
         }
     }
 
@@ -359,6 +364,7 @@ impl Command {
             Command::SetCatalogue(body) => self.encode_body(body),
             Command::NotedChange(body) => self.encode_body(body),
             Command::SetLink(body) => self.encode_body(body),
+            Command::TrimQueues(body) => self.encode_body(body),
         }
     }
 
@@ -394,6 +400,7 @@ impl Command {
                 Command::SetCatalogue(body) => body.encoded_len(),
                 Command::NotedChange(body) => body.encoded_len(),
                 Command::SetLink(body) => body.encoded_len(),
+                Command::TrimQueues(body) => body.encoded_len(),
             }
     }
 
@@ -456,6 +463,7 @@ impl Command {
             38 => Message::decode(body).map(Command::SetCatalogue),
             39 => NotedChange::decode(body).map(Command::NotedChange),
             43 => Message::decode(body).map(Command::SetLink),
+            44 => TrimQueues::decode(body).map(Command::TrimQueues),
             _ => return Err(unknown),
         };
         let command = command.map_err(|error| malformed(format!("command of kind {kind}: {error}")))?;
@@ -497,6 +505,7 @@ impl Command {
             Command::SetCatalogue(set) => set.check(),
             Command::NotedChange(noted) => noted.check(),
             Command::SetLink(set) => set.check(),
+            Command::TrimQueues(trim) => trim.check(),
         }
     }
 

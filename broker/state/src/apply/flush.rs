@@ -66,7 +66,7 @@ impl BrokerMachine {
         // leave removing files and punching holes to a later flush.
         let is_linking = Arc::get_mut(&mut self.linking).is_none();
         let given_up = gives_up
-            .then(|| DeletedData { raised: if is_linking { Vec::new() } else { self.take_raised() }, runs_from });
+            .then(|| DeletedData { raised: if is_linking { Vec::new() } else { self.take_unpunched() }, runs_from });
         let queues_synced = at.max(self.queues_synced);
         let needs_nothing = gives_up && self.needs_nothing_before(queues_synced, kept);
         self.flushing =

@@ -71,8 +71,8 @@ pub(super) struct LiveTopic {
     pub(super) next: Vec<u64>,
     /// Minimum retained offset of each queue.
     pub(super) min: Vec<u64>,
-    /// Log position of the message at each queue's minimum offset, or 0 if unknown. Saves one read
-    /// per queue each time retention deletes old messages.
+    /// For each queue, a log position that none of its retained messages precedes; 0 if unknown.
+    /// Saves one read per queue each time retention deletes old messages.
     pub(super) min_pos: Vec<u64>,
     /// Log position of each queue's last message; `u64::MAX` until a message arrives after startup.
     /// With it, retention can tell without a disk read that a queue loses all its messages.
@@ -141,7 +141,11 @@ impl LiveState {
                     self.command(index, change, tables);
                 }
             }
-            Command::TruncatePrefix(_) | Command::MoveTimers(_) | Command::CheckHalves(_) | Command::SetLink(_) => {
+            Command::TruncatePrefix(_)
+            | Command::TrimQueues(_)
+            | Command::MoveTimers(_)
+            | Command::CheckHalves(_)
+            | Command::SetLink(_) => {
                 unreachable!("BrokerMachine applies this command itself, because it needs files or the store")
             }
         }

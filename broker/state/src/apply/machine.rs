@@ -114,12 +114,11 @@ pub struct BrokerMachine {
     pub(super) touched: Vec<QueueAdvance>,
     /// Topics whose deletion is not yet durable. The next flush removes their files.
     pub(super) dropped: Vec<TopicKey>,
-    /// Queues whose minimum offset has risen since the last flush. The next flush frees the front
-    /// of their files.
+    /// Queues whose minimum offset has risen in the current batch of applied entries.
     pub(super) raised: Vec<(TopicKey, u32)>,
-    /// Length of `raised` before the current batch of applied entries. `raised` lists the queues
-    /// whose minimum offset has risen.
-    pub(super) raised_before: usize,
+    /// Queues whose files begin with units of deleted messages. The next flush that releases
+    /// segments frees those units too.
+    pub(super) unpunched: BTreeSet<(TopicKey, u32)>,
     /// Log position before which the log may be deleted, as reported by
     /// [`StateMachine::keep_from`].
     pub(super) released: u64,
@@ -280,7 +279,7 @@ impl BrokerMachine {
         }
         self.live.timers.fill(&mut self.batch);
         let touched = self.touched.iter().map(|advance| (advance.topic.key(), advance.queue));
-        let raised = self.raised.iter().skip(self.raised_before).map(|(key, queue)| (key, *queue));
+        let raised = self.raised.iter().map(|(key, queue)| (key, *queue));
         self.stale_rows.extend(touched.chain(raised).map(|(key, queue)| (queue, key.clone())));
         if let Some(membership) = membership {
             let row = MembershipRow::from(membership).encode_to_vec();
@@ -325,14 +324,14 @@ impl BrokerMachine {
             // this batch of applied entries.
             advance.topic = live.topic.clone();
         }
-        for (key, queue) in &self.raised[self.raised_before..] {
-            if let Some(live) = self.live.topics.get(&key.name).filter(|live| live.topic.key() == key) {
+        for (key, queue) in self.raised.drain(..) {
+            if let Some(live) = self.live.topics.get(&key.name).filter(|live| *live.topic.key() == key) {
                 // The start of a copied queue raises both of its ends.
-                live.topic.set_next_offset(*queue, live.next[*queue as usize]);
-                live.topic.set_min_offset(*queue, live.min[*queue as usize]);
+                live.topic.set_next_offset(queue, live.next[queue as usize]);
+                live.topic.set_min_offset(queue, live.min[queue as usize]);
+                self.unpunched.insert((key, queue));
             }
         }
-        self.raised_before = self.raised.len();
         let LiveState { last_store_ms, topics_version, groups_version, .. } = self.live;
         let waiting = self.live.timers.counts();
         let at = AppliedMarks { frame: self.applied.at, topics_version, groups_version, last_store_ms, waiting };
@@ -352,6 +351,9 @@ impl BrokerMachine {
                 Effect::TopicDropped(topic) => {
                     round.topics.push(topic.key().clone());
                     round.dropped.push(topic.key().clone());
+                    for queue in 0..topic.queue_count() {
+                        self.unpunched.remove(&(topic.key().clone(), queue));
+                    }
                     if !plant::on(Bug::IncarnationIgnored) {
                         self.dropped.push(topic.key().clone());
                     }
@@ -535,6 +537,10 @@ impl BrokerMachine {
                     return Err(ApplyError::Malformed { index, reason });
                 }
                 self.truncate(index, FirstKeptFrame { index: truncate.index, pos: truncate.pos })
+            }
+            Command::TrimQueues(trim) => {
+                self.trim(&trim);
+                Ok(())
             }
             Command::MoveTimers(timers) => self.move_timers(index, &timers),
             Command::CheckHalves(checks) => self.check_halves(index, &checks),

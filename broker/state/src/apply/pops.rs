@@ -176,11 +176,11 @@ impl LiveState {
         self.change_pops(key, changes);
     }
 
-    /// Forgets popped, unacknowledged messages that retention has deleted, since they cannot be
-    /// delivered again.
-    pub(super) fn forget_deleted_pops(&mut self) {
+    /// Forgets the popped, unacknowledged messages that the selected topics have lost, since they
+    /// cannot be delivered again.
+    pub(super) fn forget_deleted_pops(&mut self, is_selected: impl Fn(&TopicKey) -> bool) {
         let mut gone = Vec::new();
-        for (key, held) in self.pops.iter() {
+        for (key, held) in self.pops.iter().filter(|(key, _)| is_selected(&key.topic)) {
             let first = self.topics[&key.topic.name].min[key.queue as usize];
             let before: Vec<PopChange> =
                 held.iter().take_while(|(offset, _)| *offset < first).map(|(offset, _)| (offset, None)).collect();

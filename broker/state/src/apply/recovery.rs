@@ -85,6 +85,14 @@ impl BrokerMachine {
         config: &MachineConfig,
     ) -> Self {
         let position = replay_from(queues_synced, &index);
+        // The last run may have ended before it freed the units of a purged queue. A queue with
+        // messages catches up on that when it next loses some.
+        let mut unpunched = BTreeSet::new();
+        for live in live.topics.values() {
+            let emptied =
+                (0..).zip(live.min.iter().zip(&live.next)).filter(|(_, (min, next))| **min > 0 && min == next);
+            unpunched.extend(emptied.map(|(queue, _)| (live.topic.key().clone(), queue)));
+        }
         let mut machine = BrokerMachine {
             timers: TimerRows::new(Arc::clone(&kv)),
             kv,
@@ -102,7 +110,7 @@ impl BrokerMachine {
             touched: Vec::new(),
             dropped: Vec::new(),
             raised: Vec::new(),
-            raised_before: 0,
+            unpunched,
             released: 0,
             linking: Arc::default(),
             flushing: None,

@@ -4,6 +4,7 @@
 //! The retention command names a log position. The new minimum offsets are found in the
 //! ConsumeQueues, or in the log where their entries are damaged, so all replicas get the same
 //! result. Disk space is freed by the next flush, after which no crash can restore the old offsets.
+//! A trim names the offsets of one topic itself, and frees no space.
 //!
 //! ```text
 //! command --> minimum offsets (round) --> flush: rows durable --> holes in queue files, runs dropped --> keep_from
@@ -19,6 +20,7 @@ use ledgermq_protocol::message::record::{Records, SYS_FLAG_AT};
 use super::consume_queue::{QueueError, UNIT_LEN, Unit};
 use super::live::UNTOUCHED;
 use super::machine::{BrokerMachine, queue_failed};
+use crate::command::TrimQueues;
 use crate::tables::{Effect, FirstKeptFrame, TopicKey};
 
 /// Maximum number of queues per retention command whose new minimum offset is verified by reading
@@ -82,8 +84,22 @@ impl BrokerMachine {
                 }
             }
         }
-        self.live.forget_deleted_pops();
+        self.live.forget_deleted_pops(|_| true);
         Ok(())
+    }
+
+    /// Applies a trim of one topic.
+    pub(super) fn trim(&mut self, trim: &TrimQueues) {
+        let live = self.live.topics.get_mut(trim.topic.as_str());
+        let Some(live) = live.filter(|live| live.topic.incarnation() == trim.incarnation) else { return };
+        let key = live.topic.key().clone();
+        for (queue, &first) in trim.first_offsets.iter().enumerate().take(live.next.len()) {
+            if live.min[queue] < first && first <= live.next[queue] {
+                live.min[queue] = first;
+                self.raised.push((key.clone(), queue as u32));
+            }
+        }
+        self.live.forget_deleted_pops(|topic| *topic == key);
     }
 
     /// Searches a ConsumeQueue for the first message at or after log position `pos`, and returns
@@ -190,9 +206,8 @@ impl BrokerMachine {
 
     /// Returns the queues whose minimum offset has risen since the last call, each with the new
     /// minimum.
-    pub(super) fn take_raised(&mut self) -> Vec<(TopicKey, u32, u64)> {
-        self.raised_before = 0;
-        let raised = std::mem::take(&mut self.raised);
+    pub(super) fn take_unpunched(&mut self) -> Vec<(TopicKey, u32, u64)> {
+        let raised = std::mem::take(&mut self.unpunched);
         let start = |(key, queue): (TopicKey, u32)| {
             let live = self.live.topics.get(&key.name).filter(|live| *live.topic.key() == key)?;
             Some((key, queue, live.min[queue as usize]))

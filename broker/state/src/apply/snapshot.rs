@@ -88,7 +88,7 @@ impl BrokerMachine {
         self.touched.clear();
         self.dropped.clear();
         self.raised.clear();
-        self.raised_before = 0;
+        self.unpunched.clear();
         self.unflushed_bytes = 0;
         self.batch.clear();
         if let Some(observer) = &mut self.observer {

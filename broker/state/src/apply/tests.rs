@@ -21,3 +21,4 @@ mod semantics;
 mod snapshot;
 mod starts;
 mod timers;
+mod trims;

@@ -68,6 +68,7 @@ impl Command {
             | Command::PutTopic(_)
             | Command::DeleteTopic(_)
             | Command::TruncatePrefix(_)
+            | Command::TrimQueues(_)
             | Command::MoveTimers(_)
             | Command::PutHalfTopic(_)
             | Command::CheckHalves(_)

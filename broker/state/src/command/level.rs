@@ -62,6 +62,7 @@ impl Command {
             Command::SetMemberFilters(_) => super::MEMBER_FILTERS_LEVEL,
             Command::SetCatalogue(_) | Command::NotedChange(_) => super::CATALOGUE_LEVEL,
             Command::SetLink(_) => super::LINK_LEVEL,
+            Command::TrimQueues(_) => super::TRIM_LEVEL,
             Command::SetAccess(_) => ACCESS_LEVEL,
             Command::SetGrpc(_) => GRPC_LEVEL,
             Command::RenewPops(_) => super::pop::RENEWAL_LEVEL,

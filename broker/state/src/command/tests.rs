@@ -124,6 +124,14 @@ fn golden_bytes_of_a_start() {
     assert_eq!(Command::decode(1, set.encode()).unwrap(), set);
 }
 
+/// The encoding of `TrimQueues` must never change, because old logs must stay readable.
+#[test]
+fn golden_bytes_of_a_trim() {
+    let trim = Command::TrimQueues(TrimQueues { topic: "T".into(), incarnation: 7, first_offsets: vec![0, 300] });
+    assert_eq!(trim.encode(), &b"\x2c\0\x01\0\x0a\x01T\x10\x07\x1a\x03\0\xac\x02"[..]);
+    assert_eq!(Command::decode(1, trim.encode()).unwrap(), trim);
+}
+
 /// The encoding of `SetLink` must never change, because old logs must stay readable.
 #[test]
 fn golden_bytes_of_a_link() {

@@ -301,7 +301,7 @@ fn admit_command(
         }
         Command::SetRequestMode(set) => check_mode(projection, tables, set)?,
         // Applying the command skips a consumer group or topic that is gone.
-        Command::SetMemberFilters(_) | Command::SetStart(_) => {}
+        Command::SetMemberFilters(_) | Command::SetStart(_) | Command::TrimQueues(_) => {}
         Command::UnlockQueues(unlock) => unlock.queues.retain(|queue| is_alive(projection, queue)),
         Command::TruncatePrefix(truncate) => projection.kept_pos = truncate.pos,
         // Transaction checks need no validation here: applying the command skips half messages that
