@@ -45,6 +45,7 @@ pub mod members;
 mod named_message;
 pub mod notification;
 pub mod offset;
+pub mod old_messages;
 mod one_group;
 pub(crate) mod parse;
 pub mod peek;

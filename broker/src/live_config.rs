@@ -168,6 +168,16 @@ impl LiveConfig {
         Ok(PutTopic { topic, settings, replace: true })
     }
 
+    /// Returns the retention that [`Self::change`] would lead to, or its error.
+    pub(crate) fn retention_after(&self, changes: &BTreeMap<&'static str, String>) -> Result<Retention, String> {
+        Ok(Rules::of(&self.with(&self.change(changes)?.settings.attributes), 0).retention)
+    }
+
+    /// Returns `retention_ms` of the node's config file.
+    pub(crate) fn file_retention_ms(&self) -> u64 {
+        self.node.retention_ms
+    }
+
     /// Builds the command that pauses deletion by age; `None` before the group is initialized.
     pub fn pause_retention(&self, until_ms: u64) -> Option<PutTopic> {
         // The stored settings may not fit this node's config. That must not keep the pause out of

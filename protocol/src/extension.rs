@@ -82,6 +82,16 @@ pub mod code {
     /// Copies messages into a mirror. The body is a [`crate::link::Step::to`] with records. A
     /// process may send the next such step before the response.
     pub const LEDGER_LINK_RECORDS: i32 = 91133;
+    /// Counts the old messages of a topic. The body is [`crate::retention::OldMessagesQuery`], and
+    /// the response body is [`crate::retention::OldMessages`].
+    pub const LEDGER_OLD_MESSAGES: i32 = 91140;
+    /// Deletes the first messages of a topic's queues. The body is [`crate::retention::Purge`]. The
+    /// Raft group needs data format level 3.
+    pub const LEDGER_PURGE_TOPIC: i32 = 91141;
+    /// Asks what other retention settings would delete. The body is
+    /// [`crate::retention::ForecastQuery`], and the response body is
+    /// [`crate::retention::Forecast`].
+    pub const LEDGER_RETENTION_FORECAST: i32 = 91142;
     /// Sent by a member to its group's stable address, to learn who answers there. No fields. The
     /// response has [`super::field::GROUP`], and the broker name as its remark.
     pub const LEDGER_WHICH_GROUP: i32 = 91082;
@@ -210,6 +220,9 @@ pub mod code {
             LEDGER_LINK_STAGE => Some("LEDGER_LINK_STAGE"),
             LEDGER_LINK_COPY => Some("LEDGER_LINK_COPY"),
             LEDGER_LINK_RECORDS => Some("LEDGER_LINK_RECORDS"),
+            LEDGER_OLD_MESSAGES => Some("LEDGER_OLD_MESSAGES"),
+            LEDGER_PURGE_TOPIC => Some("LEDGER_PURGE_TOPIC"),
+            LEDGER_RETENTION_FORECAST => Some("LEDGER_RETENTION_FORECAST"),
             LEDGER_WHICH_GROUP => Some("LEDGER_WHICH_GROUP"),
             LEDGER_WATCH_ROUTE => Some("LEDGER_WATCH_ROUTE"),
             LEDGER_HALF_MESSAGES => Some("LEDGER_HALF_MESSAGES"),

@@ -16,6 +16,7 @@
 //! half_messages, fault                   undecided transactions; simulated faults
 //! stats, replicas, prune, kv_table       bodies for operators' tools
 //! readers, census                        the consumer groups of a topic; sums for the console
+//! retention                              a topic's retention; counts of old messages
 //! link                                   the steps that copy a broker name of RocketMQ
 //! register, pop, lock, consumer_list     bodies for name servers and consumers
 //! stable_claim                           what a broker says about its stable address
@@ -54,6 +55,7 @@ pub mod readers;
 pub mod register;
 pub mod remoting;
 pub mod replicas;
+pub mod retention;
 pub mod route;
 pub mod settings_text;
 pub mod stable_claim;

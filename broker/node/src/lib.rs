@@ -41,6 +41,7 @@ mod stable;
 mod stoppable;
 mod store_hosts;
 mod timers;
+mod topic_retention;
 mod vip;
 
 #[cfg(test)]

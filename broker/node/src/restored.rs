@@ -12,6 +12,7 @@ use std::time::UNIX_EPOCH;
 use ledgermq_broker::replica::{Replica, wall_clock_ms};
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::names;
+use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
 use ledgermq_state::command::Command;
 use ledgermq_state::stamp::Answer;
 
@@ -53,7 +54,7 @@ impl Restored {
         if !is_paused() && replica.serves() {
             let _change = replica.topic_locks.lock(&[names::AUTO_CREATE_TOPIC]).await;
             let now_ms = replica.log.time_ms().max(self.marked_ms);
-            let pause_ms = pause_ms(now_ms, self.last_store_ms, replica.config().rules().retention.ms);
+            let pause_ms = pause_ms(now_ms, self.last_store_ms, longest_retention_ms(replica));
             if let Some(put) = replica.config().pause_retention(now_ms + pause_ms)
                 && let Outcome::Answered(Answer::Done { index }) = replica.log.call(Command::PutTopic(put)).await
             {
@@ -69,6 +70,16 @@ impl Restored {
             tracing::warn!(file = %self.mark.display(), %error, "cannot remove the mark of a restore: delete the file");
         }
         true
+    }
+}
+
+/// Returns the Raft group's limit of age. Without one, returns the longest limit of a topic.
+fn longest_retention_ms(replica: &Replica) -> u64 {
+    let of_topics =
+        replica.tables().topics().into_iter().filter_map(|it| topic_retention_ms(&it.settings().attributes));
+    match replica.config().rules().retention.ms {
+        0 => of_topics.filter(|ms| *ms != FOREVER_MS).max().unwrap_or(0),
+        ms => ms,
     }
 }
 

@@ -15,14 +15,23 @@ use ledgermq_state::retention::{Backlog, Conditions, LOOK_INTERVAL, Planner, Ret
 use ledgermq_state::stamp::Answer;
 use ledgermq_state::store::KvError;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::restored::Restored;
+use super::topic_retention;
 
 /// Minimum time between two warnings that retention cannot free space.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs retention for one group until the task is aborted. `group_dir` is the replica's folder.
 pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
+    // A search in the topics may wait for the disk, and must not delay the deletion of segments.
+    let (age_clock, told) = watch::channel(None);
+    tokio::join!(delete_segments(Arc::clone(&replica), group_dir, age_clock), topic_retention::expire(&replica, told));
+}
+
+/// Runs the retention passes. Each sets the [`topic_retention::AgeClock`].
+async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: watch::Sender<Option<u64>>) {
     let mut looks = beat::every(LOOK_INTERVAL);
     let planner = Arc::new(Mutex::new(Planner::new(replica.applied.waiting.clone())));
     let mut warned: Option<Instant> = None;
@@ -35,14 +44,16 @@ pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
             restored = None;
         }
         replica.disk.awaits_pause.store(restored.is_some(), Ordering::Release);
-        let conditions = conditions(&replica);
+        let (conditions, is_paused) = conditions(&replica);
         // A mirror deletes nothing, so that it can be compared with its source.
         if !replica.serves() || replica.tables().is_mirror() {
             planner.lock().follow(&conditions);
+            age_clock.send_replace(None);
             continue;
         }
         let first_step = move |planner: &mut Planner| planner.look(&conditions).and_then(|()| planner.step());
         let mut next = plan(&replica, &planner, first_step).await;
+        age_clock.send_replace(planner.lock().steady_ms().filter(|_| !is_paused));
         while let Some(step) = next {
             let early = planner.lock().early_part(&step);
             let committed = propose(&replica, step, early).await;
@@ -58,8 +69,8 @@ pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
     }
 }
 
-/// Returns the inputs of a retention pass.
-fn conditions(replica: &Replica) -> Conditions {
+/// Returns the inputs of a retention pass, and whether deletion by age is paused.
+fn conditions(replica: &Replica) -> (Conditions, bool) {
     // Read before the settings, which a leader's first pass may change.
     let (awaits_catalogue, may_delete) =
         (replica.awaits_catalogue(), replica.catalogue.may_delete.load(Ordering::Acquire));
@@ -67,19 +78,20 @@ fn conditions(replica: &Replica) -> Conditions {
     // The verdict may be a second old. An operator's change must not wait for the next one.
     let mut retention = verdict.retention.map_or(Retention::OFF, |agreed| agreed.relaxed_to(rules.retention));
     let reached_ms = replica.log.clock.reached_ms();
-    if replica.disk.awaits_pause.load(Ordering::Acquire) || reached_ms < Some(rules.paused_until_ms) {
-        retention.ms = 0;
-    }
+    let is_restored = replica.disk.awaits_pause.load(Ordering::Acquire) || reached_ms < Some(rules.paused_until_ms);
     // A learner's copy holds expired segments back. A nearly full member would delete younger
     // messages of its other groups instead.
     let copy_fills_disk = !verdict.nearly_full.is_empty() && !replica.log.handle.membership().learners.is_empty();
     // The group may have missed a longer retention while it was down.
+    let is_uninformed = !may_delete && replica.serves() && replica.tables().level() >= CATALOGUE_LEVEL;
     if awaits_catalogue {
         retention = Retention::OFF;
-    } else if !may_delete && replica.serves() && replica.tables().level() >= CATALOGUE_LEVEL {
+    } else if is_uninformed {
         (retention.ms, retention.bytes) = (0, 0);
+    } else if is_restored {
+        retention.ms = 0;
     }
-    Conditions {
+    let conditions = Conditions {
         retention,
         now: Instant::now(),
         reached_ms,
@@ -88,7 +100,8 @@ fn conditions(replica: &Replica) -> Conditions {
             || !verdict.stalled.is_empty()
             || replica.disk.room.missing_bytes() > 0,
         disk_start: verdict.disk_start,
-    }
+    };
+    (conditions, awaits_catalogue || !may_delete || is_restored)
 }
 
 /// Calls the retention planner on a blocking thread. A store error ends the current retention pass.

@@ -71,6 +71,7 @@ mod surprises;
 mod system_topics;
 mod tools;
 mod transactions;
+mod trims;
 mod unacknowledged;
 mod vip;
 mod waking;

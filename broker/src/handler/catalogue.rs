@@ -4,14 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ledgermq_catalogue::{ConsumerGroupChange, Draft, Item, Order, Outcome, Report, Rows};
+use ledgermq_catalogue::{ConsumerGroupChange, Draft, Item, Order, Outcome, Report, Rows, Value};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{CreateTopic, TopicOnly};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_protocol::topic::TopicConfig;
 use ledgermq_state::command::{CATALOGUE_LEVEL, Command, DEDUP};
+use ledgermq_state::retention::Retention;
 use ledgermq_state::stamp::{Refusal, check_level};
 use serde::de::DeserializeOwned;
 
@@ -132,6 +134,7 @@ fn checked(replica: &Replica, draft: &Draft<'_>, order: &Order) -> Result<(Item,
             groups.keys().try_for_each(check_group)?;
             check_not_group_name(draft, topic)?;
             let groups = checked_topic(replica, draft, topic, groups)?;
+            check_retentions(replica, draft, topic, &groups)?;
             return Ok((Item::Topic(topic.clone()), Order::PutTopic { topic: topic.clone(), groups }));
         }
     };
@@ -162,6 +165,32 @@ fn checked_topic(
         Ok((group.clone(), config_of(name, &topic::prepare_from(replica, wanted, kept)?.settings)))
     };
     groups.iter().map(check).collect()
+}
+
+/// Refuses a retention that a Raft group cannot keep. A group that gets the topic may take the
+/// value that the topic already has.
+fn check_retentions(
+    replica: &Replica,
+    draft: &Draft<'_>,
+    name: &str,
+    groups: &BTreeMap<String, TopicConfig>,
+) -> Result<(), Refusal> {
+    let known = draft.entry(&Item::Topic(name.to_owned())).topics();
+    groups.iter().try_for_each(|(group, config)| {
+        let Some(value) = config.attributes.get(RETENTION_MS) else { return Ok(()) };
+        let has_value = |copy: &TopicConfig| copy.attributes.get(RETENTION_MS) == Some(value);
+        let is_old = known.get(group).map_or_else(|| known.values().any(has_value), has_value);
+        if is_old { Ok(()) } else { topic::check_retention(name, value, retention_in(replica, draft, group)) }
+    })
+}
+
+/// Returns retention settings with the limit of age that the catalogue has for a Raft group.
+fn retention_in(replica: &Replica, draft: &Draft<'_>, group: &str) -> Retention {
+    let stored = match draft.entry(&Item::Setting("retention_ms".to_owned())).value_in(group) {
+        Some(Value::Setting(text)) => text.parse().ok(),
+        _ => None,
+    };
+    Retention { ms: stored.unwrap_or(replica.config().file_retention_ms()), ..Retention::OFF }
 }
 
 fn changed(mut config: SubscriptionGroupConfig, change: &ConsumerGroupChange) -> SubscriptionGroupConfig {

@@ -24,6 +24,7 @@ use tokio::sync::Semaphore;
 
 use super::parse::header;
 use super::shown_host::{shown_host, with_host};
+use super::view_message::is_trimmed;
 use crate::connection::responder::Responder;
 use crate::reading::from_disk;
 use crate::replica::Replica;
@@ -43,8 +44,8 @@ pub const BYTES_MAX: usize = 2 << 20;
 /// log.
 const QUERIES_MAX: usize = 2;
 
-/// Maximum number of hash collisions (records with another key) that one query examines. Accidental
-/// collisions practically never occur.
+/// Maximum number of trimmed records and of hash collisions (records with another key) that one
+/// query examines. Accidental collisions practically never occur.
 const COLLISIONS_MAX: usize = 1_024;
 
 /// Length of the size field at the start of a record.
@@ -165,7 +166,7 @@ fn find(replica: &Replica, query: &Query, host: Option<SocketAddr>) -> Result<Ma
                     return ControlFlow::Break(());
                 }
             };
-            if !RecordRef::decode(&record).is_ok_and(|record| query.wants(&record)) {
+            if !RecordRef::decode(&record).is_ok_and(|record| query.wants(&record) && !is_trimmed(replica, &record)) {
                 strangers += 1;
                 return if strangers < COLLISIONS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
             }

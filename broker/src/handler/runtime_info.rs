@@ -12,7 +12,10 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::retention::topic_retention_ms;
+use ledgermq_state::retention::shortened_topics;
 use ledgermq_state::stats::Rates;
+use ledgermq_state::tables::Topic;
 
 use super::answer::{Handled, answer_from_disk, success};
 use super::queue_ends::NO_MESSAGE_MS;
@@ -126,7 +129,8 @@ fn table(replica: &Replica) -> BTreeMap<String, String> {
         replica.shared_topics(PROBLEMS_MAX),
         replica.surprising_sends(),
         replica.catalogue.problems.lock().clone(),
-        Vec::from_iter(paused_retention(replica)),
+        paused_retention(replica).unwrap_or_default(),
+        shortened_retentions(replica),
         Vec::from_iter(super::link::problem(replica)),
     ];
     for (number, problem) in problems.into_iter().flatten().enumerate() {
@@ -143,17 +147,39 @@ fn table(replica: &Replica) -> BTreeMap<String, String> {
 }
 
 /// Describes the pause of retention after a restore, if it keeps expired messages.
-fn paused_retention(replica: &Replica) -> Option<String> {
+fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
     let (rules, now_ms) = (replica.config().rules(), replica.log.time_ms());
-    let left_ms = rules.paused_until_ms.checked_sub(now_ms).filter(|_| rules.retention.ms > 0)?;
+    let left_min = rules.paused_until_ms.checked_sub(now_ms)? / 60_000;
     let age_ms = now_ms.saturating_sub(first_store_ms(replica)?.unsigned_abs());
-    (age_ms > rules.retention.ms).then(|| {
+    let may_expire =
+        |topic: &Arc<Topic>| topic_retention_ms(&topic.settings().attributes).is_some_and(|ms| age_ms > ms);
+    let of_topics = replica.tables().topics().into_iter().filter(may_expire).take(PROBLEMS_MAX).map(|topic| {
         format!(
-            "the restored messages that are older than retention_ms will be deleted in {} min: to keep them, raise \
-             retention_ms with `ledgermq admin config`",
-            left_ms / 60_000
+            "the restored messages of topic {0} that are older than its retention will be deleted in {left_min} min: \
+             to keep them, run `ledgermq admin topic create {0} --retention default`",
+            topic.name()
         )
-    })
+    });
+    let of_group = rules.retention.deletes_before(age_ms).then(|| {
+        format!(
+            "the restored messages that are older than retention_ms will be deleted in {left_min} min: to keep them, \
+             raise retention_ms with `ledgermq admin config`"
+        )
+    });
+    Some(of_topics.chain(of_group).collect())
+}
+
+/// Describes the topics that lose their messages before their own retention ends.
+fn shortened_retentions(replica: &Replica) -> Vec<String> {
+    let retention = replica.config().rules().retention;
+    let problem = |topic: &String| {
+        format!(
+            "topic {topic} has a longer retention than its Raft group, which deletes all messages after {} ms: raise \
+             retention_ms with `ledgermq admin config`, or shorten the topic's retention",
+            retention.ms
+        )
+    };
+    shortened_topics(replica.tables(), retention).iter().take(PROBLEMS_MAX).map(problem).collect()
 }
 
 /// Returns the machine's memory in KiB, or 0 if `/proc/meminfo` is unavailable.

@@ -12,12 +12,16 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{CreateTopic, DeleteTopicInBroker, TopicOnly};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::{
+    RESERVE_TIME, RETENTION_MS, RETENTION_MS_MIN, parse_retention_ms, topic_retention_ms,
+};
 use ledgermq_protocol::route::TopicList;
 use ledgermq_protocol::topic::{CreateTopicList, DeleteTopicList};
 use ledgermq_state::command::{
-    Command, DEDUP, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DeleteTopic, MESSAGE_TYPE, PutTopic, TopicSettings,
+    Command, DEDUP, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DeleteTopic, MESSAGE_TYPE, PutTopic, TRIM_LEVEL, TopicSettings,
 };
-use ledgermq_state::stamp::Refusal;
+use ledgermq_state::retention::Retention;
+use ledgermq_state::stamp::{Refusal, check_level};
 
 use super::answer::{Handled, carry_out, carry_out_all, success};
 use super::one_group::{self, Home};
@@ -28,17 +32,14 @@ use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 use crate::replica::namespaces::OWNER;
 
-/// A topic attribute that is stored but has no effect, as in RocketMQ without tiered storage. Its
-/// value is a number of hours, or -1.
-const RESERVE_TIME: &str = "reserve.time";
-
 /// The supported topic attributes and their allowed values. An empty list means that the value is
 /// validated elsewhere. Other attributes are rejected, because they would have no effect.
-const ATTRIBUTES: [(&str, &[&str]); 8] = [
+const ATTRIBUTES: [(&str, &[&str]); 9] = [
     (MESSAGE_TYPE, &["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED", "PRIORITY", "UNSPECIFIED"]),
     ("cleanup.policy", &["DELETE"]),
     ("queue.type", &["SimpleCQ"]),
     (RESERVE_TIME, &[]),
+    (RETENTION_MS, &[]),
     (OWNER, &[]),
     (DEDUP, &[]),
     (DEDUP_WINDOW_MS, &[]),
@@ -94,7 +95,35 @@ fn prepare_listed(replica: &Replica, wanted: CreateTopic) -> Result<PutTopic, Re
 
 fn prepare(replica: &Replica, wanted: CreateTopic) -> Result<PutTopic, Refusal> {
     let known = replica.tables().topic(&wanted.topic);
-    prepare_from(replica, wanted, known.map(|topic| topic.settings().attributes.clone()).unwrap_or_default())
+    let before = known.map(|topic| topic.settings().attributes.clone()).unwrap_or_default();
+    let names_retention = wanted.attributes.as_ref().is_some_and(|changes| changes.contains(RETENTION_MS));
+    let put = prepare_from(replica, wanted, before.clone())?;
+    // Only a request that names the retention has shown the right to delete messages.
+    if !names_retention && topic_retention_ms(&put.settings.attributes) < topic_retention_ms(&before) {
+        let remark = format!(
+            "a lower {RESERVE_TIME} would delete messages of topic {}: repeat its {RETENTION_MS} in the same request",
+            put.topic
+        );
+        return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
+    }
+    if let Some(value) = put.settings.attributes.get(RETENTION_MS).filter(|it| before.get(RETENTION_MS) != Some(it)) {
+        check_level(replica.tables(), TRIM_LEVEL)?;
+        check_retention(&put.topic, value, replica.config().rules().retention)?;
+    }
+    Ok(put)
+}
+
+/// Refuses a value of `retention.ms` that a Raft group with the settings `of_group` cannot keep.
+pub(super) fn check_retention(topic: &str, value: &str, of_group: Retention) -> Result<(), Refusal> {
+    if parse_retention_ms(value).is_some_and(|ms| of_group.deletes_before(ms)) {
+        let remark = format!(
+            "topic {topic} cannot have {RETENTION_MS}={value}, because its Raft group deletes all messages after {} \
+             ms: first raise retention_ms with `ledgermq admin config`",
+            of_group.ms
+        );
+        return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
+    }
+    Ok(())
 }
 
 /// Validates the change of a topic that has these `attributes` so far.
@@ -155,7 +184,7 @@ pub(super) fn prepare_delete(replica: &Replica, topic: &str) -> Result<DeleteTop
     Ok(DeleteTopic { topic: topic.to_owned() })
 }
 
-fn check_not_system(replica: &Replica, topic: &str) -> Result<(), Refusal> {
+pub(super) fn check_not_system(replica: &Replica, topic: &str) -> Result<(), Refusal> {
     if replica.is_system_topic(topic) {
         let remark = format!("topic {topic} belongs to the system");
         return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
@@ -182,6 +211,11 @@ fn change_attributes(attributes: &mut BTreeMap<String, String>, changes: &str) -
             }
             if key == RESERVE_TIME && !value.parse::<i64>().is_ok_and(|hours| hours >= -1) {
                 return Err(format!("attribute {key} is {value:?}, allowed are whole numbers from -1 up"));
+            }
+            if key == RETENTION_MS && parse_retention_ms(value).is_none() {
+                return Err(format!(
+                    "attribute {key} is {value:?}, allowed are milliseconds from {RETENTION_MS_MIN} up, and -1 for ever"
+                ));
             }
             attributes.insert(key.to_owned(), value.to_owned());
         } else if let Some(key) = change.strip_prefix('-') {
@@ -236,6 +270,7 @@ mod tests {
             ("+mesage.type=FIFO", "no attribute \"mesage.type\""),
             ("+message.type=PRIO", "allowed are NORMAL, FIFO"),
             ("+cleanup.policy=COMPACTION", "allowed are DELETE"),
+            ("+retention.ms=72", "milliseconds from 1000 up"),
         ] {
             let error = change_attributes(&mut attributes, change).unwrap_err();
             assert!(error.contains(words), "{error}");

@@ -50,13 +50,15 @@ pub(super) async fn find(
     replica.catch_up().await;
     let not_there =
         || Refusal::new(ResponseCode::SYSTEM_ERROR, format!("no message at physical offset {physical_offset}"));
-    let record = read(replica, physical_offset).await?.ok_or_else(not_there)?;
+    let is_kept = |record: &Bytes| RecordRef::decode(record).is_ok_and(|record| !is_trimmed(replica, &record));
+    let record = read(replica, physical_offset).await?.filter(is_kept).ok_or_else(not_there)?;
     require_for_message(replica, responder, &record, actions)?;
     Ok(record)
 }
 
 /// Reads the record at a physical offset given by a client, on a blocking thread. Returns `None` if
-/// there is none, or if its topic has been deleted since.
+/// there is none, or if its topic has been deleted since. A trimmed record is returned, because
+/// a consumer that holds its message may still send it back.
 pub(super) async fn read(replica: &Arc<Replica>, physical_offset: i64) -> Result<Option<Bytes>, Refusal> {
     let Ok(position) = u64::try_from(physical_offset) else { return Ok(None) };
     let lane = Lane::of_message(replica, position);
@@ -66,6 +68,12 @@ pub(super) async fn read(replica: &Arc<Replica>, physical_offset: i64) -> Result
     // Rights go by names. A topic that was created after the record may belong to another tenant.
     let topic = replica.tables().topic(real_topic(&RecordRef::decode(&bytes).map_err(|error| unreadable(&error))?));
     Ok(topic.is_some_and(|topic| topic.incarnation() <= index).then_some(bytes))
+}
+
+/// Whether a record's queue has lost it, although the log still has it.
+pub(super) fn is_trimmed(replica: &Replica, record: &RecordRef<'_>) -> bool {
+    let first = replica.tables().topic(record.topic()).map_or(0, |topic| topic.min_offset(record.queue_id() as u32));
+    (record.queue_offset() as u64) < first
 }
 
 /// Returns the applied record that starts at `position`, if any.

@@ -16,10 +16,10 @@ use crate::connection::responder::Responder;
 use crate::handler::{
     ack, acl, assignment, broker_config, broker_stats, catalogue, census, clean_up, client_calls, client_config,
     clone_offset, connections, consume_stats, consumer_list, controller, delayed, epochs, faults, grpc_report,
-    ha_status, heartbeat, lent_subscription, link, lock, may_lead, members, notification, offset, peek, placement, pop,
-    prune, query_message, queue_ends, queue_units, raft_status, recall, receipts, reply, request_mode, reset_offset,
-    rewind, room, runtime_info, send, send_back, subscription_group, topic, topic_stats, transaction, upgrade,
-    view_message, which_group,
+    ha_status, heartbeat, lent_subscription, link, lock, may_lead, members, notification, offset, old_messages, peek,
+    placement, pop, prune, query_message, queue_ends, queue_units, raft_status, recall, receipts, reply, request_mode,
+    reset_offset, rewind, room, runtime_info, send, send_back, subscription_group, topic, topic_stats, transaction,
+    upgrade, view_message, which_group,
 };
 
 /// Which members of a Raft group serve a kind of request.
@@ -284,6 +284,11 @@ requests! {
             task!(topic::delete);
         Code::DELETE_TOPIC_IN_BROKER_LIST => Leader, Named(rights::delete_topics), Operator, [is_audited],
             task!(topic::delete_all);
+        code::LEDGER_OLD_MESSAGES => Leader, Named(rights::count_old_messages), Operator, [is_repeatable],
+            task!(old_messages::count);
+        code::LEDGER_PURGE_TOPIC => Leader, Named(rights::purge_topic), Operator, [is_audited, is_repeatable],
+            task!(old_messages::purge);
+        code::LEDGER_RETENTION_FORECAST => Leader, ClusterGet, Operator, [is_repeatable], task!(old_messages::forecast);
         Code::GET_TOPIC_CONFIG => AnyMember, Named(rights::get_topic), Operator, [], task!(topic::config);
         Code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => AnyMember, ClusterGet, Operator, [], at_once!(topic::system_topics);
         Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => Leader, Named(rights::create_group), Operator, [is_audited],

@@ -22,8 +22,9 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::{CloneGroupOffset, ConsumeStats, QueryConsumeQueue};
 use ledgermq_protocol::remoting::headers::group::UnregisterClient;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
+use ledgermq_protocol::retention::{OldMessagesQuery, Purge, RETENTION_MS};
 use ledgermq_protocol::subscription_group::{CreateGroupList, DeleteGroupList, SubscriptionGroupConfig};
-use ledgermq_protocol::topic::{CreateTopicList, DeleteTopicList};
+use ledgermq_protocol::topic::{CreateTopicList, DeleteTopicList, TopicConfig};
 use ledgermq_security::Action::{self, Create, Delete, Get, List, Pub, Sub, Update};
 use ledgermq_security::Need;
 use ledgermq_state::stamp::Refusal;
@@ -136,6 +137,12 @@ impl Needs<'_> {
 
     fn topic(&mut self, topic: &str, actions: &[Action]) -> Verdict {
         self.add(Need::topic(topic, actions))
+    }
+
+    /// A retention deletes messages, so a change that names one also needs the Delete right.
+    fn put_topic(&mut self, topic: &str, names_retention: bool) -> Verdict {
+        self.topic(topic, &[Create])?;
+        if names_retention { self.topic(topic, &[Delete]) } else { Ok(()) }
     }
 
     fn group(&mut self, group: &str, actions: &[Action]) -> Verdict {
@@ -312,12 +319,25 @@ pub(super) fn compare_offsets(request: &RemotingCommand, needs: &mut Needs<'_>) 
 /// Requires the Create right on the topic. As in RocketMQ, that right also permits changing an
 /// existing topic.
 pub(super) fn create_topic(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.topic(field(request, "topic"), &[Create])
+    needs.put_topic(field(request, "topic"), field(request, "attributes").contains(RETENTION_MS))
 }
 
 pub(super) fn create_topics(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
     let list: CreateTopicList = body(request)?;
-    list.topic_config_list.iter().try_for_each(|config| needs.topic(&config.topic_name, &[Create]))
+    list.topic_config_list.iter().try_for_each(|config| needs.put_topic(&config.topic_name, names_retention(config)))
+}
+
+/// A client may hide further changes in an attribute's name or value, because commas separate them.
+fn names_retention(config: &TopicConfig) -> bool {
+    config.attributes.iter().any(|(name, value)| name.contains(RETENTION_MS) || value.contains(RETENTION_MS))
+}
+
+pub(super) fn count_old_messages(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
+    needs.topic(&body::<OldMessagesQuery>(request)?.topic, &[Get, List])
+}
+
+pub(super) fn purge_topic(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
+    needs.topic(&body::<Purge>(request)?.topic, &[Delete])
 }
 
 pub(super) fn delete_topic(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
@@ -351,7 +371,8 @@ pub(super) fn catalogue_order(request: &RemotingCommand, needs: &mut Needs<'_>) 
         Order::Settings { .. } => needs.cluster(&[Update]),
         Order::PutConsumerGroup { group, .. } => needs.group(&group, &[Create]),
         Order::DeleteConsumerGroup { group } => needs.group(&group, &[Delete]),
-        Order::PutTopic { topic, .. } | Order::WithdrawTopic { topic, .. } => needs.topic(&topic, &[Create]),
+        Order::PutTopic { topic, groups } => needs.put_topic(&topic, groups.values().any(names_retention)),
+        Order::WithdrawTopic { topic, copy, .. } => needs.put_topic(&topic, copy.iter().any(names_retention)),
         Order::DeleteTopic { topic, .. } => needs.topic(&topic, &[Delete]),
     }
 }

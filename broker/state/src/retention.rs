@@ -19,6 +19,7 @@
 mod age;
 mod backlog;
 mod disk;
+mod forecast;
 mod goal;
 mod majority;
 mod order;
@@ -33,6 +34,7 @@ use ledgermq_dledger::log::FirstFrame;
 use self::age::{Ages, SteadyClock};
 pub use self::backlog::Backlog;
 pub use self::disk::{DiskPlanner, LogOnDisk, MEASUREMENT_LAG, missing_bytes};
+pub use self::forecast::{forecast_start, shortened_topics};
 pub use self::goal::DeletionReason;
 use self::goal::{Goal, Look};
 pub use self::majority::{DiskWish, Majority, RoomReport, Verdict, Voter};
@@ -104,6 +106,8 @@ pub struct Planner {
     waiting: WaitingMessages,
     ages: Ages,
     clock: SteadyClock,
+    /// The time of the last retention pass, unless the clock was unknown or had jumped.
+    steady_ms: Option<i64>,
     /// The new log start that retention is working towards, with the settings that produced it. It
     /// is kept until reached: copying pending messages lengthens the log, so a recomputed goal
     /// would keep moving.
@@ -132,6 +136,7 @@ impl Planner {
             waiting,
             ages: Ages::default(),
             clock: SteadyClock::default(),
+            steady_ms: None,
             pursued: None,
             starts: Vec::new(),
             expired_end: 0,
@@ -148,7 +153,7 @@ impl Planner {
     /// still noticed.
     pub fn follow(&mut self, conditions: &Conditions) {
         self.waiting.log.set_short_of_room(conditions.lacks_room);
-        self.steady_ms(conditions);
+        self.read_clock(conditions);
         self.pursued = None;
     }
 
@@ -158,7 +163,7 @@ impl Planner {
     /// [`KvError`] when the store fails.
     pub fn look(&mut self, conditions: &Conditions) -> Result<(), KvError> {
         self.waiting.log.set_short_of_room(conditions.lacks_room);
-        let now_ms = self.steady_ms(conditions);
+        self.read_clock(conditions);
         self.starts.clear();
         self.is_stuck = false;
         // The pause between two counts of the pending messages' bytes must not include the counting
@@ -172,7 +177,7 @@ impl Planner {
         if self.waiting.tables.kept().pos > self.waiting.log.first().1.0 {
             return Ok(());
         }
-        let look = self.measure(conditions, now_ms);
+        let look = self.measure(conditions);
         self.pursued = self.goal(&look, conditions)?.map(|goal| (goal, conditions.retention));
         self.expired_end = look.starts.get(look.old_segments).map_or(0, |start| start.pos.0);
         (self.starts, self.carries_left) = (look.starts, COPY_ENTRIES_PER_PASS);
@@ -220,12 +225,17 @@ impl Planner {
         self.is_stuck
     }
 
-    /// Returns the time in ms since 1970; `None` if it is unknown or the clock has recently jumped.
-    fn steady_ms(&mut self, conditions: &Conditions) -> Option<i64> {
-        self.clock.read(conditions.now, conditions.reached_ms? as i64)
+    /// Returns the time of the last retention pass in ms since 1970; `None` if it was unknown or
+    /// the clock had recently jumped.
+    pub fn steady_ms(&self) -> Option<u64> {
+        self.steady_ms.map(i64::unsigned_abs)
     }
 
-    fn measure(&mut self, conditions: &Conditions, now_ms: Option<i64>) -> Look {
+    fn read_clock(&mut self, conditions: &Conditions) {
+        self.steady_ms = conditions.reached_ms.and_then(|ms| self.clock.read(conditions.now, ms as i64));
+    }
+
+    fn measure(&mut self, conditions: &Conditions) -> Look {
         let (log, retention) = (&self.waiting.log, conditions.retention);
         let end = self.waiting.tables.applied().end().0;
         let missing_bytes = if retention.forced { conditions.disk_start.saturating_sub(log.first().1.0) } else { 0 };
@@ -238,7 +248,7 @@ impl Planner {
             starts.truncate(starts.partition_point(|start| start.index < self.own_entries.start) + 1);
         }
         let kept_ms = i64::try_from(retention.ms).unwrap_or(i64::MAX);
-        let young_ms = now_ms.filter(|_| kept_ms > 0).map(|now_ms| now_ms.saturating_sub(kept_ms));
+        let young_ms = self.steady_ms.filter(|_| kept_ms > 0).map(|now_ms| now_ms.saturating_sub(kept_ms));
         let old_segments = young_ms.map_or(0, |young_ms| self.ages.count_old(log, &starts, young_ms));
         Look { starts, old_segments, end, bytes_max: retention.bytes, missing_bytes }
     }

@@ -125,7 +125,8 @@ impl Matrix<'_> {
     }
 
     /// Checks that a request needs exactly the rights in `needs`: each listed action suffices for
-    /// its resource, and all other actions together do not.
+    /// its resource, and all other actions together do not. A comma joins actions that are all
+    /// needed.
     async fn check_least(&mut self, needs: &[(&'static str, &'static str)], request: &RemotingCommand, answer: i32) {
         let first = |actions: &str| actions.split('|').next().unwrap().to_owned();
         let least: Entries = needs.iter().map(|(resource, actions)| (*resource, first(actions))).collect();
@@ -134,11 +135,13 @@ impl Matrix<'_> {
             for action in enough.split('|') {
                 self.expect_of(with(action.to_owned()), request, Expected::Served(answer)).await;
             }
-            let others: Vec<_> = ACTIONS.into_iter().filter(|action| !enough.contains(action)).collect();
             let is_unnamed = BY_POSITION.contains(&request.code) && resource.starts_with("Topic:");
             let named = if is_unnamed { "the topic of this message" } else { resource };
             let words = format!("no permission to access {named} from");
-            self.expect_of(with(others.join(",")), request, Expected::Refused(&words)).await;
+            for needed in enough.split(',') {
+                let others: Vec<_> = ACTIONS.into_iter().filter(|action| !needed.contains(action)).collect();
+                self.expect_of(with(others.join(",")), request, Expected::Refused(&words)).await;
+            }
         }
     }
 

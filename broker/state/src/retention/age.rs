@@ -13,6 +13,9 @@ use ledgermq_protocol::message::record::Records;
 /// idle producers and active consumers.
 const ENTRIES_SEARCHED_MAX: u64 = 256;
 
+/// Maximum number of such searches in one forecast.
+const FORECAST_SEARCHES_MAX: usize = 1_024;
+
 /// Maximum drift in ms between the wall clock and the monotonic clock from one retention pass to
 /// the next. More counts as a jump.
 const CLOCK_STEP_MAX_MS: u64 = 2_000;
@@ -57,6 +60,18 @@ impl Ages {
             }
         };
         starts.windows(2).take_while(is_old).count()
+    }
+
+    /// Like [`Self::count_old`], but continues the searches that would take further passes. If they
+    /// take too long, every segment counts as old, so that the forecast stays an upper bound.
+    pub(super) fn count_old_at_once(&mut self, log: &LogView, starts: &[FirstFrame], young_ms: i64) -> usize {
+        for _ in 0..FORECAST_SEARCHES_MAX {
+            let old = self.count_old(log, starts, young_ms);
+            if !matches!(starts.get(old).and_then(|start| self.last.get(&start.pos)), Some(LastMessage::Before(_))) {
+                return old;
+            }
+        }
+        starts.len().saturating_sub(1)
     }
 
     /// Returns the age at `now_ms` of each segment between two of `starts`. A segment whose last

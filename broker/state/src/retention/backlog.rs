@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ledgermq_protocol::names;
 
 use crate::apply::{ConsumeQueues, QueueError};
-use crate::tables::{Tables, Topic};
+use crate::tables::{Tables, Topic, TopicKey};
 
 /// The unconsumed messages of one Raft group at one moment. Its methods block on the disk.
 pub struct Backlog {
@@ -37,9 +37,23 @@ impl Backlog {
                 *first = popped.iter().next().map_or(*first, |(offset, _)| offset.min(*first));
             }
         });
+        Backlog::for_groups(tables, files, &first_popped, |topic| tables.groups_of_topic(topic))
+    }
+
+    /// Like [`Self::of`], but takes every message for unconsumed.
+    pub fn with_consumed(tables: &Tables, files: &ConsumeQueues) -> Backlog {
+        Backlog::for_groups(tables, files, &HashMap::new(), |_| Vec::new())
+    }
+
+    fn for_groups(
+        tables: &Tables,
+        files: &ConsumeQueues,
+        first_popped: &HashMap<(TopicKey, u32), u64>,
+        groups_of: impl Fn(&TopicKey) -> Vec<Arc<str>>,
+    ) -> Backlog {
         let mut queues = Vec::new();
         for topic in tables.topics().into_iter().filter(|topic| !names::is_waiting_topic(topic.name())) {
-            let groups = tables.groups_of_topic(topic.key());
+            let groups = groups_of(topic.key());
             for queue in 0..topic.queue_count() {
                 let passed = groups.iter().map(|group| tables.offset(group, topic.key(), queue).unwrap_or(0)).min();
                 let popped = first_popped.get(&(topic.key().clone(), queue)).copied().unwrap_or(u64::MAX);

@@ -16,6 +16,11 @@ impl Retention {
     /// The settings that delete nothing.
     pub const OFF: Retention = Retention { ms: 0, bytes: 0, forced: false };
 
+    /// Whether these settings delete a message before it reaches the age `age_ms`.
+    pub fn deletes_before(self, age_ms: u64) -> bool {
+        self.ms > 0 && self.ms < age_ms
+    }
+
     /// Returns the settings that delete only what both `self` and `other` allow.
     pub fn relaxed_to(self, other: Retention) -> Retention {
         let limit = |a: u64, b: u64| if a == 0 || b == 0 { 0 } else { a.max(b) };

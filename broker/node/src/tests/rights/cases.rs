@@ -187,6 +187,11 @@ fn clients(message: &RemotingCommand) -> Vec<Case> {
 fn topics() -> Vec<Case> {
     let topic = |name| json!({"topicName": name, "readQueueNums": 1, "writeQueueNums": 1, "perm": 6});
     let topics = json!({"topicConfigList": [topic("A"), topic("B")]});
+    let with_retention = "topic=A readQueueNums=1 writeQueueNums=1 perm=6 attributes=+retention.ms=1000";
+    let with_retention = fields(Code::UPDATE_AND_CREATE_TOPIC, with_retention);
+    let mut list_with_retention = json!({"topicConfigList": [topic("A")]});
+    list_with_retention["topicConfigList"][0]["attributes"] = json!({"+reserve.time": "0,+retention.ms=1000"});
+    let purge = json!({"topic": "T", "incarnation": 0, "firstOffsets": []});
     let groups = json!({"groupConfigList": [{"groupName": "a"}, {"groupName": "b"}]});
     vec![
         case(
@@ -194,6 +199,11 @@ fn topics() -> Vec<Case> {
             fields(Code::UPDATE_AND_CREATE_TOPIC, "topic=A readQueueNums=1 writeQueueNums=1 perm=6"),
         ),
         case("Topic:A=Create Topic:B=Create", body(Code::UPDATE_AND_CREATE_TOPIC_LIST, topics)),
+        case("Topic:A=Create,Delete", with_retention),
+        case("Topic:A=Create,Delete", body(Code::UPDATE_AND_CREATE_TOPIC_LIST, list_with_retention)),
+        case("Topic:T=Get|List", body(code::LEDGER_OLD_MESSAGES, json!({"topic": "T", "cutoff": "all"}))),
+        case("Topic:T=Delete", body(code::LEDGER_PURGE_TOPIC, purge)).answered(Answer::TOPIC_NOT_EXIST),
+        case(CLUSTER_GET, body(code::LEDGER_RETENTION_FORECAST, json!({"values": {"retention_ms": "1000"}}))),
         case("Topic:T=Get|List", fields(Code::GET_TOPIC_CONFIG, "topic=T")),
         case("Topic:A=Delete", fields(Code::DELETE_TOPIC_IN_BROKER, "topic=A")),
         case("Group:a=Create", body(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, json!({"groupName": "a"}))),
@@ -299,6 +309,7 @@ fn users() -> Vec<Case> {
     let policy = json!({"subject": "User:target", "policies": [{"entries": [entry]}]});
     let acl = |code| body(code, policy.clone()).with_ext("subject", "User:target");
     let test = json!({"user": "target", "action": "Get", "resource": "Topic:T", "address": "127.0.0.1"});
+    let short = json!({"topicName": "Ordered", "attributes": {"retention.ms": "1000"}});
     let order = |order| body(code::LEDGER_CATALOGUE_ORDER, order);
     let sync = fields(code::LEDGER_ACL_SYNC, "").with_ext(field::ACL_VERSION, "1.1@broker-a");
     vec![
@@ -334,6 +345,11 @@ fn users() -> Vec<Case> {
         case("Group:ordered=Create", order(json!({"putConsumerGroup": {"group": "ordered", "change": {}}}))),
         case("Group:ordered=Delete", order(json!({"deleteConsumerGroup": {"group": "ordered"}}))),
         case("Topic:Ordered=Create", order(json!({"putTopic": {"topic": "Ordered", "groups": {}}}))),
+        case(
+            "Topic:Ordered=Create,Delete",
+            order(json!({"putTopic": {"topic": "Ordered", "groups": {"none": short}}})),
+        )
+        .answered(Answer::INVALID_PARAMETER),
         case("Topic:Ordered=Delete", order(json!({"deleteTopic": {"topic": "Ordered", "groups": []}}))),
     ]
 }
