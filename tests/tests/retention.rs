@@ -231,6 +231,41 @@ fn a_log_that_is_kept_short_loses_nothing_that_it_keeps() {
     ));
 }
 
+/// A topic's retention must go on under each new leader, and leave the other topics whole.
+#[test]
+fn a_topic_expires_beside_one_that_is_kept() {
+    let mut cluster = Cluster::start_with(&["--groups", "1", "--segment-mib", "1"]).unwrap();
+    let retain = |cluster: &Cluster, time: &str| {
+        let mut command = std::process::Command::new(program::ledgermq().unwrap());
+        let options = ["admin", "topic", "create", "clicks", "--yes", "--retention", time, "-n", cluster.namesrv()];
+        program::run(command.args(options)).unwrap();
+    };
+    let loads = ["clicks", "audit"].map(|topic| {
+        let (dir, plan) = (tempfile::tempdir().unwrap(), Plan { topic: topic.into(), producers: 2, size: 512 });
+        let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();
+        load.await_acked(100).unwrap();
+        (topic, load, dir)
+    });
+    retain(&cluster, "2s");
+    for _ in 0..3 {
+        let leader = cluster.await_leader(None).unwrap();
+        let before = begins(&leader, "clicks").unwrap();
+        await_that("the leader trims", PATIENCE, || Ok(begins(&leader, "clicks")? > before)).unwrap();
+        cluster.kill(leader.id).unwrap();
+        cluster.await_leader(Some(leader.id)).unwrap();
+        cluster.restart(leader.id).unwrap();
+    }
+    retain(&cluster, "default");
+    for (topic, load, _dir) in loads {
+        load.await_acked(100).unwrap();
+        let (acked, files) = (load.acked() as usize, load.stop().unwrap());
+        let begins = begins(&cluster.await_leader(None).unwrap(), topic).unwrap();
+        let kept = check_kept(&load::history(&cluster, topic, &files).unwrap(), "broker-a", &begins).unwrap();
+        assert_eq!(kept >= acked, topic == "audit", "{topic} has kept {kept} of {acked}, from {begins:?} on");
+    }
+    replicas::judge(&mut cluster).unwrap();
+}
+
 /// An idle log must stop growing even if the pending delayed and half messages exceed
 /// `retention_bytes`. Copying them forward to the log's end must not push out the newest other
 /// messages either.

@@ -217,8 +217,69 @@ fn changes_reach_a_group_that_is_down() {
     scene.expect("admin topic create Changed --queues 3", 0, &["broker-d is down"]);
     scene.expect("admin topic spread Spread --yes", 0, &["broker-d is down"]);
     scene.expect("admin topic delete Deleted --yes", 0, &[]);
+    // A purge cannot be made up for later, so it must not pass over the group.
+    scene.expect("admin topic purge Changed --yes", 1, &["nothing was changed, because broker-d"]);
     restart();
     assert_eq!(scene.await_groups("Changed", &all)[3]["write_queues"], 3);
     assert_eq!(scene.await_groups("Spread", &all)[3]["message_type"], "fifo");
     scene.expect("admin topic show Deleted", 1, &[]);
+}
+
+/// A purge and a shorter retention must say what they delete, ask, and reach every Raft group.
+#[test]
+fn a_deletion_of_old_messages_is_counted_and_confirmed() {
+    let scene = Scene::start(&[]);
+    let kept = |topic: &str| -> i64 {
+        let status = scene.json(&format!("admin topic status {topic}"));
+        let messages = |queue: &Value| queue["max_offset"].as_i64().unwrap() - queue["min_offset"].as_i64().unwrap();
+        status["queues"].as_array().unwrap().iter().map(messages).sum()
+    };
+    // The catalogue does not keep a dead-letter topic, so its changes take another way.
+    let topics = ["Clicks", "%DLQ%g"];
+    let fill = |topic| ALL.iter().for_each(|broker| assert_eq!(scene.send(broker, topic, ""), 0));
+    for topic in topics {
+        scene.expect(&format!("admin topic create {topic} --queues 2"), 0, &[]);
+        scene.await_groups(topic, &ALL);
+        fill(topic);
+        let purge = |options: &str, status, part: &str| {
+            scene.expect(&format!("admin topic purge {topic}{options}"), status, &[part]);
+        };
+        purge("", 1, &format!("Add --yes to purge {topic} of 3 messages"));
+        purge(" --dry-run", 0, "would lose 3 messages");
+        purge(" --before 1h", 0, "has lost 0 messages");
+        purge(" --broker broker-b --yes", 0, "has lost 1 message");
+        assert_eq!(kept(topic), 2);
+        let purged = scene.json(&format!("admin topic purge {topic} --yes"));
+        assert_eq!(purged["brokers"], json!({"broker-a": 1, "broker-b": 0, "broker-c": 1}));
+        assert_eq!(kept(topic), 0);
+
+        fill(topic);
+        let retain = |value: &str, status, part: &str| {
+            scene.expect(&format!("admin topic create {topic} --retention {value}"), status, &[part]);
+        };
+        retain("30d", 1, "first raise retention_ms");
+        retain("72", 2, "such as 90s");
+        retain("1h", 0, "has 2 queues");
+        await_that("the messages are a second old", PATIENCE, || {
+            Ok(scene.json(&format!("admin topic purge {topic} --before 2s --dry-run"))["messages"] == 3)
+        })
+        .unwrap();
+        retain("1s", 1, "the new retention deletes 3 messages");
+        assert_eq!(kept(topic), 3);
+        retain("1s --yes", 0, "has 2 queues");
+        await_that("the messages expire", PATIENCE, || Ok(kept(topic) == 0)).unwrap();
+        retain("default", 0, "has 2 queues");
+        assert!(scene.await_groups(topic, &ALL).iter().all(|row| row["attributes"] == json!({})));
+    }
+    scene.expect("admin topic purge Typo", 1, &["topic Typo does not exist"]);
+    scene.expect("admin topic purge TBW102 --yes", 1, &["belongs to the system"]);
+
+    scene.expect("admin topic create Clicks --retention 2h", 0, &[]);
+    scene.expect("admin topic create Audit --retention 2h --broker broker-a", 0, &[]);
+    scene.expect("admin config retention_ms=1h --yes", 0, &["overrides the longer retention of Clicks in broker-b"]);
+    scene.expect("admin topic spread Audit", 0, &["has got queues on broker-b, broker-c"]);
+    scene.expect("admin health", 0, &["topic Clicks has a longer retention than its Raft group"]);
+    scene.expect("admin config -g broker-c retention_ms=9h --yes", 0, &[]);
+    scene.expect("admin topic create Clicks --retention 9h --broker broker-c", 0, &[]);
+    scene.expect("admin topic create Clicks --retention 9h --broker broker-b", 1, &["after 3600000 ms"]);
 }

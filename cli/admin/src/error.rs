@@ -140,6 +140,14 @@ pub enum Error {
     KeysMoveLater { topic: String, group: String },
     #[error("topic {0} was not changed, because somebody else has changed it meanwhile: run the command again")]
     TopicChangedMeanwhile(String),
+    #[error("{broker_name} does not have topic {topic}: `ledgermq admin topic show {topic}` lists its broker names")]
+    TopicNotIn { topic: String, broker_name: String },
+    #[error("{0} runs a release that cannot purge a topic; see `ledgermq admin upgrade`")]
+    TooOldToPurge(String),
+    #[error("nothing was changed, because {broker_name} cannot report its messages (--broker chooses other groups)")]
+    OldMessagesUnknown { broker_name: String, source: CallError },
+    #[error("the purge stopped at {broker_name}; run it again to delete the remaining messages")]
+    PurgeStopped { broker_name: String, source: CallError },
     #[error("{0} is draining or retired, so it gets no new queues")]
     GroupClosed(String),
     #[error("topic {topic} stores each message once, in {home} only, so no other Raft group can get it")]

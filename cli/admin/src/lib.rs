@@ -90,6 +90,7 @@ mod tests {
 
     use ledgermq_client::ClientConfig;
     use ledgermq_protocol::half_messages::OperatorDecision;
+    use ledgermq_protocol::retention::Cutoff;
 
     use super::*;
 
@@ -112,6 +113,7 @@ mod tests {
             topics::Plan::save(cluster, "", &topics::Change::default()).await?.execute(cluster).await?;
             topics::Plan::spread_all(cluster, &[]).await?;
             topics::Leave::plan(cluster, "", "").await?.execute(cluster, None, |_| {}).await?;
+            topics::Purge::plan(cluster, "", &[], Cutoff::All).await?.execute(cluster).await?;
             topics::placements(cluster, "").await?;
             consumer_groups::Deletion::plan(cluster, &[], true).await?.execute(cluster, |_| {}).await?;
             prune::Prune::plan(cluster, time).await?.execute(cluster).await?;

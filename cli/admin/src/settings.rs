@@ -1,12 +1,15 @@
 //! The settings of Raft groups, by their keys in `broker.toml`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ledgermq_bootstrap::config::{LIVE_KEYS, is_config_key};
+use ledgermq_protocol::retention::{Forecast, ForecastQuery};
 use ledgermq_protocol::settings_text::Settings;
 
 use crate::catalogue::{self, Order};
 use crate::cluster::Cluster;
+use crate::concurrent;
 use crate::error::{Error, Result};
 
 /// Marks the `broker.toml` keys among the settings that a broker reports. The other reported keys
@@ -15,6 +18,9 @@ pub const OWN: &str = "ledgermq.";
 
 /// Prefix of the keys that control how long messages are kept.
 const RETENTION: &str = "retention_";
+
+/// Maximum wait for a forecast. A group that is down must not hold up the cure of a full disk.
+const FORECAST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the effective settings of the Raft group `only`, or of all Raft groups.
 pub async fn list(cluster: &Cluster, only: Option<&str>) -> Result<BTreeMap<String, Settings>> {
@@ -52,6 +58,17 @@ impl Change {
     /// Whether the change can delete messages, and therefore needs a confirmation.
     pub fn changes_retention(&self) -> bool {
         self.values.keys().any(|key| key.starts_with(RETENTION))
+    }
+
+    /// Returns what the change would delete in each Raft group, or `None` for one that cannot tell.
+    pub async fn forecasts(&self, cluster: &Cluster) -> BTreeMap<String, Option<Forecast>> {
+        let query = &ForecastQuery { values: self.values.clone().into_iter().collect() };
+        let ask = |group: String| async move {
+            let asking = tokio::time::timeout(FORECAST_TIMEOUT, cluster.admin.retention_forecast(&group, query));
+            let forecast = asking.await.ok().and_then(Result::ok);
+            (group, forecast)
+        };
+        concurrent::all(self.groups.iter().cloned().map(ask)).await.into_iter().collect()
     }
 
     /// Changes the catalogue unless one Raft group was chosen, and then each group that is up.

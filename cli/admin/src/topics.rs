@@ -1,4 +1,4 @@
-//! Lists, shows, creates, spreads and deletes topics.
+//! Lists, shows, creates, spreads, purges and deletes topics.
 //!
 //! Each Raft group of a topic has its own *copy* of the topic's settings.
 
@@ -6,7 +6,9 @@ mod change;
 mod copies;
 mod key_moves;
 mod leave;
+mod purge;
 mod readers;
+mod retention;
 mod withdrawal;
 
 use std::collections::BTreeMap;
@@ -20,6 +22,8 @@ use serde::Serialize;
 pub use self::change::{Change, Plan, Saved, Unreached};
 pub use self::key_moves::{KeyMoves, key_moves};
 pub use self::leave::{Leave, Unread};
+pub use self::purge::{Loss, Purge};
+pub use self::retention::{Expiry, Retention};
 pub use self::withdrawal::Withdrawal;
 use crate::cluster::Cluster;
 use crate::error::Result;

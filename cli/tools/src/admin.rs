@@ -31,6 +31,7 @@ pub mod order;
 mod own_member;
 mod progress;
 mod prune;
+mod purge;
 mod quota;
 mod raft;
 mod recover;

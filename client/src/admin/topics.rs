@@ -2,11 +2,13 @@
 //! and write the others back unchanged.
 
 use ledgermq_protocol::extension::{code, field};
+use ledgermq_protocol::json::Body;
 use ledgermq_protocol::readers::TopicReaders;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{CreateTopic, DeleteTopicInBroker, TopicOnly};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::{Cutoff, Forecast, ForecastQuery, OldMessages, OldMessagesQuery, Purge};
 use ledgermq_protocol::topic::{AllTopics, TopicConfig};
 
 use super::Admin;
@@ -80,6 +82,34 @@ impl Admin {
         let header = DeleteTopicInBroker { topic: topic.to_owned() };
         let request = RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER, 0).with_header(&header);
         self.change_at_leader(broker_name, &request).await.map(drop)
+    }
+
+    /// Counts the old messages of a topic on a broker name. LedgerMQ 0.3.0 and later only.
+    ///
+    /// # Errors
+    /// As [`Self::topic_readers`].
+    pub async fn old_messages(&self, broker_name: &str, topic: &str, cutoff: Cutoff) -> Result<OldMessages, CallError> {
+        let body = OldMessagesQuery { topic: topic.to_owned(), cutoff }.to_json();
+        self.query_body(broker_name, &RemotingCommand::request(code::LEDGER_OLD_MESSAGES, 0).with_body(body)).await
+    }
+
+    /// Deletes the messages that [`Self::old_messages`] has counted on the same broker name.
+    ///
+    /// # Errors
+    /// As [`Self::topic_readers`]. The call is safe to repeat.
+    pub async fn purge_topic(&self, broker_name: &str, purge: &Purge) -> Result<(), CallError> {
+        let request = RemotingCommand::request(code::LEDGER_PURGE_TOPIC, 0).with_body(purge.to_json());
+        self.change_at_leader(broker_name, &request).await.map(drop)
+    }
+
+    /// Returns what a change of a broker name's retention would delete, and changes nothing.
+    /// LedgerMQ 0.3.0 and later only.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] with the reason if a setting is invalid.
+    pub async fn retention_forecast(&self, broker_name: &str, query: &ForecastQuery) -> Result<Forecast, CallError> {
+        let request = RemotingCommand::request(code::LEDGER_RETENTION_FORECAST, 0).with_body(query.to_json());
+        self.query_body(broker_name, &request).await
     }
 
     /// Returns the consumer groups of a topic on a broker name. With `with_waiting`, the broker

@@ -15,6 +15,7 @@ use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
 use super::copies::{self, Copies, DEDUP, Groups, deduplicates};
 use super::key_moves::KeyMoves;
+use super::retention::{Expiry, Retention};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
@@ -38,6 +39,8 @@ pub struct Change {
     pub dedup_window_ms: Option<u64>,
     /// The memory limit for duplicate detection on each replica, in bytes.
     pub dedup_window_bytes: Option<u64>,
+    /// The time for which the topic keeps its messages.
+    pub retention: Option<Retention>,
     /// Whether the named broker names take sends again, after an unfinished `topic leave`.
     pub reopens: bool,
 }
@@ -51,7 +54,11 @@ impl Change {
             ("dedup.window.ms", self.dedup_window_ms.map(|ms| ms.to_string())),
             ("dedup.window.bytes", self.dedup_window_bytes.map(|bytes| bytes.to_string())),
         ];
-        attributes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        let mut set = attributes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
+        if let Some(retention) = self.retention {
+            retention.apply(&mut set);
+        }
+        set
     }
 }
 
@@ -64,6 +71,8 @@ pub struct Plan {
     pub added: Vec<String>,
     /// What the plan does to the topic's order, if it does anything.
     pub key_moves: Option<KeyMoves>,
+    /// The messages that the plan deletes, if it deletes any.
+    pub expiry: Option<Expiry>,
     before: Copies,
     /// The copies in the Raft groups that the command reaches.
     written: Copies,
@@ -99,7 +108,11 @@ pub struct Unreached {
 impl Plan {
     /// Plans `topic create`, and changes nothing.
     pub async fn save(cluster: &Cluster, name: &str, change: &Change) -> Result<Plan> {
-        let before = copies::read(cluster, name, &change.brokers).await?;
+        // A copy that nobody sees would lose messages uncounted, or keep a retention that is gone.
+        let before = match change.retention {
+            Some(_) => copies::read_all(cluster, name, &change.brokers).await?,
+            None => copies::read(cluster, name, &change.brokers).await?,
+        };
         Plan::new(cluster, name, change, before, &Groups::read(cluster).await?).await
     }
 
@@ -150,13 +163,17 @@ impl Plan {
         }
         let mut after = before.clone();
         for broker in &reached {
-            let copy = changed(before.get(broker).unwrap_or(&model), change.queues, &attributes);
+            let mut copy = changed(before.get(broker).unwrap_or(&model), change.queues, &attributes);
+            if let Some(retention) = change.retention {
+                retention.apply(&mut copy.attributes);
+            }
             after.insert(broker.clone(), TopicConfig { perm: copy.perm | reopened, ..copy });
         }
         if change.dedup && after.len() > 1 && !before.values().any(deduplicates) {
             return Err(Error::DedupInSeveralGroups { topic: name.to_owned(), brokers: after.into_keys().collect() });
         }
         let key_moves = KeyMoves::of(cluster, name, groups, &before, &after).await;
+        let expiry = Expiry::of(cluster, name, &before, &after).await;
         let queues = reached.iter().map(|broker| after[broker].write_queue_nums).max().unwrap_or(QUEUES);
         let is_everywhere = change.brokers.is_empty() && !change.dedup && reached.iter().eq(&groups.open);
         after.retain(|broker, _| reached.contains(broker));
@@ -168,6 +185,7 @@ impl Plan {
             topic: name.to_owned(),
             added,
             key_moves,
+            expiry,
             before,
             written: after,
             is_for_all: change.brokers.is_empty(),
@@ -178,7 +196,7 @@ impl Plan {
     /// Makes the change, and gives the topic's consumer groups their offsets in the added queues.
     pub async fn execute(&self, cluster: &Cluster) -> Result<Saved> {
         // Such a plan has waited for an answer or for consumers, and could undo a newer change.
-        if self.key_moves.is_some() {
+        if self.key_moves.is_some() || self.expiry.is_some() {
             let now = copies::read(cluster, &self.topic, &self.saved.brokers).await?;
             if self.written.keys().any(|broker| now.get(broker) != self.before.get(broker)) {
                 return Err(Error::TopicChangedMeanwhile(self.topic.clone()));
@@ -208,7 +226,7 @@ fn reached(change: &Change, before: &Copies, groups: &Groups) -> Result<Vec<Stri
     if !change.brokers.is_empty() {
         return Ok(change.brokers.clone());
     }
-    let sets_nothing = change.queues.is_none() && change.attributes().is_empty();
+    let sets_nothing = change.queues.is_none() && change.retention.is_none() && change.attributes().is_empty();
     let mut reached: BTreeSet<&String> = before.keys().collect();
     if before.is_empty() && change.dedup {
         reached.extend(groups.open.first());

@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ledgermq_client::{CallError, RouteProblem};
+use ledgermq_protocol::names;
+use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
 use crate::catalogue::{self, Order};
 use crate::cluster::Cluster;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::placement::{self, GroupState};
 
 /// The attribute that makes a topic store each message once.
@@ -111,6 +113,27 @@ pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Re
     Ok(copies)
 }
 
+/// Like [`read`], but leaves out no copy in `needed`, or none at all if that is empty. Where the
+/// catalogue cannot vouch for a Raft group, that group must respond.
+pub(super) async fn read_all(cluster: &Cluster, name: &str, needed: &[String]) -> Result<Copies> {
+    let (mut copies, groups) = (read(cluster, name, needed).await?, Groups::read(cluster).await?);
+    if !names::is_group_topic(name) && groups.missing_orderer.is_none() {
+        return Ok(copies);
+    }
+    let mut unknown = BTreeSet::from_iter(needed.to_vec());
+    if needed.is_empty() {
+        unknown.extend(cluster.broker_names().await?.into_iter().chain(groups.open).chain(groups.missed));
+    }
+    unknown.retain(|broker| !copies.contains_key(broker));
+    for broker in unknown {
+        match cluster.admin.topic_config(&broker, name).await {
+            Ok(copy) => copies.extend(copy.map(|copy| (broker, copy))),
+            Err(source) => return Err(Error::OldMessagesUnknown { broker_name: broker, source }),
+        }
+    }
+    Ok(copies)
+}
+
 /// The Raft groups that have not stored their copy of a topic.
 pub(super) struct Unwritten {
     /// The groups that are down, and get their copy when they return.
@@ -138,7 +161,9 @@ pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for
     // A failure does not end the loop, because a later group's copy may have to be taken back too.
     for (broker, copy) in copies.iter().filter(|(broker, _)| !outcome.covers(broker)) {
         let put = match cluster.admin.topic_config(broker, name).await {
-            Ok(own) if own.as_ref() != Some(copy) => cluster.admin.put_topic_as(broker, copy, is_for_all).await,
+            Ok(own) if own.as_ref() != Some(copy) => {
+                cluster.admin.put_topic_as(broker, &with_removals(copy, own.as_ref()), is_for_all).await
+            }
             read => read.map(drop),
         };
         // After any other error, the group may still carry out the catalogue's order.
@@ -149,6 +174,17 @@ pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for
         failed.extend(put.err().map(|error| (broker.clone(), error)));
     }
     Ok(Unwritten { down: outcome.down.into_iter().filter(|broker| copies.contains_key(broker)).collect(), failed })
+}
+
+/// Returns the settings that turn a Raft group's `own` copy into `wanted`. RocketMQ's request keeps
+/// an attribute unless it names the removal.
+fn with_removals(wanted: &TopicConfig, own: Option<&TopicConfig>) -> TopicConfig {
+    let (mut request, has_retention) =
+        (wanted.clone(), |copy: &TopicConfig| copy.attributes.contains_key(RETENTION_MS));
+    if own.is_some_and(has_retention) && !has_retention(wanted) {
+        request.attributes.insert(format!("-{RETENTION_MS}"), String::new());
+    }
+    request
 }
 
 /// Resets the catalogue to the copy that a Raft group has. A refused change would otherwise take

@@ -5,6 +5,7 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use ledgermq_admin::Error;
 use ledgermq_admin::settings::{self, Change};
+use ledgermq_protocol::retention::Forecast;
 use serde_json::json;
 
 use super::session::Session;
@@ -39,6 +40,7 @@ pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
         let values = args.changes.iter().map(|text| parse_change(text)).collect::<Result<_>>()?;
         let change = Change::plan(cluster, only, values).await.map_err(with_suggestion)?;
         if change.changes_retention() {
+            change.forecasts(cluster).await.iter().for_each(|(group, forecast)| warn_of(group, forecast.as_ref()));
             confirm(format_args!("change when old messages are deleted in {}", change.groups.join(", ")), session.yes)?;
         }
         let (changed, down) = change.execute(cluster).await?;
@@ -55,6 +57,30 @@ pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
         show_narrow(&["GROUP", "SETTING", "VALUE"], &rows, Spare { columns: &[], text: true });
     }
     Ok(())
+}
+
+/// Says what a change of retention deletes in a Raft group.
+fn warn_of(group: &str, forecast: Option<&Forecast>) {
+    let Some(Forecast { messages, unconsumed, shortened_topics, expired }) = forecast else {
+        return note(format_args!("warning: {group} cannot tell how many messages this deletes"));
+    };
+    if *messages > 0 {
+        note(format_args!(
+            "warning: this deletes up to {messages} messages in {group}, {unconsumed} of them unconsumed"
+        ));
+    }
+    for (topic, messages) in expired {
+        note(format_args!(
+            "warning: this ends the pause after the restore, so the retention of {topic} deletes {messages} messages \
+             in {group}"
+        ));
+    }
+    if !shortened_topics.is_empty() {
+        note(format_args!(
+            "warning: this overrides the longer retention of {} in {group}",
+            shortened_topics.join(", ")
+        ));
+    }
 }
 
 /// Names the Raft groups that a change has reached only through the catalogue.

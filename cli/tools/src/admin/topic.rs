@@ -1,14 +1,15 @@
-//! `ledgermq admin topic`: lists, shows, creates, spreads and deletes topics.
+//! `ledgermq admin topic`: lists, shows, creates, spreads, purges and deletes topics.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ledgermq_admin::moment;
-use ledgermq_admin::topics::{self, Change, Deletion, KeyMoves, Leave, Placement, Plan, Saved, Unreached};
+use ledgermq_admin::topics::{self, Change, Deletion, KeyMoves, Leave, Placement, Plan, Retention, Saved, Unreached};
 use serde_json::{Value, json};
 
 use super::health::parse_time;
+use super::purge::{self, PurgeArgs};
 use super::session::Session;
 use crate::terminal::{confirm, grouped, is_attended, note, say, show_table};
 
@@ -43,6 +44,8 @@ pub(super) enum TopicCommand {
     Spread(SpreadArgs),
     /// Take a topic out of one Raft group, once its messages there are consumed
     Leave(LeaveArgs),
+    /// Delete a topic's messages, and keep its settings, queues and consumer offsets
+    Purge(PurgeArgs),
 }
 
 /// Arguments of `admin topic create`.
@@ -67,6 +70,10 @@ pub(super) struct CreateArgs {
     /// names
     #[arg(long, value_parser = namespace)]
     namespace: Option<String>,
+    /// Delete messages that are older than this, such as 10m, 2h or 3d. The time may not exceed the
+    /// setting retention_ms. With `default`, only that setting applies
+    #[arg(long, value_name = "TIME")]
+    retention: Option<Retention>,
     /// Store each message only once, even if the producer sends it repeatedly. Such a topic exists
     /// on a single broker name: the one given with --broker, or else the first that the cluster
     /// lists
@@ -126,7 +133,10 @@ pub(super) struct LeaveArgs {
 
 impl TopicCommand {
     pub(super) fn is_read_only(&self) -> bool {
-        matches!(self, Self::List | Self::Show { .. } | Self::Status { .. })
+        matches!(
+            self,
+            Self::List | Self::Show { .. } | Self::Status { .. } | Self::Purge(PurgeArgs { dry_run: true, .. })
+        )
     }
 }
 
@@ -147,6 +157,7 @@ pub(super) async fn run(session: &Session, command: TopicCommand) -> Result<()> 
         TopicCommand::Create(args) => create(session, args).await?,
         TopicCommand::Spread(args) => spread(session, args).await?,
         TopicCommand::Leave(args) => leave(session, args).await?,
+        TopicCommand::Purge(args) => purge::run(session, args).await?,
     }
     Ok(())
 }
@@ -200,16 +211,16 @@ fn namespace(text: &str) -> Result<String, &'static str> {
 }
 
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
-    let CreateArgs { name, queues, broker, message_type, namespace, dedup, dedup_window_ms, dedup_window_bytes, wait } =
-        args;
+    let (name, wait) = (args.name, args.wait);
     let change = Change {
-        queues,
-        brokers: broker,
-        message_type,
-        namespace,
-        dedup,
-        dedup_window_ms,
-        dedup_window_bytes,
+        queues: args.queues,
+        brokers: args.broker,
+        message_type: args.message_type,
+        namespace: args.namespace,
+        dedup: args.dedup,
+        dedup_window_ms: args.dedup_window_ms,
+        dedup_window_bytes: args.dedup_window_bytes,
+        retention: args.retention,
         reopens: false,
     };
     let mut plan = Plan::save(&session.cluster, &name, &change).await?;
@@ -217,6 +228,10 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
         note(format_args!("warning: {moves}"));
         // Scripts were written before this question, and must neither fail nor hang at it.
         confirm(format_args!("change the queues of {name}"), session.yes || session.json || !is_attended())?;
+    }
+    if let Some(expiry) = &plan.expiry {
+        note(format_args!("warning: {expiry}"));
+        confirm(format_args!("shorten the retention of {name}"), session.yes)?;
     }
     let Saved { queues, brokers, attributes, .. } = execute(session, &mut plan, wait).await?;
     if session.json {

@@ -1,0 +1,86 @@
+//! Counts and deletes the old messages of a topic.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::{Cutoff, OldMessages};
+use serde::Serialize;
+
+use super::{copies, readers};
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+
+/// The messages that a command deletes.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Loss {
+    /// Number of the messages.
+    pub messages: u64,
+    /// The consumer groups that have not consumed some of the messages, each with that number.
+    pub unread: BTreeMap<String, u64>,
+}
+
+impl Loss {
+    /// Adds up the reports of a topic's Raft groups.
+    pub(super) fn of<'a>(reports: impl IntoIterator<Item = &'a OldMessages>) -> Loss {
+        let mut loss = Loss::default();
+        for report in reports {
+            loss.messages += report.messages;
+            report.unread.iter().for_each(|(group, count)| *loss.unread.entry(group.clone()).or_default() += count);
+        }
+        loss
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.messages, if self.messages == 1 { "message" } else { "messages" })?;
+        if self.unread.is_empty() { Ok(()) } else { write!(f, ", unread by {}", readers::listed(&self.unread)) }
+    }
+}
+
+/// A planned deletion of a topic's old messages. Messages that are stored after the plan stay.
+#[derive(Debug, Clone)]
+pub struct Purge {
+    /// The messages, by broker name.
+    pub found: BTreeMap<String, OldMessages>,
+}
+
+impl Purge {
+    /// Counts the messages on `brokers`, or on all of the topic's broker names if that is empty.
+    /// Fails unless all of them respond.
+    pub async fn plan(cluster: &Cluster, topic: &str, brokers: &[String], cutoff: Cutoff) -> Result<Purge> {
+        let copies = copies::read_all(cluster, topic, brokers).await?;
+        if copies.is_empty() {
+            return Err(Error::Missing { noun: "topic", names: vec![topic.to_owned()] });
+        }
+        if let Some(broker) = brokers.iter().find(|broker| !copies.contains_key(*broker)) {
+            return Err(Error::TopicNotIn { topic: topic.to_owned(), broker_name: broker.clone() });
+        }
+        let mut found = BTreeMap::new();
+        for broker in copies.into_keys().filter(|broker| brokers.is_empty() || brokers.contains(broker)) {
+            match cluster.admin.old_messages(&broker, topic, cutoff).await {
+                Ok(old) => drop(found.insert(broker, old)),
+                Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
+                    return Err(Error::TooOldToPurge(broker));
+                }
+                Err(source) => return Err(Error::OldMessagesUnknown { broker_name: broker, source }),
+            }
+        }
+        Ok(Purge { found })
+    }
+
+    /// Returns the messages on all broker names.
+    pub fn loss(&self) -> Loss {
+        Loss::of(self.found.values())
+    }
+
+    /// Deletes the messages, on one broker name after the other.
+    pub async fn execute(&self, cluster: &Cluster) -> Result<()> {
+        for (broker, old) in self.found.iter().filter(|(_, old)| old.messages > 0) {
+            let purged = cluster.admin.purge_topic(broker, &old.purge).await;
+            purged.map_err(|source| Error::PurgeStopped { broker_name: broker.clone(), source })?;
+        }
+        Ok(())
+    }
+}

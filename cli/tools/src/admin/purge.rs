@@ -1,0 +1,52 @@
+//! `ledgermq admin topic purge`: deletes a topic's messages, and keeps the topic.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use clap::Args;
+use ledgermq_admin::moment;
+use ledgermq_admin::topics::Purge;
+use ledgermq_protocol::retention::Cutoff;
+use serde_json::json;
+
+use super::session::Session;
+use crate::terminal::{confirm, say};
+
+/// Arguments of `admin topic purge`.
+#[derive(Debug, Clone, Args)]
+pub(super) struct PurgeArgs {
+    /// Name of the topic
+    name: String,
+    /// Delete only the messages that were stored before this time: a time ago such as 2h, or a time
+    /// in UTC such as 2026-12-18T16:00:00
+    #[arg(long, value_name = "TIME")]
+    before: Option<String>,
+    /// Delete messages only on these broker names
+    #[arg(long, value_delimiter = ',')]
+    broker: Vec<String>,
+    /// Count the messages, and delete nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+pub(super) async fn run(session: &Session, args: PurgeArgs) -> Result<()> {
+    let PurgeArgs { name, before, broker, dry_run } = args;
+    let cutoff = match before {
+        Some(time) => Cutoff::BeforeMs(moment::parse(&time, moment::now_ms())?.unsigned_abs()),
+        None => Cutoff::All,
+    };
+    let purge = Purge::plan(&session.cluster, &name, &broker, cutoff).await?;
+    let loss = purge.loss();
+    if !dry_run && loss.messages > 0 {
+        confirm(format_args!("purge {name} of {loss}"), session.yes)?;
+        purge.execute(&session.cluster).await?;
+    }
+    if session.json {
+        let brokers: BTreeMap<_, _> = purge.found.iter().map(|(broker, old)| (broker, old.messages)).collect();
+        let (messages, unread) = (loss.messages, loss.unread);
+        say(json!({"topic": name, "messages": messages, "unread": unread, "brokers": brokers, "dry_run": dry_run}));
+    } else {
+        say(format_args!("{name} {} {loss}", if dry_run { "would lose" } else { "has lost" }));
+    }
+    Ok(())
+}
