@@ -106,3 +106,19 @@ fn a_crashed_node_is_back_by_itself() {
     cluster.restart(killed.id).unwrap();
     assert!(!cluster.restart_output(killed.id).unwrap().status.success(), "a running node starts twice");
 }
+
+/// A restarted node has a config that lists its groups. It must still report under its own address,
+/// or `admin health` takes it for silent, and in the end its groups for vanished.
+#[test]
+fn a_node_with_listed_groups_reports_to_the_balancer() {
+    let cluster = Cluster::start_with(&["--groups", "1"]).unwrap();
+    cluster.kill(2).unwrap();
+    cluster.restart(2).unwrap();
+    await_that("the balancer hears the node", PATIENCE, || {
+        let output = program::output(&mut cluster.admin(&["node", "list", "--json"])?)?;
+        let nodes: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let is_heard = |node: &serde_json::Value| node["name"] == "node-2" && node["state"] == "fixed";
+        Ok(nodes.len() == 3 && nodes.iter().any(|node| is_heard(node) && node["replicas"][0] == "broker-a"))
+    })
+    .unwrap();
+}

@@ -36,7 +36,7 @@ const REFUSALS_MAX: usize = 16;
 /// Runs until the future is dropped. `seeded` is `None` for a config that lists its groups.
 pub(super) async fn run(host: Host, config: BrokerConfig, seeded: Option<SeededConfig>, joining: Option<Joining>) {
     let (publish, layouts) = watch::channel(None);
-    let joined = finish_join(joining, canonical(&config.raft_address), layouts);
+    let joined = finish_join(joining, canonical(&config.own_raft_address()), layouts);
     tokio::join!(Box::pin(joined), Box::pin(report_and_follow(host, config, seeded, publish)));
 }
 
@@ -80,9 +80,10 @@ async fn report_and_follow(
 
 /// Returns the parts of a node's report that never change.
 fn describe(config: &BrokerConfig, seeded: Option<&SeededConfig>) -> NodeReport {
+    let address = config.own_raft_address();
     let host_of = |address: &String| HostPort::parse(address).map(|address| address.host);
     let client = match seeded {
-        Some(seeded) => Some(seeded.client_address(&config.raft_address, 0)),
+        Some(seeded) => Some(seeded.client_address(&address, 0)),
         None => config.groups.first().map(|group| group.advertised()),
     };
     let entrance = client.as_ref().and_then(host_of).map(|host| Entrance {
@@ -93,11 +94,11 @@ fn describe(config: &BrokerConfig, seeded: Option<&SeededConfig>) -> NodeReport 
     });
     NodeReport {
         entrance,
-        address: canonical(&config.raft_address),
+        address: canonical(&address),
         name: seeded.map_or_else(|| format!("node-{}", config.node_id), |seeded| seeded.name.clone()),
         zone: seeded.and_then(|seeded| seeded.zone.clone()),
-        is_seed: seeded.is_some_and(|seeded| seeded.seeds.contains(&canonical(&config.raft_address))),
-        runs_namesrv: config.namesrv.iter().any(|namesrv| host_of(namesrv) == host_of(&config.raft_address)),
+        is_seed: seeded.is_some_and(|seeded| seeded.seeds.contains(&canonical(&address))),
+        runs_namesrv: config.namesrv.iter().any(|namesrv| host_of(namesrv) == host_of(&address)),
         ..NodeReport::default()
     }
 }
