@@ -19,6 +19,7 @@ use ledgermq_protocol::remoting::headers::pull::{
     FLAG_COMMIT_OFFSET, FLAG_SUSPEND, PullMessage, PullMessageResponse, status,
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_state::filter::Filter;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::Batch;
@@ -224,7 +225,13 @@ fn send_too_small(responder: Responder, checked: PullSource) {
     // Read the queue's minimum offset again: retention may have advanced it since the pull was
     // validated.
     let checked = PullSource { min: checked.topic.min_offset(checked.queue) as i64, ..checked };
-    let answer = moved(&responder, &checked, checked.min, status::OFFSET_TOO_SMALL);
+    // After PULL_OFFSET_MOVED, the push consumers of Go and Java 4 drop the queue for 20 s. A short
+    // retention would pass their new offset meanwhile, again and again.
+    let answer = if checked.topic.settings().attributes.contains_key(RETENTION_MS) {
+        answer(&Messages { slices: Vec::new(), next_offset: checked.min as u64 }, &responder, &checked)
+    } else {
+        moved(&responder, &checked, checked.min, status::OFFSET_TOO_SMALL)
+    };
     responder.send(answer);
 }
 

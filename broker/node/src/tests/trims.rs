@@ -149,6 +149,9 @@ async fn a_retention_deletes_in_its_topic_alone() {
         .await;
         assert_eq!(topics.map(|(topic, _)| first_offset(&node.replicas[0], topic)), [0, 0, 0, 0, 1]);
     }
+    // PULL_OFFSET_MOVED would make some push consumers pause, and miss each further trim too.
+    let late = pull(&mut client, "Short", 0).await;
+    assert_eq!((late.code, field(&late, "nextBeginOffset")), (ResponseCode::PULL_RETRY_IMMEDIATELY, 1));
     cluster.stop().await;
 }
 
