@@ -97,6 +97,9 @@ fn add_topic(
         let offset = replica.tables().offset(group, topic.key(), queue).unwrap_or(0);
         let last_ms = offset.checked_sub(1).map(|last| store_time(replica, topic, queue, last)).transpose()?;
         let key = GroupQueue { group: group.into(), topic: topic.key().clone(), queue };
+        // RocketMQ counts deleted messages as lag, and its tools get the same figure here.
+        let offset =
+            if matches!(meaning, ConsumerOffset::ByLag) { offset.max(topic.min_offset(queue)) } else { offset };
         // Admin tools show the difference between this offset and `pull_offset` as in flight.
         let consumer_offset = match meaning {
             ConsumerOffset::FirstUnconsumed => {

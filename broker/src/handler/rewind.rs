@@ -50,7 +50,7 @@ struct Resets {
 #[derive(Debug, Serialize)]
 struct Reset {
     queue: u32,
-    /// The group's offset before the reset, if it had one.
+    /// The group's offset before the reset, if it had one. Deleted messages count as passed.
     from: Option<u64>,
     to: u64,
     /// The offset after the queue's last message.
@@ -80,6 +80,7 @@ impl Reset {
         let (kept, dropped) = if reset_keeps_pops(tables.level(), from, to) { (before, 0) } else { (0, before) };
         let first = tables.first_unconsumed(group, topic.key(), queue).filter(|first| Some(*first) != from);
         let unacknowledged = first.map(|first_unconsumed| Unacknowledged { first_unconsumed, dropped, kept });
+        let from = from.map(|from| from.max(topic.min_offset(queue)));
         Reset { queue, from, to, end: topic.next_offset(queue), unacknowledged }
     }
 }
