@@ -271,6 +271,17 @@ fn a_deletion_of_old_messages_is_counted_and_confirmed() {
         retain("default", 0, "has 2 queues");
         assert!(scene.await_groups(topic, &ALL).iter().all(|row| row["attributes"] == json!({})));
     }
+    scene.expect("admin topic create Read --queues 1 --broker broker-a", 0, &[]);
+    assert_eq!(scene.send("broker-a", "Read", ""), 0);
+    scene.expect("consume --topic Read --group g --max 1", 0, &[]);
+    // A send creates the topic in broker-b, where the consumer group then has no offset.
+    assert_eq!([scene.send("broker-a", "Read", ""), scene.send("broker-b", "Read", "")], [0, 0]);
+    scene.await_groups("Read", &ALL[..2]);
+    scene.expect("admin topic purge Read --broker broker-b --dry-run", 0, &["1 message, unread by g (1)"]);
+    scene.expect("admin topic purge Read --yes", 0, &["3 messages, unread by g (2)"]);
+    assert_eq!(scene.json("admin offset show -g g -t Read")["lag"], 0);
+    scene.expect("admin subscription set g", 0, &[]);
+    scene.expect("admin offset reset -g g -t Read --time first --dry-run", 0, &["consumed again, 0 skipped"]);
     scene.expect("admin topic purge Typo", 1, &["topic Typo does not exist"]);
     scene.expect("admin topic purge TBW102 --yes", 1, &["belongs to the system"]);
 

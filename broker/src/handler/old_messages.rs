@@ -1,11 +1,12 @@
 //! LEDGER_OLD_MESSAGES, LEDGER_PURGE_TOPIC and LEDGER_RETENTION_FORECAST: count the messages that
 //! an operator is about to delete, and delete those of one topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::message::record::RecordRef;
+use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{
@@ -25,6 +26,7 @@ use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
 use crate::reading::queue::record_at_offset;
 use crate::replica::Replica;
+use crate::replica::starts::StartsQuestion;
 
 /// Responds with the number of a topic's old messages, and with the request that deletes them.
 pub async fn count(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
@@ -37,11 +39,16 @@ pub async fn count(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
             first_offsets_since(&replica, &topic, replica.log.time_ms().saturating_sub(age_ms)).await?
         }
     };
+    // A consumer group with offsets in other Raft groups only would get these messages too.
+    let elsewhere = replica.starts_elsewhere(StartsQuestion { topic: topic.name().to_string(), group: None }).await;
     answer_from_disk(move || {
+        let mut readers = BTreeSet::from_iter(replica.readers(&topic));
+        readers.extend(elsewhere.starts_ms.into_keys().map(Arc::from));
+        readers.retain(|group| !names::is_system_group(group));
         let unread = |group: Arc<str>| (group.to_string(), unread_before(&replica, &group, &topic, &first_offsets));
         let old = OldMessages {
             messages: messages_before(&topic, &first_offsets),
-            unread: replica.readers(&topic).into_iter().map(unread).filter(|(_, count)| *count > 0).collect(),
+            unread: readers.into_iter().map(unread).filter(|(_, count)| *count > 0).collect(),
             purge: Purge { topic: topic.name().to_string(), incarnation: topic.incarnation(), first_offsets },
         };
         Ok(success().with_body(old.to_json()))

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ledgermq_client::CallError;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, OldMessages};
 use serde::Serialize;
@@ -64,6 +65,7 @@ impl Purge {
                 Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
                     return Err(Error::TooOldToPurge(broker));
                 }
+                Err(error) if is_final(&error) => return Err(error.into()),
                 Err(source) => return Err(Error::OldMessagesUnknown { broker_name: broker, source }),
             }
         }
@@ -78,9 +80,17 @@ impl Purge {
     /// Deletes the messages, on one broker name after the other.
     pub async fn execute(&self, cluster: &Cluster) -> Result<()> {
         for (broker, old) in self.found.iter().filter(|(_, old)| old.messages > 0) {
-            let purged = cluster.admin.purge_topic(broker, &old.purge).await;
-            purged.map_err(|source| Error::PurgeStopped { broker_name: broker.clone(), source })?;
+            match cluster.admin.purge_topic(broker, &old.purge).await {
+                Ok(()) => {}
+                Err(error) if is_final(&error) => return Err(error.into()),
+                Err(source) => return Err(Error::PurgeStopped { broker_name: broker.clone(), source }),
+            }
         }
         Ok(())
     }
+}
+
+/// Whether every Raft group would refuse the request, however often it is repeated.
+fn is_final(error: &CallError) -> bool {
+    matches!(error.code(), Some(ResponseCode::NO_PERMISSION | ResponseCode::INVALID_PARAMETER))
 }

@@ -72,6 +72,8 @@ impl Expiry {
             match cluster.admin.old_messages(broker, topic, Cutoff::OlderThanMs(new_ms)).await {
                 Ok(report) => reports.push(report),
                 Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => {}
+                // The topic belongs to the system, so the change itself will be refused.
+                Err(error) if error.code() == Some(ResponseCode::INVALID_PARAMETER) => {}
                 Err(_) => uncounted.push(broker.clone()),
             }
         }

@@ -13,6 +13,9 @@ use crate::config::plain_setting;
 use crate::spelling::nearest;
 use crate::terminal::{Spare, confirm, note, say, show_narrow};
 
+/// Maximum number of topics that one warning names.
+const NAMED_TOPICS_MAX: usize = 10;
+
 /// Arguments of `admin config`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ConfigArgs {
@@ -76,10 +79,9 @@ fn warn_of(group: &str, forecast: Option<&Forecast>) {
         ));
     }
     if !shortened_topics.is_empty() {
-        note(format_args!(
-            "warning: this overrides the longer retention of {} in {group}",
-            shortened_topics.join(", ")
-        ));
+        let (named, rest) = shortened_topics.split_at(shortened_topics.len().min(NAMED_TOPICS_MAX));
+        let more = if rest.is_empty() { String::new() } else { format!(" and {} more topics", rest.len()) };
+        note(format_args!("warning: this overrides the longer retention of {}{more} in {group}", named.join(", ")));
     }
 }
 
