@@ -92,6 +92,8 @@ const EXAMPLES: &[&str] = &[
     "ledgermq admin group keep broker-d",
     "ledgermq admin topic spread Orders",
     "ledgermq admin topic leave Orders --broker broker-d",
+    "ledgermq admin topic create Clicks --retention 1h",
+    "ledgermq admin topic purge Clicks --before 10m --dry-run",
     "ledgermq admin group draw -g broker-d --member n1:10912,n1:10941 --out d.json",
     "ledgermq admin group create --birth d.json -c broker.toml",
     "ledgermq admin group join -g broker-a -c broker.toml --listen 127.0.0.1:10911",
