@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 use ledgermq_broker::replica::{Replica, wall_clock_ms};
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::names;
-use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
+use ledgermq_protocol::retention::FOREVER_MS;
 use ledgermq_state::command::Command;
 use ledgermq_state::stamp::Answer;
 
@@ -75,8 +75,7 @@ impl Restored {
 
 /// Returns the Raft group's limit of age. Without one, returns the longest limit of a topic.
 fn longest_retention_ms(replica: &Replica) -> u64 {
-    let of_topics =
-        replica.tables().topics().into_iter().filter_map(|it| topic_retention_ms(&it.settings().attributes));
+    let of_topics = replica.tables().topics_with_retention().into_iter().map(|(_, ms)| ms);
     match replica.config().rules().retention.ms {
         0 => of_topics.filter(|ms| *ms != FOREVER_MS).max().unwrap_or(0),
         ms => ms,

@@ -80,13 +80,13 @@ impl Schedule {
     fn due(&mut self, tables: &Tables, now: Instant) -> Vec<(Arc<Topic>, u64)> {
         let version = Some(tables.topics_version());
         if std::mem::replace(&mut self.topics_version, version) != version {
-            let search = |topic: Arc<Topic>| {
-                let retention_ms = topic_retention_ms(&topic.settings().attributes).filter(|ms| *ms != FOREVER_MS)?;
+            let search = |(topic, retention_ms): (Arc<Topic>, u64)| {
                 let key = (topic.key().clone(), retention_ms);
                 let at = self.searches.get(&key).copied().unwrap_or(now);
-                Some((key, at))
+                (key, at)
             };
-            self.searches = tables.topics().into_iter().filter_map(search).collect();
+            let expiring = tables.topics_with_retention().into_iter().filter(|(_, ms)| *ms != FOREVER_MS);
+            self.searches = expiring.map(search).collect();
         }
         let mut due = Vec::new();
         for ((key, retention_ms), at) in self.searches.iter_mut().filter(|(_, at)| **at <= now) {

@@ -9,9 +9,7 @@ use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_protocol::retention::{
-    Cutoff, Forecast, ForecastQuery, OldMessages, OldMessagesQuery, Purge, topic_retention_ms,
-};
+use ledgermq_protocol::retention::{Cutoff, Forecast, ForecastQuery, OldMessages, OldMessagesQuery, Purge};
 use ledgermq_state::command::{Command, TRIM_LEVEL, TrimQueues};
 use ledgermq_state::retention::{Backlog, forecast_start, shortened_topics};
 use ledgermq_state::stamp::{Refusal, check_level, unreadable};
@@ -96,8 +94,7 @@ pub async fn forecast(replica: Arc<Replica>, request: RemotingCommand, _: &Respo
 /// Counts the messages that have outlived their topic's own retention, by topic.
 async fn expired_in_topics(replica: &Arc<Replica>) -> Result<BTreeMap<String, u64>, Refusal> {
     let mut expired = BTreeMap::new();
-    for topic in replica.tables().topics() {
-        let Some(retention_ms) = topic_retention_ms(&topic.settings().attributes) else { continue };
+    for (topic, retention_ms) in replica.tables().topics_with_retention() {
         let first_offsets = first_offsets_since(replica, &topic, replica.log.time_ms().saturating_sub(retention_ms));
         let messages = messages_before(&topic, &first_offsets.await?);
         expired.extend((messages > 0).then(|| (topic.name().to_string(), messages)));
@@ -179,10 +176,7 @@ fn unread_before(replica: &Replica, group: &Arc<str>, topic: &Topic, first_offse
     let in_queue = |(queue, &first): (u32, &u64)| {
         let passed = tables.offset(group, topic.key(), queue).unwrap_or(0).max(topic.min_offset(queue));
         let key = GroupQueue { group: Arc::clone(group), topic: topic.key().clone(), queue };
-        let popped = tables.with_pops(|pops| {
-            pops.queue(&key).map_or(0, |held| held.iter().take_while(|(offset, _)| *offset < first.min(passed)).count())
-        });
-        first.saturating_sub(passed) + popped as u64
+        first.saturating_sub(passed) + tables.unacknowledged_before(&key, first.min(passed))
     };
     (0..).zip(first_offsets).map(in_queue).sum()
 }

@@ -12,10 +12,8 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::retention::topic_retention_ms;
 use ledgermq_state::retention::shortened_topics;
 use ledgermq_state::stats::Rates;
-use ledgermq_state::tables::Topic;
 
 use super::answer::{Handled, answer_from_disk, success};
 use super::queue_ends::NO_MESSAGE_MS;
@@ -151,9 +149,8 @@ fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
     let (rules, now_ms) = (replica.config().rules(), replica.log.time_ms());
     let left_min = rules.paused_until_ms.checked_sub(now_ms)? / 60_000;
     let age_ms = now_ms.saturating_sub(first_store_ms(replica)?.unsigned_abs());
-    let may_expire =
-        |topic: &Arc<Topic>| topic_retention_ms(&topic.settings().attributes).is_some_and(|ms| age_ms > ms);
-    let of_topics = replica.tables().topics().into_iter().filter(may_expire).take(PROBLEMS_MAX).map(|topic| {
+    let expiring = replica.tables().topics_with_retention().into_iter().filter(|(_, ms)| age_ms > *ms);
+    let of_topics = expiring.take(PROBLEMS_MAX).map(|(topic, _)| {
         format!(
             "the restored messages of topic {0} that are older than its retention will be deleted in {left_min} min: \
              to keep them, run `ledgermq admin topic create {0} --retention default`",

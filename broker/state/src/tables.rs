@@ -31,6 +31,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 
 use ledgermq_dledger::FramePos;
 use ledgermq_protocol::names;
+use ledgermq_protocol::retention::topic_retention_ms;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -216,6 +217,16 @@ impl Tables {
     /// Returns all topics in no fixed order. Sorting 10,000 topics takes several milliseconds.
     pub fn topics_unsorted(&self) -> Vec<Arc<Topic>> {
         self.topics.read().values().cloned().collect()
+    }
+
+    /// Returns the topics with a retention of their own, sorted by name, each with that time in ms.
+    pub fn topics_with_retention(&self) -> Vec<(Arc<Topic>, u64)> {
+        let with_ms = |topic: &Arc<Topic>| {
+            topic_retention_ms(&topic.settings().attributes).map(|retention_ms| (Arc::clone(topic), retention_ms))
+        };
+        let mut all: Vec<_> = self.topics.read().values().filter_map(with_ms).collect();
+        all.sort_unstable_by(|(a, _), (b, _)| a.name().cmp(b.name()));
+        all
     }
 
     /// Returns the topics with deduplication, sorted by name.

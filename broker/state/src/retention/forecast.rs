@@ -1,7 +1,6 @@
 //! Predicts what other retention settings would delete, for the question to an operator.
 
 use ledgermq_dledger::log::LogView;
-use ledgermq_protocol::retention::topic_retention_ms;
 
 use super::age::Ages;
 use super::goal::Look;
@@ -24,9 +23,6 @@ pub fn forecast_start(log: &LogView, tables: &Tables, retention: Retention, now_
 
 /// Returns the topics whose own retention is longer than the limit of age in `retention`.
 pub fn shortened_topics(tables: &Tables, retention: Retention) -> Vec<String> {
-    let mut topics = tables.topics();
-    topics.retain(|topic| {
-        topic_retention_ms(&topic.settings().attributes).is_some_and(|ms| retention.deletes_before(ms))
-    });
-    topics.iter().map(|topic| topic.name().to_string()).collect()
+    let shortened = tables.topics_with_retention().into_iter().filter(|(_, ms)| retention.deletes_before(*ms));
+    shortened.map(|(topic, _)| topic.name().to_string()).collect()
 }

@@ -6,14 +6,13 @@ use std::fmt;
 use ledgermq_client::CallError;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, OldMessages};
-use serde::Serialize;
 
 use super::{copies, readers};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
 /// The messages that a command deletes.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default)]
 pub struct Loss {
     /// Number of the messages.
     pub messages: u64,
@@ -77,7 +76,7 @@ impl Purge {
         Loss::of(self.found.values())
     }
 
-    /// Deletes the messages, on one broker name after the other.
+    /// Deletes the counted messages. The Raft groups get their requests in turn.
     pub async fn execute(&self, cluster: &Cluster) -> Result<()> {
         for (broker, old) in self.found.iter().filter(|(_, old)| old.messages > 0) {
             match cluster.admin.purge_topic(broker, &old.purge).await {
