@@ -107,8 +107,8 @@ fn a_crashed_node_is_back_by_itself() {
     assert!(!cluster.restart_output(killed.id).unwrap().status.success(), "a running node starts twice");
 }
 
-/// A restarted node has a config that lists its groups. It must still report under its own address,
-/// or `admin health` takes it for silent, and in the end its groups for vanished.
+/// A restarted node has a config that lists its groups. The node must still report under its own
+/// address. Otherwise `admin health` calls the node silent, and its groups vanished.
 #[test]
 fn a_node_with_listed_groups_reports_to_the_balancer() {
     let cluster = Cluster::start_with(&["--groups", "1"]).unwrap();

@@ -50,7 +50,8 @@ struct Resets {
 #[derive(Debug, Serialize)]
 struct Reset {
     queue: u32,
-    /// The group's offset before the reset, if it had one. Deleted messages count as passed.
+    /// The consumer group's offset before the reset, at least the queue's minimum offset. `None`
+    /// means that the consumer group had no offset.
     from: Option<u64>,
     to: u64,
     /// The offset after the queue's last message.

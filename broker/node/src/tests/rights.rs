@@ -124,9 +124,9 @@ impl Matrix<'_> {
         }
     }
 
-    /// Checks that a request needs exactly the rights in `needs`: each listed action suffices for
-    /// its resource, and all other actions together do not. A comma joins actions that are all
-    /// needed.
+    /// Checks that a request needs exactly the rights in `needs`. Of actions joined by `|`, the
+    /// request needs any one. Of actions joined by a comma, it needs all. No other action may
+    /// replace a needed one.
     async fn check_least(&mut self, needs: &[(&'static str, &'static str)], request: &RemotingCommand, answer: i32) {
         let first = |actions: &str| actions.split('|').next().unwrap().to_owned();
         let least: Entries = needs.iter().map(|(resource, actions)| (*resource, first(actions))).collect();

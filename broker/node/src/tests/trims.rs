@@ -89,10 +89,11 @@ async fn a_purge_deletes_what_was_counted() {
 #[tokio::test]
 async fn a_time_selects_the_messages_before_it() {
     let cluster = Cluster::start(1).await;
-    let mut client = cluster.leader_client().await;
+    let (mut client, replica) = (cluster.leader_client().await, &cluster.nodes[0].replicas[0]);
     for _ in 0..9 {
         client.produce("T", 0, "m", "").await;
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        let stored_ms = replica.log.time_ms();
+        await_that("the next message gets a later time", || replica.log.time_ms() > stored_ms).await;
     }
     assert_eq!(old_messages(&mut client, Cutoff::All).await.messages, 9);
     let pulled = pull(&mut client, "T", 0).await;
