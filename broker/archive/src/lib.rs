@@ -1,0 +1,14 @@
+//! Keeps backups and the history of topics in a *store*: an S3-compatible bucket or a mounted
+//! folder. The store never takes part in a send, an election or apply.
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! store     puts, gets, lists and deletes objects
+//! ```
+
+#![forbid(unsafe_code)]
+
+pub mod store;
