@@ -188,5 +188,5 @@ export LEDGERMQ_BIN="$work/ledgermq"
 use_fresh_seeds
 # Not run through `part`: it changes this shell's PATH, and exits if a tool is missing.
 setup_tests
-if [ "$drills" = yes ]; then need_command curl curl && setup_servers nginx keepalived; fi
+if [ "$drills" = yes ]; then setup_servers nginx keepalived; fi
 if [ "$((hunts + ${#names[@]}))" -eq 0 ]; then whole_run; else chosen_tests; fi

@@ -7,6 +7,7 @@
 
 pub(crate) mod acks;
 pub mod applied;
+mod backup;
 pub mod catalogue;
 pub mod clients;
 pub(crate) mod commits;
@@ -34,6 +35,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ledgermq_archive::progress::BackupProgress;
+use ledgermq_archive::store::Store;
 use ledgermq_dledger::{Faults, Outcome, RoleView, Unfit};
 use ledgermq_protocol::message::id::UniqKeyMaker;
 use ledgermq_security::Guard;
@@ -72,6 +75,10 @@ pub struct Replica {
     pub clients: Clients,
     /// The free space on this node's disk and on the disks of a majority of members.
     pub disk: Disk,
+    /// The node's bucket or folder for backups and history.
+    pub store: Option<Store>,
+    /// How far this replica has brought the group's backup as leader.
+    pub backup: BackupProgress,
     /// The node's access control, which identifies callers and checks their rights.
     pub guard: Arc<Guard>,
     /// Opens the node's connections to other nodes and to name servers.

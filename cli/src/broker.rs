@@ -63,6 +63,8 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
     }
     let settings = sources.node_settings()?;
     if args.check.is_asked() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+        runtime.block_on(ledgermq_node::check_store(&settings)).map_err(|error| sources.locate(error))?;
         return sources.check_node(&args.check, &settings);
     }
     crate::node::run(settings, files_max)

@@ -144,6 +144,26 @@ pub struct RaftStatus {
     pub buffered_offsets: usize,
     /// The deduplication state of each topic that has deduplication enabled.
     pub dedup: Vec<DedupStatus>,
+    /// This replica's part in the backup. Absent without a store, and in the copy of a group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
+}
+
+/// What one replica knows about its group's backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// The bucket or folder in the node's config.
+    pub store: String,
+    /// The random id in the store's folder. Nodes that share the folder report the same id.
+    pub folder_id: Option<String>,
+    /// Age in ms of the newest backup that this replica has made as leader since its start.
+    pub age_ms: Option<u64>,
+    /// Time in ms since this replica's start.
+    pub uptime_ms: u64,
+    /// On a leader: why its latest attempt has failed.
+    pub failure: Option<String>,
 }
 
 /// The place of an entry in the log.

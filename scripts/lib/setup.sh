@@ -202,6 +202,7 @@ setup_tests() {
     need_command npm npm
     need_command chromium chromium
     need_command strace strace
+    need_command curl curl
     need_command python3 python3
     need_command mkfs.ext4 e2fsprogs
     need_command mkfs.xfs xfsprogs
@@ -215,6 +216,11 @@ setup_tests() {
     install_missing
     setup_prometheus
     setup_servers haproxy
+    if ! setup_seaweedfs; then
+        export LEDGERMQ_TEST_NO_SEAWEEDFS=1
+        say "SeaweedFS cannot be installed: put micromamba or weed into PATH. Other tests use a folder, and these are skipped:"
+        grep -rhoP '^fn \K\w*seaweedfs\w*' tests/tests | sed 's/^/  /'
+    fi
     setup_cargo_tool nextest 0.9.148 76d7faec7ba7e1f15f888268761bb1449309b1eb801ec5cbe9c04a5685f42968
     setup_cargo_tool deny 0.20.2 ae708f458c23ce1eecfd8f169befbb47424bdc21ecf0965e36db3b1d98400fee
 }
@@ -264,6 +270,16 @@ setup_servers() {
         rm -rf "$work"
     done
     install_missing
+}
+
+# Provides SeaweedFS, an S3 server, unless PATH has it. Debian has no package, so this needs micromamba.
+setup_seaweedfs() {
+    command -v weed >/dev/null 2>&1 && return
+    command -v micromamba >/dev/null 2>&1 || return
+    local version=4.18
+    say "installing SeaweedFS $version from conda-forge"
+    micromamba create -q -y -p "$LEDGERMQ_TOOLS/seaweedfs-$version" -c conda-forge "seaweedfs=$version" >/dev/null &&
+        mkdir -p "$LEDGERMQ_TOOLS/bin" && ln -sf "../seaweedfs-$version/bin/weed" "$LEDGERMQ_TOOLS/bin/weed"
 }
 
 # Installs ruff and mypy, and sets $python_linters to their folder.

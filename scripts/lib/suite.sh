@@ -38,7 +38,7 @@ build_program() {
 # build_tests FILE: builds all tests too.
 build_tests() { build_program "$1" --tests; }
 
-nextest() { cargo nextest run "${selected[@]}" "$@"; }
+nextest() { cargo nextest run "${selected[@]}" "$@" ${LEDGERMQ_TEST_NO_SEAWEEDFS:+-- --skip seaweedfs}; }
 
 # results WHAT LOG [ONLY]: see scripts/results.awk.
 results() { awk -v show="$1" -v only="${3:-}" -f scripts/results.awk "$2"; }

@@ -46,6 +46,7 @@ pub mod scenario;
 pub mod shop;
 pub mod sql92;
 pub mod stage;
+pub mod store;
 pub mod together;
 pub mod transactions;
 pub mod trimmed;

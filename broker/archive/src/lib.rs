@@ -6,9 +6,11 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
+//! progress  how far a replica has brought its backup
 //! store     puts, gets, lists and deletes objects
 //! ```
 
 #![forbid(unsafe_code)]
 
+pub mod progress;
 pub mod store;

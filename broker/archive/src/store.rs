@@ -1,29 +1,44 @@
 //! The objects of one cluster, in a bucket or a folder. Names are relative to the cluster's prefix.
+//!
+//! A node's store is bound to its cluster ([`Store::for_cluster`]). Such a store reads the prefix's
+//! *claim* around its requests. An empty mount point thus neither takes objects nor looks empty.
+
+mod backend;
+mod claim;
+mod error;
+mod runner;
+#[cfg(test)]
+mod tests;
+mod traffic;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use ledgermq_bootstrap::config::StoreConfig;
 use ledgermq_dledger::GroupId;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use parking_lot::Mutex;
+use uuid::Uuid;
 
-/// Why a request to the store failed.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum StoreError {
-    /// The store has no object of this name.
-    #[error("the store has no object {0}")]
-    Missing(String),
-    /// The store is unreachable, or has refused the request. A put may have taken effect.
-    #[error("the request for {name} failed at the store: {reason}")]
-    Failed {
-        /// Name of the object or folder.
-        name: String,
-        /// The store's own reason.
-        reason: String,
-    },
-}
+pub use self::error::{ClaimError, OpenError, StoreError};
+use self::runner::Runner;
+pub use self::traffic::{Operation, Traffic};
+
+/// Time limit of a short read, with its retries. A consumer may be waiting for the result.
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Time limit of a short put or a delete. Competing puts of one name can take seconds.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Time limit of a listing or a whole object, whose size is not known in advance.
+const BULK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The slowest transfer that succeeds. A request's time limit grows with its size at this rate.
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// An entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,56 +52,146 @@ pub struct Object {
 /// A connection to the store. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Store {
+    shared: Arc<Shared>,
+    /// The cluster whose claim the requests need.
+    cluster: Option<Uuid>,
+}
+
+#[derive(Debug)]
+struct Shared {
     objects: Arc<dyn ObjectStore>,
+    address: String,
+    is_folder: bool,
+    runner: Option<Runner>,
+    traffic: Traffic,
+    /// The folder's id in the claim that was read last.
+    folder_id: Mutex<Option<Uuid>>,
 }
 
 impl Store {
-    /// Uses the root of `objects` as the cluster's prefix.
+    /// Uses the root of `objects` as the cluster's prefix. Requests run on the caller's task, and
+    /// have no time limit.
     pub fn new(objects: Arc<dyn ObjectStore>) -> Store {
-        Store { objects }
+        Store::assemble(objects.to_string(), objects, false, None)
+    }
+
+    /// Prepares the connection and starts its threads. Sends no request, and claims nothing.
+    ///
+    /// # Errors
+    /// The config is invalid, or names a file that is unusable.
+    pub fn open(config: &StoreConfig) -> Result<Store, OpenError> {
+        config.validate()?;
+        let (objects, is_folder) = (backend::open(config)?, config.bucket().is_none());
+        let runner = Runner::start(is_folder).map_err(OpenError::Threads)?;
+        Ok(Store::assemble(config.address(), objects, is_folder, Some(runner)))
+    }
+
+    fn assemble(address: String, objects: Arc<dyn ObjectStore>, is_folder: bool, runner: Option<Runner>) -> Store {
+        let (traffic, folder_id) = Default::default();
+        Store { shared: Arc::new(Shared { objects, address, is_folder, runner, traffic, folder_id }), cluster: None }
+    }
+
+    /// Returns the text that names this store to operators.
+    pub fn address(&self) -> &str {
+        &self.shared.address
+    }
+
+    /// Returns the counters of this connection's requests.
+    pub fn traffic(&self) -> &Traffic {
+        &self.shared.traffic
     }
 
     /// Stores the concatenated `parts` durably. The object appears whole or not at all.
     pub async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
-        self.objects.put(&Path::from(name), parts.into_iter().collect()).await.map(drop).map_err(failure(name))
+        let payload = PutPayload::from_iter(parts);
+        let bytes = payload.content_length() as u64;
+        self.require_claim(name).await?;
+        let put = |objects: Objects, path| async move { objects.put(&path, payload).await };
+        self.request(Operation::Put, name, WRITE_TIMEOUT + transfer_time(bytes), put).await?;
+        self.traffic().add_bytes(Operation::Put, bytes);
+        // The folder may have been unmounted since the first check.
+        self.require_claim(name).await
     }
 
     /// Reads a whole object.
     pub async fn get(&self, name: &str) -> Result<Bytes, StoreError> {
-        self.objects.get(&Path::from(name)).await.map_err(failure(name))?.bytes().await.map_err(failure(name))
+        self.finish_read(self.request(Operation::Get, name, BULK_TIMEOUT, read_whole).await).await
     }
 
     /// Reads a range of bytes. The result is shorter if the object ends within the range.
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        self.objects.get_range(&Path::from(name), range).await.map_err(failure(name))
+        let timeout = BULK_TIMEOUT.min(READ_TIMEOUT + transfer_time(range.end.saturating_sub(range.start)));
+        let read = |objects: Objects, path| async move { objects.get_range(&path, range).await };
+        self.finish_read(self.request(Operation::Get, name, timeout, read).await).await
     }
 
     /// Lists all objects below a folder, sorted by name.
     pub async fn list(&self, folder: &str) -> Result<Vec<Object>, StoreError> {
+        self.require_claim(folder).await?;
         let object = |meta: ObjectMeta| Object { name: meta.location.into(), bytes: meta.size };
-        let listing = self.objects.list(Some(&Path::from(folder))).map_ok(object);
-        let mut objects: Vec<Object> = listing.try_collect().await.map_err(failure(folder))?;
+        let list = |objects: Objects, path| async move { objects.list(Some(&path)).map_ok(object).try_collect().await };
+        let mut objects: Vec<Object> = self.request(Operation::List, folder, BULK_TIMEOUT, list).await?;
+        self.require_claim(folder).await?;
         objects.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         Ok(objects)
     }
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        match self.objects.delete(&Path::from(name)).await.map_err(failure(name)) {
-            Err(StoreError::Missing(_)) => Ok(()),
+        self.require_claim(name).await?;
+        let delete = |objects: Objects, path| async move { objects.delete(&path).await };
+        match self.request(Operation::Delete, name, WRITE_TIMEOUT, delete).await {
+            Err(StoreError::Missing(_)) => self.require_claim(name).await,
             deleted => deleted,
         }
     }
+
+    /// Counts the bytes of a read. An object counts as missing only while the claim is there.
+    async fn finish_read(&self, read: Result<Bytes, StoreError>) -> Result<Bytes, StoreError> {
+        match &read {
+            Ok(bytes) => self.traffic().add_bytes(Operation::Get, bytes.len() as u64),
+            Err(StoreError::Missing(name)) => self.require_claim(name).await?,
+            Err(StoreError::Failed { .. }) => {}
+        }
+        read
+    }
+
+    /// Runs one request on the store's threads, and counts it.
+    async fn request<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send + 'static>(
+        &self,
+        operation: Operation,
+        name: &str,
+        timeout: Duration,
+        request: impl FnOnce(Objects, Path) -> F,
+    ) -> Result<T, StoreError> {
+        let request = Box::pin(request(Arc::clone(&self.shared.objects), Path::from(name)));
+        let answer = match &self.shared.runner {
+            Some(runner) => runner.run(operation, timeout, request).await,
+            None => Ok(request.await),
+        };
+        let result = match answer {
+            Ok(answer) => answer.map_err(|error| StoreError::of(operation, name, &error)),
+            Err(unanswered) => Err(StoreError::failed(name, unanswered)),
+        };
+        self.traffic().add_request(operation);
+        if let Err(StoreError::Failed { .. }) = result {
+            self.traffic().add_failure(operation);
+        }
+        result
+    }
 }
+
+type Objects = Arc<dyn ObjectStore>;
 
 /// Returns the folder with all objects that a Raft group has written.
 pub fn group_folder(group: GroupId) -> String {
     format!("groups/{}", group.0)
 }
 
-fn failure(name: &str) -> impl Fn(object_store::Error) -> StoreError {
-    move |error| match error {
-        object_store::Error::NotFound { .. } => StoreError::Missing(name.to_owned()),
-        error => StoreError::Failed { name: name.to_owned(), reason: error.to_string() },
-    }
+async fn read_whole(objects: Objects, path: Path) -> object_store::Result<Bytes> {
+    objects.get(&path).await?.bytes().await
+}
+
+fn transfer_time(bytes: u64) -> Duration {
+    Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
 }

@@ -18,6 +18,7 @@ mod security;
 mod seed_keys;
 mod seeded;
 mod settings;
+mod store;
 mod validate;
 pub mod vip;
 
@@ -41,6 +42,7 @@ pub use self::node_identity::{GroupIdentity, NodeIdentity, slots_of};
 pub use self::seed_keys::{HostPort, JoinWord, SeedKeys};
 pub use self::seeded::{NAMESRV_PORT, RAFT_PORT, SeededConfig, canonical, group_name};
 pub use self::settings::NodeSettings;
+pub use self::store::{StoreConfig, StoreCredentials, UploadChecksum};
 pub use ledgermq_security::tls::PeerTlsConfig;
 
 /// The top-level keys of `broker.toml`.
@@ -220,6 +222,10 @@ pub struct BrokerConfig {
     /// The `[grpc]` table: the port for RocketMQ 5's gRPC clients. Optional.
     #[serde(default, skip_serializing_if = "GrpcConfig::is_default")]
     pub grpc: GrpcConfig,
+    /// The `[store]` table: the bucket or folder for backups and the history of topics. Set it on
+    /// all nodes or on none. Optional.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreConfig>,
     /// The `[limits]` table: bounds on this node's memory, connections and background disk reads.
     /// Optional.
     #[serde(default)]

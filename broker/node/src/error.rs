@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use ledgermq_archive::store::{ClaimError, OpenError};
 use ledgermq_bootstrap::config::ConfigError;
 use ledgermq_dledger::{NodeError, RaftId};
 use thiserror::Error;
@@ -13,6 +14,12 @@ pub enum StartError {
     /// The config is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// The connection to the store cannot be prepared.
+    #[error(transparent)]
+    Store(#[from] OpenError),
+    /// The store is unusable, or is not this cluster's.
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
     /// The audit trail cannot be started.
     #[error("cannot start the audit trail: {0}; set audit.dir to a folder that this process may write")]
     Audit(std::io::Error),

@@ -46,7 +46,7 @@ use super::stoppable::Stoppable;
 use super::store_hosts::{self, StoreHosts};
 use super::timers::Timers;
 use super::vip::VipRecord;
-use super::{disk, levels, service};
+use super::{disk, levels, service, store};
 
 /// The threads of the node's logs.
 type Logs = Node<BrokerStamper<Ticket>, BrokerMachine>;
@@ -119,6 +119,7 @@ impl BrokerNode {
         probes: &Arc<OnceLock<Probes>>,
         timers: &mut JoinSet<()>,
     ) -> Result<Self, StartError> {
+        let store = store::open(&config, timers).await?;
         let stores = RocksBudget::new(config.groups.len().max(1));
         let prepare = |(n, host)| Prepared::new(&config, n, host, &stores);
         let (prepared, setups): (Vec<_>, Vec<_>) =
@@ -154,7 +155,7 @@ impl BrokerNode {
 
         let segment_sizes = handles.iter().map(|handle| handle.reader().layout().segment_size);
         let room = Room::new(&config.data_dir, config.disk_keep_bytes, segment_sizes, Arc::clone(&faults));
-        let shared = SharedByReplicas { room, replicas: LiveList::default(), faults, guard, dialer };
+        let shared = SharedByReplicas { room, replicas: LiveList::default(), faults, guard, dialer, store };
         let opened = match open_all(&config, prepared, handles, &shared).await {
             Ok(opened) => opened,
             Err(error) => return stop_logs(node).await.and(Err(error)),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
+use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig};
 use ledgermq_broker::connection::ticket::Ticket;
 use ledgermq_broker::consumer::wake::WakeReceivers;
@@ -49,6 +50,7 @@ pub(super) struct SharedByReplicas {
     pub(super) faults: Arc<Faults>,
     pub(super) guard: Arc<Guard>,
     pub(super) dialer: Dialer,
+    pub(super) store: Option<Store>,
 }
 
 /// A replica whose ports are bound, and whose log is not open yet.
@@ -116,6 +118,8 @@ impl Prepared {
             },
             clients: Clients::new(pulls, pops),
             disk: Disk::new(Arc::clone(&shared.room), Arc::clone(&identity)),
+            store: shared.store.clone(),
+            backup: Default::default(),
             identity,
             transaction_timeout_ms: config.transaction_timeout_ms,
             unique_keys: Mutex::new(unique_keys),

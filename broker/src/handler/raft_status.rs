@@ -192,6 +192,7 @@ fn render(replica: &Replica, status: GroupStatus) -> RaftStatus {
     shown.parked_pulls = replica.clients.pulls.len();
     shown.buffered_offsets = replica.log.offsets.lock().len();
     shown.dedup = remembered(replica);
+    shown.backup = replica.backup_status();
     shown
 }
 

@@ -80,6 +80,10 @@ pub struct DevArgs {
     /// new cluster)
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    /// Keep backups and history in this folder, or in s3://BUCKET/PREFIX. Give a bucket's endpoint
+    /// and key with --set, as in store.endpoint=URL (only for a new cluster)
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
     /// Use TLS between the nodes, with a CA generated for this cluster (only for a new cluster)
     #[arg(long)]
     tls: bool,
@@ -291,6 +295,11 @@ async fn run_cluster(args: DevArgs) -> Result<()> {
         "the cluster in {} was created without --balance: name another folder with --dir",
         dir.display()
     );
+    ensure!(
+        is_new || args.store.is_none() || plan::read_keys(&plan::config_path(&dir, 1))?.contains_key("store"),
+        "the cluster in {} was created without --store: add a [store] table to each node's broker.toml",
+        dir.display()
+    );
     plan.check_ports()?;
     match plan.vip_obstacle() {
         Some(obstacle) if is_new => bail!("{obstacle}; stop what uses it, or choose another --base-port"),
@@ -304,11 +313,9 @@ async fn run_cluster(args: DevArgs) -> Result<()> {
             (false, _, true) => Protection::PeerTls,
             (false, _, false) => Protection::None,
         };
-        configs::write_seeded(
-            &dir,
-            &plan,
-            &CreateOptions { segment_mib: args.segment_mib, protection, settings: args.settings },
-        )?;
+        let store = args.store.as_deref().map(configs::store_setting).transpose()?;
+        let settings = store.into_iter().chain(args.settings).collect();
+        configs::write_seeded(&dir, &plan, &CreateOptions { segment_mib: args.segment_mib, protection, settings })?;
     } else {
         plan.settle(&dir)?;
     }

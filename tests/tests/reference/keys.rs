@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use ledgermq_bootstrap::config::{
-    BrokerConfig, GroupConfig, GrpcConfig, Limits, ListenerConfig, MemberConfig, PeerTlsConfig, SeedKeys,
+    BrokerConfig, GroupConfig, GrpcConfig, Limits, ListenerConfig, MemberConfig, PeerTlsConfig, SeedKeys, StoreConfig,
 };
 use ledgermq_namesrv::{NamesrvAclConfig, NamesrvConfig};
 use ledgermq_security::tls::TlsConfig;
@@ -90,6 +90,7 @@ fn all() -> Vec<Table> {
             .with_default("answer_bytes_max", Limits::default().answer_bytes_max)
             .with_default("metric_series_max", Limits::default().metric_series_max),
         Table::of::<GrpcConfig>("Broker: `[grpc]`", json!({})).with_default("enabled", GrpcConfig::default().enabled),
+        Table::of::<StoreConfig>("Broker: `[store]`", json!({ "url": "" })),
         Table::of::<AclConfig>("Broker: `[acl]`", json!({}))
             .with_default("initial_mode", AclConfig::default().initial_mode.name()),
         Table::of::<TlsConfig>("Broker: `[tls]`", json!({})),

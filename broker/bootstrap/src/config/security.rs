@@ -19,7 +19,8 @@ impl BrokerConfig {
     /// Returns a copy of the config with its secrets hidden, which may be shown to clients.
     pub fn without_secrets(&self) -> Self {
         let mut shown = self.clone();
-        for secret in [&mut shown.cluster_secret, &mut shown.acl.first_password].into_iter().flatten() {
+        let of_store = shown.store.as_mut().map(|store| &mut store.secret_access_key);
+        for secret in [&mut shown.cluster_secret, &mut shown.acl.first_password].into_iter().chain(of_store).flatten() {
             *secret = Secret::new(HIDDEN);
         }
         shown

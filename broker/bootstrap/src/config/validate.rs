@@ -134,6 +134,10 @@ impl BrokerConfig {
         )?;
         self.grpc.validate()?;
         self.limits.validate()?;
+        if let Some(store) = &self.store {
+            store.validate()?;
+            store.check_outside(&self.data_dir)?;
+        }
         // Only a seeded node can receive replicas later.
         let groups_min = usize::from(self.first_slot.is_none());
         check(

@@ -147,6 +147,7 @@ fn born_in_format(dir: &Path, cluster_id: Uuid, name: &str, members: usize, form
         tls: None,
         audit: AuditConfig::default(),
         grpc: GrpcConfig { listen: Some(addresses[members * 3 + n]), ..GrpcConfig::default() },
+        store: None,
         limits: Limits::default(),
         groups: vec![GroupConfig {
             name: name.into(),

@@ -85,6 +85,15 @@ pub(crate) fn write_seeded(dir: &Path, plan: &Plan, options: &CreateOptions) -> 
     plan.write(dir)
 }
 
+/// Returns the setting that `--store` stands for. Creates the store if it is a folder.
+pub(super) fn store_setting(url: &str) -> Result<String> {
+    if url.contains("://") {
+        return Ok(format!("store.url={url}"));
+    }
+    let folder = std::fs::create_dir_all(url).and_then(|()| std::fs::canonicalize(url));
+    Ok(format!("store.url={}", folder.with_context(|| format!("--store: cannot create the folder {url}"))?.display()))
+}
+
 /// Returns a node's seeded config.
 ///
 /// The gRPC address stays out of the config, because older releases refuse that key. The supervisor

@@ -22,7 +22,7 @@ const HIDDEN: &str = "<secret>";
 #[derive(Debug, Args)]
 pub struct CheckArgs {
     /// Check the config, print each value with its origin, and exit. Opens no port and changes no
-    /// file
+    /// file. A node also reads from its store, if it has one
     #[arg(long)]
     check_config: bool,
     /// Print the result of --check-config as JSON

@@ -1,0 +1,39 @@
+//! How far a replica has brought its group's backup, for the metrics and `admin health`.
+//!
+//! A replica keeps its progress when it stops leading, and a new leader starts without any. The
+//! group's newest backup is the newest one of all replicas, so an election makes no backup younger.
+
+use parking_lot::Mutex;
+
+/// The results of one replica's backup task since the replica's start.
+#[derive(Debug, Default)]
+pub struct BackupProgress(Mutex<Progress>);
+
+#[derive(Debug, Default)]
+struct Progress {
+    reached_ms: Option<u64>,
+    failure: Option<String>,
+}
+
+impl BackupProgress {
+    /// Notes that a restore reaches everything that was acknowledged before `wall_ms`, and clears
+    /// the failure. The leader of an idle group must call this too, or its backup seems to age.
+    pub fn reached(&self, wall_ms: u64) {
+        *self.0.lock() = Progress { reached_ms: Some(wall_ms), failure: None };
+    }
+
+    /// Notes why the backup does not advance.
+    pub fn failed(&self, reason: String) {
+        self.0.lock().failure = Some(reason);
+    }
+
+    /// Returns the time of the latest [`Self::reached`], in ms since 1970.
+    pub fn reached_ms(&self) -> Option<u64> {
+        self.0.lock().reached_ms
+    }
+
+    /// Returns why the latest attempt failed, or `None` if it succeeded.
+    pub fn failure(&self) -> Option<String> {
+        self.0.lock().failure.clone()
+    }
+}

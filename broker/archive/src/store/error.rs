@@ -1,0 +1,85 @@
+//! The errors of the store, with the server's own reason in one line.
+
+use std::error::Error;
+
+use ledgermq_bootstrap::config::ConfigError;
+use uuid::Uuid;
+
+use super::traffic::Operation;
+
+/// Maximum length of a reason. A wrong endpoint may answer with a whole web page.
+const REASON_CHARS_MAX: usize = 300;
+
+/// Why a request to the store failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum StoreError {
+    /// The store has no object of this name.
+    #[error("the store has no object {0}")]
+    Missing(String),
+    /// The store is unreachable, or has refused the request. A put may have taken effect.
+    #[error("the request for {name} failed at the store: {reason}")]
+    Failed {
+        /// Name of the object or folder.
+        name: String,
+        /// The store's own reason.
+        reason: String,
+    },
+}
+
+/// Why a connection to the store cannot be prepared.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The `[store]` table is invalid, or names a file that is unusable.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The S3 client cannot be built, usually because the system has no CAs.
+    #[error("cannot build the store's client: {0}; install the system's CA certificates, or set store.ca_file")]
+    Client(String),
+    /// The operating system refuses the store's threads.
+    #[error("cannot start the store's threads: {0}; raise this process's limits")]
+    Threads(std::io::Error),
+}
+
+/// Why a cluster may not use a store.
+#[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the text of each variant describes it and its fields")]
+pub enum ClaimError {
+    #[error("cannot use the store {store}: {reason}; check the store, and the config's [store] table")]
+    Unusable { store: String, reason: String },
+    #[error(
+        "the store {store} belongs to another cluster, {owner}: set store.url to a prefix or folder of this \
+         cluster's own"
+    )]
+    Foreign { store: String, owner: Uuid },
+    #[error(
+        "the store {store} lacks the object `cluster`, which marks it as this cluster's: mount the folder, or see \
+         \"A lost store\" in the manual"
+    )]
+    Unclaimed { store: String },
+}
+
+impl StoreError {
+    pub(super) fn failed(name: &str, reason: impl ToString) -> Self {
+        Self::Failed { name: name.to_owned(), reason: reason.to_string() }
+    }
+
+    pub(super) fn of(operation: Operation, name: &str, error: &object_store::Error) -> Self {
+        let reason = reason(error);
+        // A missing bucket has the same HTTP status as a missing object.
+        let is_absent = matches!(error, object_store::Error::NotFound { .. }) && !reason.contains("NoSuchBucket");
+        match operation {
+            Operation::Get | Operation::Delete if is_absent => Self::Missing(name.to_owned()),
+            _ => Self::failed(name, reason),
+        }
+    }
+}
+
+/// Returns the first cause of an error. Of an S3 answer, only the code and the message remain,
+/// because the rest may repeat the request with its session token.
+pub(super) fn reason(error: &(dyn Error + 'static)) -> String {
+    let text = std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string();
+    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let told = Vec::from_iter(["Code", "Message"].into_iter().filter_map(element)).join(": ");
+    let reason = if told.is_empty() { &text } else { &told }.trim_end_matches(['.', ':', ' ', '\n']);
+    reason.chars().take(REASON_CHARS_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
