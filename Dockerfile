@@ -1,5 +1,5 @@
-# The LedgerMQ image holds the program, its libraries, their licences, and folders for volumes. It
-# has no shell and no packages, and does not run as root.
+# The LedgerMQ image holds the program, its libraries, their licences, CAs, and folders for volumes.
+# It has no shell and no packages, and does not run as root.
 #
 # `docker compose up` builds the image, and needs BuildKit. The first build takes about 20 minutes
 # on two cores, and needs 4 GiB of memory. Later builds reuse the compiled dependencies.

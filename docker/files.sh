@@ -45,6 +45,14 @@ for library in $(ldd "$program" | grep -o '/[^ ]*'); do
     cp -L "$library" "$files$library"
     add_licence "$library" || echo "warning: add the licence of $library before you pass the image on" >&2
 done >"$doc/ledgermq/SYSTEM-LIBRARIES"
+# A store behind HTTPS needs CAs. This machine's own bundle may hold private CAs, so take Mozilla's.
+set -- /usr/share/ca-certificates/mozilla/*.crt
+if [ -f "$1" ] && add_licence "$1" >/dev/null; then
+    mkdir -p "$files/etc/ssl/certs"
+    awk 1 "$@" >"$files/etc/ssl/certs/ca-certificates.crt"
+else
+    echo "warning: the image trusts no CA: install the package ca-certificates, or set store.ca_file" >&2
+fi
 # Look host names up in /etc/hosts, and then in the engine's DNS, which knows the other containers.
 echo 'hosts: files dns' >"$files/etc/nsswitch.conf"
 

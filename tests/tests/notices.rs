@@ -101,6 +101,7 @@ fn the_image_carries_its_licences() {
     assert!(cited(&read("doc/ledgermq/THIRD-PARTY-NOTICES"), "librocksdb-sys ").contains("LevelDB"));
     if Path::new("/etc/debian_version").is_file() {
         assert!(read("doc/ledgermq/SYSTEM-LIBRARIES").contains("source package glibc"));
+        assert!(read("../../etc/ssl/certs/ca-certificates.crt").contains("BEGIN CERTIFICATE"));
         assert!(read("doc/libc6/copyright").contains("Free Software Foundation"));
         assert!(read("common-licenses/LGPL-2.1").contains("LESSER GENERAL PUBLIC LICENSE"));
     }

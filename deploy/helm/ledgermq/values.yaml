@@ -153,6 +153,11 @@ ipv6: false
 # Further variables of the nodes, in the form of a container's `env`.
 extraEnv: []
 
+# Further `volumes` and `volumeMounts` of the nodes, such as the folder or the CA of a store. See
+# docs/store.md.
+extraVolumes: []
+extraVolumeMounts: []
+
 # These apply to the nodes and the name servers.
 podAnnotations: {}
 podLabels: {}

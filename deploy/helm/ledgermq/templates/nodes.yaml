@@ -87,9 +87,15 @@ spec:
             - { name: mark, mountPath: /var/lib/ledgermq-mark }
             - { name: config, mountPath: /etc/ledgermq, readOnly: true }
             - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
+            {{- range $.Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         {{- include "ledgermq.configVolume" (list "ledgermq.toml") | nindent 8 }}
         {{- include "ledgermq.secretsVolume" (list . "cluster-secret" "password" "ca.crt" "tls.crt" "tls.key") | nindent 8 }}
+        {{- range $.Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     {{- range $volume, $storage := .Values.storage }}
     - metadata:

@@ -51,6 +51,9 @@ spec:
           volumeMounts:
             - { name: config, mountPath: /etc/ledgermq, readOnly: true }
             - { name: secrets, mountPath: /etc/ledgermq-secrets, readOnly: true }
+            {{- range $.Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
         {{- end }}
         {{- $needsAll := .Values.rollout.needsAllMembers }}
         {{- if and (or $needsAll (include "ledgermq.isShrinking" .)) (not (include "ledgermq.isRepair" .)) }}
@@ -75,3 +78,6 @@ spec:
           configMap: { name: {{ $name }}, optional: true }
         {{- include "ledgermq.configVolume" (list "ledgermq.toml" "namesrv.toml") | nindent 8 }}
         {{- include "ledgermq.secretsVolume" (list . "cluster-secret" "password" "ca.crt" "tls.crt" "tls.key") | nindent 8 }}
+        {{- range $.Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
