@@ -213,6 +213,7 @@ def run(ledgermq: str, port: int, folder: Path) -> list[str]:
     prometheus, stop = Prometheus(folder, port + 99, namesrv_http), threading.Event()
     with ExitStack() as stack:
         dev = [ledgermq, "dev", "--dir", str(cluster), "--base-port", str(port), "--segment-mib", "4"]
+        dev += ["--store", str(folder / "store")]
         start(stack, dev, folder / "dev.log", {"LEDGERMQ_NAMESRV_HTTP_LISTEN": namesrv_http})
         until("the start of the cluster", (cluster / "cluster.json").exists)
         # The dashboard shows only consumer groups that exist.

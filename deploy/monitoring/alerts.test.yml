@@ -649,3 +649,24 @@ tests:
             exp_annotations:
               summary: "The placement of c has a fault of the kind crowded_zone."
               runbook_url: docs/metrics.md#the-placement-is-wrong
+
+  - name: The old backup of a former leader is harmless, but a restart hides no failing backup
+    interval: 1m
+    input_series:
+      - series: ledgermq_backup_age_seconds{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 5+60x7
+      - series: ledgermq_backup_age_seconds{job="ledgermq", cluster="c", instance="n2", broker_name="a"}
+        values: Inf 5x6
+      - series: ledgermq_backup_age_seconds{job="ledgermq", cluster="c", instance="n1", broker_name="b"}
+        values: 5 65 125 stale Inf Inf Inf Inf
+      - series: ledgermq_backup_age_seconds{job="ledgermq", cluster="c", instance="n2", broker_name="b"}
+        values: Inf Inf Inf Inf Inf Inf Inf Inf
+    alert_rule_test:
+      - { eval_time: 355s, alertname: LedgerMQBackupLags }
+      - eval_time: 360s
+        alertname: LedgerMQBackupLags
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, broker_name: b }
+            exp_annotations:
+              summary: "b has no recent backup."
+              runbook_url: docs/store.md#the-backup-lags

@@ -340,6 +340,17 @@ groups:
           summary: "{{ $labels.cluster }} has been moving replicas for six hours."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#the-placement-is-wrong"
 
+  - name: ledgermq-backups
+    rules:
+      # A replica that has made no backup reports an infinite age, so no election resets the alert.
+      - alert: LedgerMQBackupLags
+        expr: min by (cluster, broker_name) (ledgermq_backup_age_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.broker_name }} has no recent backup."
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/store.md#the-backup-lags"
+
   - name: ledgermq-consumers
     rules:
       # Adjust the threshold to your traffic.

@@ -81,6 +81,7 @@ mod shared_disks;
 mod slow_disks;
 mod snapshots;
 mod sql92;
+mod store;
 mod topics;
 mod transactions;
 mod vip_channel;

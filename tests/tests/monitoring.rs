@@ -10,6 +10,7 @@ use std::process::Command;
 
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, http_get};
 use ledgermq_tests::program;
+use ledgermq_tests::store::TestStore;
 use serde_json::{Value, json};
 use yaml_rust2::YamlLoader;
 
@@ -44,7 +45,8 @@ fn body(answer: &str) -> String {
 /// Returns the pages of a leader with a follower and a consumer, of its name server, and of nodes
 /// with either kind of certificate. Together they have a series of every metric.
 pub(crate) fn pages() -> Vec<String> {
-    let cluster = Cluster::start_watched(&["--groups", "1"]).unwrap();
+    let store = TestStore::folder().unwrap();
+    let cluster = Cluster::start_watched(&store.options(&["--groups", "1"])).unwrap();
     produce(&cluster, "Orders");
     run(&cluster, &["consume", "--topic", "Orders", "--group", "billing", "--max", "1"]);
     let mut page = String::new();

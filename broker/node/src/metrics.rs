@@ -5,11 +5,13 @@ mod members;
 mod placement;
 mod quotas;
 mod replicas;
+mod store;
 mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_archive::store::Store;
 use ledgermq_broker::connection;
 use ledgermq_broker::connection::accept::ServerSettings;
 use ledgermq_broker::replica::Replica;
@@ -49,6 +51,8 @@ pub(super) struct Sources {
     pub(super) server: ServerSettings,
     pub(super) grpc: Arc<ledgermq_gateway::Metrics>,
     pub(super) stores: RocksBudget,
+    /// The bucket or folder for backups and history.
+    pub(super) archive: Option<Store>,
     pub(super) expiry: Option<CertificateExpiry>,
     /// The value of `limits.metric_series_max`.
     pub(super) series_max: usize,
@@ -85,6 +89,9 @@ impl Sources {
         members::add(&statuses.collect::<Vec<_>>(), &mut metrics);
         traffic::add(replicas, self.series_max, &mut metrics);
         placement::add(replicas, &mut metrics);
+        if let Some(archive) = &self.archive {
+            store::add(archive, replicas, &mut metrics);
+        }
         connection::metrics::add(&self.server, &mut metrics);
         self.grpc.add(&mut metrics);
         metrics

@@ -178,6 +178,7 @@ impl BrokerNode {
             health,
             server: servers.settings.clone(),
             stores: parts.stores.clone(),
+            archive: shared.store.clone(),
             expiry: node.certificate_expiry(),
             series_max: config.limits.metric_series_max,
             started_seconds: wall_clock_ms().unsigned_abs() / 1_000,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ledgermq_client::{Admin, CallError, Client, ClientConfig, ConfigError};
-use ledgermq_protocol::raft_status::{NodeStatus, RaftStatus, role, standing};
+use ledgermq_protocol::raft_status::{BackupStatus, NodeStatus, RaftStatus, role, standing};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{BrokerData, ClusterInfo, LEADER_ID};
 use tokio::task::JoinSet;
@@ -116,6 +116,16 @@ impl Group {
     /// Returns the status of each member that has answered.
     pub fn statuses(&self) -> impl Iterator<Item = &RaftStatus> {
         self.members.iter().filter_map(Member::status)
+    }
+
+    /// Returns the members' reports on the backup. A group without a store has none.
+    pub fn backups(&self) -> impl Iterator<Item = &BackupStatus> {
+        self.statuses().filter_map(|status| status.backup.as_ref())
+    }
+
+    /// Returns the age of the newest backup that a running member has made.
+    pub fn backup_age_ms(&self) -> Option<u64> {
+        self.backups().filter_map(|backup| backup.age_ms).min()
     }
 
     /// Returns why the group accepts no messages, or `None` if it has a serving leader.

@@ -3,6 +3,7 @@
 mod listings;
 mod placed;
 mod reported;
+mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use self::listings::{Gap, Listings};
 pub use self::placed::StatefulSet;
 use self::placed::placement_problems;
 use self::reported::reported_problems;
+use self::store::store_problems;
 use crate::checkup::{Answer, Checkup, Group, Member};
 use crate::placement::{Overview, glance_at_groups};
 use crate::problem::{NamesrvFailure, Problem, Trouble};
@@ -126,6 +128,7 @@ impl Findings {
         for group in groups {
             self.judge_members(group, needs_all);
         }
+        self.warnings.extend(store_problems(groups));
     }
 
     fn judge_members(&mut self, group: &Group, needs_all: bool) {
@@ -233,7 +236,7 @@ mod tests {
     use super::*;
 
     /// Builds the group `a`. Its members have the Raft ids 1, 2, …, and `null` is a silent member.
-    fn group(statuses: Vec<Value>) -> Group {
+    pub(super) fn group(statuses: Vec<Value>) -> Group {
         let member = |(status, id): (Value, u64)| {
             let answer = if status.is_null() {
                 Answer::Silence
@@ -247,7 +250,7 @@ mod tests {
         Group { name: "a".to_owned(), members: statuses.into_iter().zip(1..).map(member).collect(), ..Group::default() }
     }
 
-    fn joined(problems: &[Problem]) -> String {
+    pub(super) fn joined(problems: &[Problem]) -> String {
         problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("|")
     }
 

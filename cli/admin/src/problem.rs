@@ -65,6 +65,12 @@ pub enum Problem {
     )]
     PodNeeded { pod: String, groups: Vec<String> },
 
+    // The store lacks something.
+    #[error("{group}: {}: {}", backup_age(*age_seconds), reason.as_deref().unwrap_or(SEE_BACKUP))]
+    BackupLags { group: String, age_seconds: Option<u64>, reason: Option<String> },
+    #[error("the nodes do not share one store: {}; check their [store] tables and mounts", nodes.join(", "))]
+    StoresDiffer { nodes: Vec<String> },
+
     // A Raft group has a leader, but is not sound.
     #[error("{group} accepts no messages: {reason}")]
     SendsRefused { group: String, reason: String },
@@ -125,6 +131,11 @@ pub enum Trouble {
 }
 
 const SEE_LOG: &str = "that node's log says why it cannot register";
+const SEE_BACKUP: &str = "see \"The backup lags\" in the manual";
+
+fn backup_age(seconds: Option<u64>) -> String {
+    seconds.map_or("no running member has made a backup".to_owned(), |it| format!("the newest backup is {it} s old"))
+}
 
 fn listed(ids: &[u64]) -> String {
     ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")

@@ -8,7 +8,7 @@ use super::migration::Migration;
 use super::picture;
 use crate::actions::cluster::{Balance, HandOver, KeepNode, RemoveNode};
 use crate::failure::Result;
-use crate::format::{clock, size};
+use crate::format::{clock, size, span};
 use crate::link::Link;
 use crate::view::{Action, NoQuery, Page, Section};
 use crate::visit::Visit;
@@ -38,6 +38,7 @@ impl Page for Cluster {
     }
 
     fn render(&self, l: Lang, _: &Link) -> Markup {
+        let has_store = self.pulse.groups.iter().any(|group| group.has_store);
         let node_actions = |node: &Node| match node.state {
             Some("leaving" | "removed") => {
                 button(&Link::to(KeepNode::PATH).with("node", &node.name), "small", l.t("Keep", "保留"))
@@ -54,9 +55,10 @@ impl Page for Cluster {
                     th.number { (l.t("Term", "任期")) }
                     th { "Leader" }
                     th { (l.t("Followers' lag", "Follower 落后量")) }
+                    @if has_store { th.number { (l.t("Age of the backup", "距上次备份")) } }
                     th { (l.t("Hand over to", "移交给")) }
                 },
-                html! { @for group in &self.pulse.groups { (group_row(l, group)) } },
+                html! { @for group in &self.pulse.groups { (group_row(l, group, has_store)) } },
                 unknown(l),
             )))
             #lists.grid.two {
@@ -72,7 +74,7 @@ impl Page for Cluster {
     }
 }
 
-fn group_row(l: Lang, group: &RaftGroup) -> Markup {
+fn group_row(l: Lang, group: &RaftGroup, shows_backup: bool) -> Markup {
     let followers = || group.replicas.iter().filter(|replica| replica.role != "leader");
     html! { tr id={ "group-" (group.name) } {
         th scope="row" { (group.name) }
@@ -88,6 +90,9 @@ fn group_row(l: Lang, group: &RaftGroup) -> Markup {
                 (text(&replica.node)) ": "
                 @if let Some(bytes) = replica.lag_bytes { (size(bytes)) } @else { (unknown(l)) }
             }
+        } }
+        @if shows_backup { td.number {
+            @if let Some(ms) = group.backup_age_ms { (span(l, ms)) } @else { (unknown(l)) }
         } }
         td { .buttons { @for replica in followers().filter(|it| it.role == "follower" && group.leader.is_some()) {
             @let action = Link::to(HandOver::PATH)

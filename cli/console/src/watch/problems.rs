@@ -60,6 +60,14 @@ fn chinese(problem: &Problem) -> String {
             "{group} 连同其消息一起消失了，而用户、设置和副本分布的变更都由它排序：\
              请启动其副本，或用 `ledgermq admin acl move` 把该角色交给另一个组"
         ),
+        Problem::BackupLags { group, age_seconds, reason } => {
+            let age = age_seconds
+                .map_or("运行中的成员均未完成备份".to_owned(), |it| format!("最新备份在 {it} 秒前"));
+            format!("{group}：{age}：{}", reason.as_deref().unwrap_or("请查看手册中的“The backup lags”"))
+        }
+        Problem::StoresDiffer { nodes } => {
+            format!("各节点未共用同一个存储：{}；请检查其 [store] 配置和挂载", nodes.join("、"))
+        }
         Problem::SendsRefused { group, reason } => format!("{group} 无法接收消息：{reason}"),
         Problem::ChangingMembers { group } => format!("{group} 正在变更成员"),
         Problem::OneVoterWithLearners { group } => {

@@ -57,6 +57,10 @@ pub(crate) struct RaftGroup {
     pub(crate) replicas: Vec<Replica>,
     /// Whether the name servers list the group. A group is unlisted while all replicas are down.
     pub(crate) is_listed: bool,
+    /// Whether a member that answers has a store for the group's backup.
+    pub(crate) has_store: bool,
+    /// Age of the newest backup that a running member has made.
+    pub(crate) backup_age_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -243,6 +247,8 @@ impl Memory {
                 .then(|| earlier.and_then(|it| it.leaderless_since_ms).unwrap_or(at_ms)),
             replicas,
             is_listed: true,
+            has_store: group.backups().next().is_some(),
+            backup_age_ms: group.backup_age_ms(),
         }
     }
 
@@ -261,6 +267,8 @@ impl Memory {
                     leaderless_since_ms,
                     replicas: Vec::new(),
                     is_listed: false,
+                    has_store: false,
+                    backup_age_ms: None,
                 },
             );
         }
@@ -337,6 +345,8 @@ impl RaftGroup {
             leaderless_since_ms: self.leaderless_since_ms.or(Some(at_ms)),
             replicas: self.replicas.iter().map(unknown).collect(),
             is_listed: false,
+            has_store: false,
+            backup_age_ms: None,
         }
     }
 }

@@ -1,0 +1,112 @@
+//! A node reports a wrong store at once, and serves without a store that it has reached before.
+
+use std::net::TcpListener;
+use std::process::Command;
+
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that};
+use ledgermq_tests::load::lone_send;
+use ledgermq_tests::program;
+use ledgermq_tests::store::{SECRET, TestStore};
+use ledgermq_tests::wire::Connection;
+
+const ONE_NODE: [&str; 4] = ["--nodes", "1", "--groups", "1"];
+
+/// Runs `ledgermq broker` with the config of node 1 and these keys of `[store]`. Returns whether
+/// the command has succeeded, and its output.
+fn broker(cluster: &Cluster, store: &toml::Table, option: Option<&str>) -> (bool, String) {
+    let mut command = Command::new("timeout");
+    command.arg(PATIENCE.as_secs().to_string()).arg(program::ledgermq().unwrap());
+    command.args(["broker", "--config"]).arg(cluster.dir().join("node-1/broker.toml")).args(option);
+    for (key, value) in store {
+        command.env(format!("LEDGERMQ_STORE_{}", key.to_uppercase()), value.as_str().unwrap());
+    }
+    let output = program::output(&mut command).unwrap();
+    let words = program::words(&output);
+    assert!(!words.contains(SECRET) && !words.contains("broker node started"), "{words}");
+    (output.status.success(), words)
+}
+
+fn admin(cluster: &Cluster, words: &[&str]) -> String {
+    program::words(&program::output(&mut cluster.admin(words).unwrap()).unwrap())
+}
+
+fn await_health(cluster: &Cluster, finding: &str) {
+    await_that(finding, 2 * PATIENCE, || Ok(admin(cluster, &["health"]).contains(finding))).unwrap();
+}
+
+/// Checks that each mistake, and then another cluster's claim, fails both the check and the start.
+/// A mistake is a config key, its wrong value, and the expected reason.
+fn assert_refusals(store: &TestStore, mistakes: &[(&str, &str, &str)]) {
+    let mut cluster = Cluster::start_with(&ONE_NODE).unwrap();
+    cluster.stop().unwrap();
+    let assert_refused = |table: &toml::Table, reason: &str| {
+        for option in [Some("--check-config"), None] {
+            let (passes, words) = broker(&cluster, table, option);
+            assert!(!passes && words.contains(reason), "{reason}: {words}");
+        }
+    };
+    for (key, value, reason) in mistakes {
+        let mut table = store.table();
+        table.insert((*key).to_owned(), (*value).into());
+        assert_refused(&table, reason);
+    }
+    let (passes, words) = broker(&cluster, &store.table(), Some("--check-config"));
+    assert!(passes, "{words}");
+    // This cluster starts only if the check has claimed nothing.
+    let owner = Cluster::start_with(&store.options(&ONE_NODE)).unwrap();
+    assert_refused(&store.table(), "belongs to another cluster");
+    for shown in [owner.log(1).unwrap(), admin(&owner, &["config", "--json"])] {
+        assert!(shown.contains(store.url()) && !shown.contains(SECRET), "{shown}");
+    }
+}
+
+/// A typing error must not leave a cluster without backups.
+#[test]
+fn a_wrong_key_bucket_or_endpoint_is_refused_with_the_reason_of_seaweedfs() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mistakes = [
+        ("secret_access_key", "wrong", "SignatureDoesNotMatch"),
+        ("access_key_id", "wrong", "InvalidAccessKeyId"),
+        ("url", "s3://absent/test", "NoSuchBucket"),
+        ("endpoint", &format!("http://{}", silent.local_addr().unwrap()), "no answer within"),
+        ("endpoint", "http://127.0.0.1:99999", "invalid port"),
+        ("ca_file", "/dev/null", "found no PEM certificate"),
+    ];
+    assert_refusals(&TestStore::bucket().unwrap(), &mistakes);
+}
+
+/// A node must not create a folder whose file system is not mounted.
+#[test]
+fn a_missing_or_foreign_folder_is_refused() {
+    let store = TestStore::folder().unwrap();
+    assert_refusals(&store, &[("url", &format!("{}/absent", store.url()), "No such file or directory")]);
+}
+
+/// An outage of the store must not become an outage of the cluster.
+#[test]
+fn a_node_restarts_and_serves_while_its_store_is_away() {
+    for store in [TestStore::folder().unwrap(), TestStore::start().unwrap()] {
+        let cluster = Cluster::start_with(&store.options(&ONE_NODE)).unwrap();
+        cluster.kill(1).unwrap();
+        store.stall().unwrap();
+        // systemd starts the node only if this check passes.
+        let (passes, words) = broker(&cluster, &store.table(), Some("--check-config"));
+        assert!(passes && words.contains("the store is unusable"), "{words}");
+        cluster.restart(1).unwrap();
+        let leader = cluster.await_leader(None).unwrap();
+        lone_send(&mut Connection::open(leader.address()).unwrap(), "orders", "1").unwrap();
+        await_that("the node warns", PATIENCE, || Ok(cluster.log(1)?.contains("the store is unusable"))).unwrap();
+        assert_eq!(std::fs::read_dir(store.url()).map_or(0, Iterator::count), 0, "the mount point has objects");
+    }
+}
+
+/// A node with a store of its own would write history that no other node can read.
+#[test]
+fn health_names_a_node_with_another_store() {
+    let (store, other) = (TestStore::folder().unwrap(), TestStore::folder().unwrap());
+    let cluster = Cluster::start_with(&store.options(&["--groups", "1"])).unwrap();
+    await_health(&cluster, "all is well");
+    cluster.kill(3).unwrap();
+    cluster.configure(3, store.url(), other.url()).unwrap();
+    await_health(&cluster, &format!("{} has {}", cluster.restart(3).unwrap().raft, other.url()));
+}
