@@ -301,14 +301,14 @@ pub(crate) fn run<M: StateMachine>(
 ) -> Result<(), ApplyError> {
     let mut report = |applier: &Applier<M>| report(applier.applied, applier.machine.keep_from());
     let mut round = ApplyTask { frames: Vec::new(), restore: None };
-    let mut checkpoints = Checkpoints::default();
+    let (mut checkpoints, mut exports) = (Checkpoints::default(), Checkpoints::default());
     loop {
         // Check for a due flush here too. A flush can become due while another one runs, and an
         // idle group applies no further batch that would start it.
         if !applier.is_flushing() && applier.begin_due_flush()? {
             report(applier);
         }
-        let waits = applier.is_flushing() || checkpoints.is_ordered();
+        let waits = applier.is_flushing() || checkpoints.is_ordered() || exports.is_ordered();
         let request = match requests.recv(Some(if waits { FLUSH_POLL_INTERVAL } else { IDLE_FLUSH })) {
             Ok(first) => gather(first, requests, &mut round).map(Ok),
             Err(error) => Some(Err(error)),
@@ -318,6 +318,7 @@ pub(crate) fn run<M: StateMachine>(
             report(applier);
         }
         checkpoints.go_on(applier)?;
+        exports.go_on(applier)?;
         if !round.frames.is_empty() {
             applier.run(&round)?;
             round.frames.clear();
@@ -328,6 +329,7 @@ pub(crate) fn run<M: StateMachine>(
                 // Cancel any pending checkpoint: restoring a snapshot replaces the state that it
                 // would copy.
                 checkpoints.give_up();
+                exports.give_up();
                 applier.run(&restore)?;
                 report(applier);
             }
@@ -335,6 +337,14 @@ pub(crate) fn run<M: StateMachine>(
                 checkpoints.order(applier, snapshot_source, first, done)?;
             }
             Some(Ok(ApplyRequest::DropCheckpoint(snapshot_source))) => checkpoints.remove(applier, snapshot_source)?,
+            Some(Ok(ApplyRequest::Export(source, first, done))) => {
+                exports.cancel_order();
+                exports.order(applier, source, first, done)?;
+            }
+            Some(Ok(ApplyRequest::DropExport(source))) => {
+                exports.cancel_order();
+                exports.remove(applier, source)?;
+            }
             Some(Ok(ApplyRequest::Digest(answer))) => {
                 let digest = applier.machine.digest().map(|digest| (applier.applied.index, digest));
                 // Ignore a send error: the requester may have gone away.
@@ -343,6 +353,7 @@ pub(crate) fn run<M: StateMachine>(
             None | Some(Err(RecvError::Late)) => {}
             Some(Err(RecvError::Ended)) => {
                 checkpoints.give_up();
+                exports.give_up();
                 return Ok(());
             }
         }

@@ -10,6 +10,7 @@ use crossbeam_channel::TrySendError;
 use tokio::sync::{oneshot, watch};
 
 use crate::doorbell::Inbox;
+use crate::export::Export;
 use crate::group::status::GroupStatus;
 use crate::group::{
     ChangeError, GroupClock, Measures, MemberChange, PublishedState, ReadError, RoleView, StepError, Unfit,
@@ -21,8 +22,8 @@ use crate::log::view::LogView;
 use crate::log::{Lineage, Reader};
 use crate::queue::QueueSender;
 use crate::seam::{Membership, Proposal, Stamper};
-use crate::snapshot::SnapshotProgress;
 use crate::snapshot::progress::Progress;
+use crate::snapshot::{SnapshotProgress, SnapshotSource};
 use crate::types::{GroupId, RaftId, Slot};
 
 /// Maximum bytes of one group's proposals queued for the raft loop, by their size hints. Above it
@@ -45,6 +46,7 @@ pub struct GroupHandle<S: Stamper> {
     pub(crate) view: LogView,
     pub(crate) log_counters: Arc<LogCounters>,
     pub(crate) snapshots: Arc<Progress>,
+    pub(crate) exports: Arc<SnapshotSource>,
     pub(crate) measures: Arc<Measures>,
     pub(crate) lineage: Arc<Lineage>,
     pub(crate) follows_crash: bool,
@@ -66,6 +68,7 @@ impl<S: Stamper> Clone for GroupHandle<S> {
             view: self.view.clone(),
             log_counters: Arc::clone(&self.log_counters),
             snapshots: Arc::clone(&self.snapshots),
+            exports: Arc::clone(&self.exports),
             measures: Arc::clone(&self.measures),
             lineage: Arc::clone(&self.lineage),
             follows_crash: self.follows_crash,
@@ -292,6 +295,12 @@ impl<S: Stamper> GroupHandle<S> {
         let stopping = || "the node is stopping".to_owned();
         self.apply.send(ApplyRequest::Digest(answer)).map_err(|_| stopping())?;
         wait.await.map_err(|_| stopping())?
+    }
+
+    /// Makes a checkpoint of the applied state, which replaces the previous export. Returns `None`
+    /// if the group is closed, installs a snapshot, or cannot make a checkpoint.
+    pub async fn export(&self) -> Option<Export> {
+        Export::make(Arc::clone(&self.exports), self.apply.clone(), self.view.first_frame()).await
     }
 
     /// Requests a transfer of the leadership to another member. Watch the role for the outcome.

@@ -198,6 +198,9 @@ pub(crate) enum ApplyRequest {
     /// Make a checkpoint and pass its description to the callback.
     Checkpoint(Arc<SnapshotSource>, FirstFrame, CheckpointDone),
     DropCheckpoint(Arc<SnapshotSource>),
+    /// Like `Checkpoint`, for a backup. Replaces an earlier export, even an unfinished one.
+    Export(Arc<SnapshotSource>, FirstFrame, CheckpointDone),
+    DropExport(Arc<SnapshotSource>),
 }
 
 /// A callback that receives a finished checkpoint, or `None`. It may run on the apply thread and

@@ -20,10 +20,11 @@
 //! `tests/tests/layers.rs` checks this.
 //!
 //! ```text
-//! salvage                       runs a replica without a node, for `unsafe-recover`
+//! salvage                       runs a replica without a node, for `unsafe-recover` and restores
 //! plain                         the hooks of an application that appends its records unchanged
 //! node                          starts the threads, and opens and closes groups in them
 //! handle, raft_loop             the interface of a running group, and the thread that drives Raft
+//! export                        a checkpoint for a backup
 //! replica, inspect              open the files of a replica: to run it, or to examine it
 //! apply, log_io, scrub          the threads that apply, write and verify the log
 //! transport, snapshot_worker    move messages and snapshots between nodes
@@ -44,6 +45,7 @@ pub mod background;
 pub mod codec;
 mod doorbell;
 mod entry;
+mod export;
 mod faults;
 pub mod fs;
 pub mod group;
@@ -72,6 +74,7 @@ mod types;
 mod worker;
 
 pub use apply::{Applier, FlushBy, ReplayError};
+pub use export::Export;
 pub use faults::{FAULT_TIME_MAX, Fault, Faults};
 pub use group::status::{GroupStatus, PeerStatus};
 pub use group::{GroupClock, ReadError, Role, RoleView, Standing, Unfit};

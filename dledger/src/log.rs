@@ -11,6 +11,7 @@
 pub mod costs;
 pub mod doubts;
 pub mod frame;
+pub mod import;
 pub mod index;
 pub(crate) mod install;
 pub mod lineage;

@@ -10,6 +10,8 @@
 //! The ID changes first. An interrupted recovery leaves either an unchanged member of the old
 //! group, or a replica that the old config cannot start. In both cases it can be repeated.
 
+mod refound;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,6 +21,7 @@ use std::time::Duration;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
 
+pub use self::refound::{NewGroup, refound};
 use crate::entry;
 use crate::fs::Fs;
 use crate::group::{Clock, GroupError, GroupTuning, Outputs, encode_members};
@@ -28,7 +31,7 @@ use crate::log::writer::{MetaWrite, WriteJob};
 use crate::log::{Doubts, Lineage, LogView, Meta, MetaError, MetaFile, install};
 use crate::log_io;
 use crate::plant::{self, Bug};
-use crate::replica::{self, OpenError, OpenReplica, Supply};
+use crate::replica::{self, OpenError, OpenReplica, Replica, Supply};
 use crate::seam::{ApplyError, MemberInfo, Membership, Stamper, StateMachine};
 use crate::types::{FramePos, GroupId, RaftId};
 
@@ -38,6 +41,9 @@ const TERM_JUMP: u64 = 1_000;
 
 /// Maximum number of times in a row that the group may be polled without applying an entry.
 const IDLE_ROUNDS_MAX: u32 = 100;
+
+/// The time at which a replica runs offline. It stands still, so no election starts.
+const CLOCK: Clock = Clock { mono: Duration::ZERO, wall_ms: 0 };
 
 /// The state of a surviving replica, for the operator who chooses one.
 #[derive(Debug, Clone)]
@@ -160,17 +166,7 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
     }
     let survivor = look(fs, dir)?;
     let cluster_id = MetaFile::peek(fs, dir)?.identity.cluster_id;
-    let clock = Clock { mono: Duration::ZERO, wall_ms: 0 };
-    let params = |group| OpenReplica {
-        fs,
-        dir,
-        expected: (cluster_id, group),
-        supply: Supply::Inline,
-        tuning: GroupTuning::default(),
-        seed: 0,
-        clock,
-        addresses: BTreeMap::new(),
-    };
+    let params = |group| offline(fs, dir, (cluster_id, group));
     // Check that the replica still has its applied state before changing anything. If it cannot
     // continue alone, it must stay a member of its old group.
     if replica::open(params(survivor.group), &mut layer)?.core.is_stateless() {
@@ -187,11 +183,44 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
     MetaFile::replace(fs, dir, &meta)?;
 
     let mut opened = replica::open(params(meta.identity.group), layer)?;
+    apply_up_to(&mut opened, dir, survivor.last.index)?;
+
+    let mut meta = opened.core.closing_meta();
+    let removed = others(opened.core.membership(), survivor.raft_id);
+    let removals = removals(opened.core.membership(), survivor.raft_id);
+    // The entry that adds the survivor must name its replica, or no member can apply that entry.
+    // Even a listed survivor loses its row if it is the outgoing voter of a joint change.
+    let listed = opened.core.membership().members.get(&survivor.raft_id).cloned();
+    let own = listed.unwrap_or_else(|| MemberInfo { replica: meta.identity.replica, ..MemberInfo::default() });
+    meta.term = meta.term.max(survivor.last.term) + TERM_JUMP;
+    meta.vote = survivor.raft_id;
+    let term = meta.term;
+    let last = close_with(opened, meta, &removals, &[(survivor.raft_id, own)]).map_err(io)?;
+    if plant::on(Bug::RecoveryKeepsIdentity) {
+        let mut meta = MetaFile::peek(fs, dir)?;
+        meta.identity.group = new_group;
+        MetaFile::replace(fs, dir, &meta)?;
+    }
+    Ok(Recovered { group: new_group, removed, term, last })
+}
+
+fn offline<'a>(fs: &'a Arc<dyn Fs>, dir: &'a Path, expected: (uuid::Uuid, GroupId)) -> OpenReplica<'a> {
+    let (tuning, addresses) = (GroupTuning::default(), BTreeMap::new());
+    OpenReplica { fs, dir, expected, supply: Supply::Inline, tuning, seed: 0, clock: CLOCK, addresses }
+}
+
+/// Applies the committed entries up to `index`, and makes the state durable.
+fn apply_up_to<S: Stamper, M: StateMachine>(
+    opened: &mut Replica<S, M>,
+    dir: &Path,
+    index: u64,
+) -> Result<(), SalvageError> {
+    let io = |source| SalvageError::Io { dir: dir.to_owned(), source };
     let mut outputs = Outputs::default();
     let mut rounds = 0;
-    while opened.core.applied_index() < survivor.last.index {
+    while opened.core.applied_index() < index {
         let before = opened.core.applied_index();
-        opened.core.poll(clock, &mut outputs)?;
+        opened.core.poll(CLOCK, &mut outputs)?;
         outputs.messages.clear();
         let written = log_io::carry_out(&mut opened.writer, &outputs.writes).map_err(io)?;
         outputs.writes.clear();
@@ -208,26 +237,26 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
         assert!(rounds < IDLE_ROUNDS_MAX, "entry {} is committed and is not applied", before + 1);
     }
     opened.applier.flush()?;
+    Ok(())
+}
 
-    let mut meta = opened.core.closing_meta();
-    let removed = others(opened.core.membership(), survivor.raft_id);
-    let removals = removals(opened.core.membership(), survivor.raft_id);
-    // The entry that adds the survivor must name its replica, or no member can apply that entry.
-    // Even a listed survivor loses its row if it is the outgoing voter of a joint change.
-    let listed = opened.core.membership().members.get(&survivor.raft_id).cloned();
-    let own = listed.unwrap_or_else(|| MemberInfo { replica: meta.identity.replica, ..MemberInfo::default() });
-    let context = encode_members(&[(survivor.raft_id, own)]);
-    meta.term = meta.term.max(survivor.last.term) + TERM_JUMP;
-    meta.vote = survivor.raft_id;
+/// Appends `changes` as committed entries of the term in `meta`, and closes the replica. `added`
+/// has the members that the changes add. Returns the last entry.
+fn close_with<S: Stamper, M: StateMachine>(
+    mut opened: Replica<S, M>,
+    mut meta: Meta,
+    changes: &[ConfChangeV2],
+    added: &[(RaftId, MemberInfo)],
+) -> io::Result<FramePos> {
     let mut tail = opened.writer.tail();
     let layout = opened.view.layout();
     let mut frames = Vec::new();
-    for change in &removals {
+    for change in changes {
         let mut entry = Entry { index: tail.index + 1, term: meta.term, ..Entry::default() };
         entry.set_entry_type(EntryType::EntryConfChangeV2);
         entry.data = change.write_to_bytes().expect("a membership change is small").into();
-        if change.changes.iter().any(|step| step.node_id == survivor.raft_id) {
-            entry.context = context.clone().into();
+        if let Some(member) = added.iter().find(|(id, _)| change.changes.iter().any(|step| step.node_id == *id)) {
+            entry.context = encode_members(std::slice::from_ref(member)).into();
         }
         let content = entry::content(&entry).expect("a membership change is an entry");
         let (kind, records, payload) = (content.kind, content.records, content.payload);
@@ -236,19 +265,22 @@ pub fn unsafe_recover<S: Stamper, M: StateMachine>(
         tail = at;
     }
     let vote = MetaWrite { meta: meta.clone(), both_slots: true };
-    opened.writer.write(&WriteJob { meta: Some(vote), ..WriteJob::default() }).map_err(io)?;
-    opened.writer.write(&WriteJob { frames, ..WriteJob::default() }).map_err(io)?;
-    opened.writer.sync().map_err(io)?;
+    opened.writer.write(&WriteJob { meta: Some(vote), ..WriteJob::default() })?;
+    opened.writer.write(&WriteJob { frames, ..WriteJob::default() })?;
+    opened.writer.sync()?;
     drop(opened.core);
     meta.commit_hint = tail.index;
     meta.doubts = Doubts::NONE;
-    opened.writer.close(&meta).map_err(io)?;
-    if plant::on(Bug::RecoveryKeepsIdentity) {
-        let mut meta = MetaFile::peek(fs, dir)?;
-        meta.identity.group = new_group;
-        MetaFile::replace(fs, dir, &meta)?;
-    }
-    Ok(Recovered { group: new_group, removed, term: meta.term, last: tail })
+    opened.writer.close(&meta)?;
+    Ok(tail)
+}
+
+fn step(kind: ConfChangeType, node_id: RaftId) -> ConfChangeV2 {
+    let mut single = ConfChangeSingle { node_id, ..ConfChangeSingle::default() };
+    single.set_change_type(kind);
+    let mut change = ConfChangeV2::default();
+    change.set_changes(vec![single].into());
+    change
 }
 
 fn others(membership: &Membership, survivor: RaftId) -> Vec<RaftId> {
@@ -261,13 +293,6 @@ fn others(membership: &Membership, survivor: RaftId) -> Vec<RaftId> {
 /// Returns the changes that leave `survivor` as the only member. Each changes one member, so that
 /// none needs the agreement of the lost members.
 fn removals(membership: &Membership, survivor: RaftId) -> Vec<ConfChangeV2> {
-    let step = |kind: ConfChangeType, node_id: RaftId| {
-        let mut single = ConfChangeSingle { node_id, ..ConfChangeSingle::default() };
-        single.set_change_type(kind);
-        let mut change = ConfChangeV2::default();
-        change.set_changes(vec![single].into());
-        change
-    };
     let mut changes = Vec::new();
     if !membership.voters_outgoing.is_empty() {
         changes.push(ConfChangeV2::default());

@@ -99,6 +99,11 @@ impl Checkpoints {
     /// that has not started to copy the state.
     pub(super) fn give_up(&mut self) {
         join(self.step.take());
+        self.cancel_order();
+    }
+
+    /// Cancels a requested checkpoint that has not started to copy the state.
+    pub(super) fn cancel_order(&mut self) {
         if let Some(order) = self.order.take() {
             (order.done)(None);
         }

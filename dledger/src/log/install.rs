@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::staged::{GIVE_DIR, SNAP_DIR, STATE_DIR, TAKE_DIR, discard, generation_name, left_over};
+use super::staged::{EXPORT_DIR, GIVE_DIR, SNAP_DIR, STATE_DIR, TAKE_DIR, discard, generation_name, left_over};
 use crate::fs::Fs;
 use crate::log::meta::Meta;
 use crate::log::segment::{IDX_SUFFIX, LOG_DIR, parse_segment_name};
@@ -65,9 +65,10 @@ pub(crate) fn tidy(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> io::Result<bool
     if meta.installing {
         move_in(fs, dir, meta)?;
     }
-    let given = snap.join(GIVE_DIR);
-    if fs.try_exists(&given)? {
-        fs.remove_dir_all(&given)?;
+    for checkpoint in [GIVE_DIR, EXPORT_DIR].map(|name| snap.join(name)) {
+        if fs.try_exists(&checkpoint)? {
+            fs.remove_dir_all(&checkpoint)?;
+        }
     }
     if left_over(fs, dir).is_none_or(|manifest| manifest.tail.index <= meta.durable.index) {
         discard(fs, dir)?;

@@ -38,6 +38,15 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Returns an origin with as many of the IDs in `replaces` as a group remembers.
+    pub fn new(mut replaces: Vec<GroupId>, recovered_ms: u64, is_copy: bool) -> Origin {
+        // The first ID stays, because it shows that two recovered groups are related.
+        while replaces.len() > REPLACED_MAX {
+            replaces.remove(1);
+        }
+        Origin { replaces, recovered_ms, is_copy }
+    }
+
     /// Whether the members of `group` must stop serving, because this origin's group has taken
     /// their place.
     pub fn ends(&self, group: GroupId) -> bool {
@@ -161,14 +170,10 @@ impl Lineage {
         let earlier = self.origin().into_iter().flat_map(|origin| origin.replaces.iter().copied());
         let mut replaces: Vec<GroupId> = earlier.chain([self.group]).chain(self.replaced_by()).collect();
         replaces.retain(|group| *group != successor);
-        // The first ID stays, because it shows that two recovered groups are related.
-        while replaces.len() > REPLACED_MAX {
-            replaces.remove(1);
-        }
         if replaces.is_empty() {
             return Ok(());
         }
-        Lineage::empty(&self.fs, &self.dir, successor).inherit(&Origin { replaces, recovered_ms, is_copy })
+        Lineage::empty(&self.fs, &self.dir, successor).inherit(&Origin::new(replaces, recovered_ms, is_copy))
     }
 
     fn path(&self) -> PathBuf {

@@ -277,3 +277,19 @@ pub(super) fn follows(layout: &Layout, header: &Header, pos: LogPos, prev: &Fram
     header.check_chain(prev.chain)?;
     Ok(())
 }
+
+/// Verifies the frames at the start of `bytes` that follow `prev` within one segment, up to the
+/// index `to`. Returns their length in bytes and the last of them, or 0 and `prev`.
+pub(super) fn intact_prefix(layout: &Layout, mut prev: FramePos, bytes: &[u8], to: u64) -> (usize, FramePos) {
+    let mut len = 0;
+    while prev.index < to
+        && let Ok(header) = Header::decode(&bytes[len..])
+        && follows(layout, &header, header.pos, &prev).is_ok()
+        && (len == 0 || layout.base_of(header.pos) == layout.base_of(prev.pos))
+        && let Some(rest) = bytes[len..].get(HEADER_LEN..header.frame_len as usize)
+        && header.check_payload(rest).is_ok()
+    {
+        (len, prev) = (len + header.frame_len as usize, header.at());
+    }
+    (len, prev)
+}

@@ -17,6 +17,9 @@ pub(crate) const SNAP_DIR: &str = "snap";
 /// Subfolder of `SNAP_DIR` that holds this replica's own checkpoint.
 pub(crate) const GIVE_DIR: &str = "give";
 
+/// Subfolder of `SNAP_DIR` that holds the checkpoint of a backup.
+pub(crate) const EXPORT_DIR: &str = "export";
+
 /// Subfolder of `SNAP_DIR` that holds the snapshot being downloaded.
 pub(crate) const TAKE_DIR: &str = "take";
 

@@ -7,6 +7,7 @@
 //! index. It is held for lookups only, never during a disk read.
 
 mod cold;
+mod excerpt;
 mod repair;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use self::cold::ColdCache;
+pub use self::excerpt::Excerpt;
 use super::costs::Reader;
 use super::frame::{HEADER_LEN, Header, Layout};
 use super::index::SparseIndex;
@@ -280,6 +282,10 @@ impl LogView {
     pub fn first(&self) -> (u64, LogPos) {
         let first = self.shared.inner.read().first;
         (first.index, first.pos)
+    }
+
+    pub(crate) fn first_frame(&self) -> FirstFrame {
+        self.shared.inner.read().first
     }
 
     /// Returns the first frame of the segment that starts at `base`, with its predecessor's term

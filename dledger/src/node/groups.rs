@@ -264,6 +264,7 @@ impl<S: Stamper, M: StateMachine> Shared<S, M> {
             view: replica.view,
             log_counters,
             snapshots: Arc::default(),
+            exports: Arc::new(replica.snapshot_source.for_exports()),
             measures: core.measures(),
         };
         let snapshots = SnapshotWork {

@@ -16,7 +16,7 @@ use crate::fs::pace::{PIECE_BYTES, with_rest};
 use crate::fs::{File, Fs, OpenMode};
 use crate::log::manifest::{MANIFEST_LEN_MAX, Manifest, ManifestFile, SnapshotId};
 use crate::log::meta::{FirstFrame, GroupFormat};
-use crate::log::staged::{GIVE_DIR, SNAP_DIR};
+use crate::log::staged::{EXPORT_DIR, GIVE_DIR, SNAP_DIR};
 use crate::log::view::{LogView, ViewError};
 use crate::plant::{self, Bug};
 use crate::seam::{CheckpointFile, Membership};
@@ -97,6 +97,29 @@ impl SnapshotSource {
     ) -> SnapshotSource {
         let given = RwLock::new(None);
         SnapshotSource { fs: fs.clone(), dir: dir.join(SNAP_DIR).join(GIVE_DIR), group, birth, view, given }
+    }
+
+    /// Returns a sender with a folder of its own, so that backups and snapshots never wait for each
+    /// other.
+    pub(crate) fn for_exports(&self) -> SnapshotSource {
+        let (fs, dir, given) = (self.fs.clone(), self.dir.with_file_name(EXPORT_DIR), RwLock::new(None));
+        SnapshotSource { fs, dir, group: self.group, birth: self.birth.clone(), view: self.view.clone(), given }
+    }
+
+    /// Returns the manifest of an exported checkpoint: see [`crate::Export::manifest`].
+    pub(crate) fn describe_export(&self, Checkpoint { first, at, files, .. }: Checkpoint) -> Manifest {
+        let listed = |CheckpointFile { name, from, size }| ManifestFile { name, from, size, crc: 0 };
+        let format = GroupFormat { segment_size: self.view.layout().segment_size, level: self.view.level() };
+        let files = files.into_iter().map(listed).collect();
+        Manifest { group: self.group, format, first, tail: at, membership: self.birth.clone(), files }
+    }
+
+    /// Appends `len` bytes of one of the checkpoint's files to `out`.
+    pub(crate) fn read_file(&self, name: &str, offset: u64, len: usize, out: &mut Vec<u8>) -> Result<(), SourceError> {
+        let (path, start) = (self.dir.join(name), out.len());
+        out.resize(start + len, 0);
+        let read = self.open(&path).and_then(|open| read_exact(&*open, &mut out[start..], offset));
+        read.map_err(|source| SourceError::Io { path, source })
     }
 
     /// Returns the folder of the checkpoint.
@@ -181,11 +204,7 @@ impl SnapshotSource {
                 if range.offset < file.from || end > file.size {
                     return Err(SourceError::Range);
                 }
-                let path = self.dir.join(&file.name);
-                let start = out.len();
-                out.resize(start + range.len as usize, 0);
-                let read = self.open(&path).and_then(|open| read_exact(&*open, &mut out[start..], range.offset));
-                read.map_err(|source| SourceError::Io { path, source })?;
+                self.read_file(&file.name, range.offset, range.len as usize, &mut out)?;
             } else {
                 let base = manifest.segments().nth(range.file as usize - manifest.files.len());
                 let base = base.filter(|base| end <= manifest.segment_len(*base)).ok_or(SourceError::Range)?;
