@@ -22,6 +22,11 @@ pub fn is_ordered(replica: Uuid) -> bool {
     replica.get_version_num() == 8
 }
 
+/// Returns an id for a group that a restore makes. Only such ids have version 8.
+pub fn restored_id(random: Uuid) -> Uuid {
+    uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid()
+}
+
 /// Where the replicas of a cluster are, and where they are going.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

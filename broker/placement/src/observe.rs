@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::layout::{Balancing, Group, GroupState, Layout, Member, Node, voter_ids};
+use crate::layout::{Balancing, Group, GroupState, Layout, Member, Node, restored_id, voter_ids};
 use crate::report::{GroupView, Reports};
-use crate::stable::place_groups;
+use crate::stable::{place_groups, turn_off};
 
 /// Returns `layout` with the nodes, groups and members of `reports`.
 pub(crate) fn observe(layout: &Layout, reports: &Reports) -> Layout {
@@ -58,23 +58,40 @@ fn record_nodes(layout: &mut Layout, reports: &Reports) {
     }
 }
 
-/// Records the groups that an upgrade, `admin group create` or `unsafe-recover` has brought.
+/// Records the groups that an upgrade, `admin group create`, a restore or `unsafe-recover` has
+/// brought.
 fn record_groups(layout: &mut Layout, reports: &Reports) {
     let led = reports.views(layout);
     for (name, view) in reports.leaders() {
-        let mut former_ids = Vec::new();
+        let (mut former_ids, mut state) = (Vec::new(), GroupState::Active);
         if let Some(known) = layout.groups.get(name) {
             if known.id == view.id || known.former_ids.contains(&view.id) || led.contains_key(name) {
                 continue;
             }
             former_ids = [&known.former_ids[..], &[known.id]].concat();
-            pause(&mut layout.balancing, format!("an operator has recovered {name}"));
+            if restored_id(view.id) == view.id {
+                if known.state == GroupState::Draining {
+                    state = GroupState::Draining;
+                }
+                leave_old_site(layout, reports);
+            } else {
+                pause(&mut layout.balancing, format!("an operator has recovered {name}"));
+            }
         } else if voter_ids(&view.members).len() < layout.settings.voters.min(layout.nodes.len()) {
             pause(&mut layout.balancing, format!("an operator has created {name} with few voters"));
         }
-        let group = Group { id: view.id, segment_bytes: view.segment_bytes, former_ids, ..Group::default() };
+        let group = Group { id: view.id, state, segment_bytes: view.segment_bytes, former_ids, ..Group::default() };
         layout.groups.insert(name.to_owned(), group);
     }
+}
+
+/// Drops what a restored layout says of the machines that the backup came from. Their stable
+/// addresses would lead the clients of a rehearsal to the living cluster.
+fn leave_old_site(layout: &mut Layout, reports: &Reports) {
+    turn_off(layout);
+    // A node that is still named as a member is recorded again.
+    layout.nodes.retain(|address, _| reports.fresh(address).is_some());
+    layout.nodes.values_mut().for_each(|node| node.is_leaving = false);
 }
 
 fn sorted_members(view: &GroupView) -> Vec<Member> {

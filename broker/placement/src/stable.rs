@@ -56,11 +56,16 @@ pub(crate) fn place_groups(layout: &mut Layout) {
     }
 }
 
-/// Puts an operator's choice in force, or turns the stable addresses off.
-pub(crate) fn set(layout: &mut Layout, reports: &Reports, setting: Option<&StableSetting>) -> Result<(), Refusal> {
+/// Turns the stable addresses off. Each group keeps its place among them.
+pub(crate) fn turn_off(layout: &mut Layout) {
     if let Some(stable) = layout.stable.take() {
         layout.kept_positions = stable.positions;
     }
+}
+
+/// Puts an operator's choice in force, or turns the stable addresses off.
+pub(crate) fn set(layout: &mut Layout, reports: &Reports, setting: Option<&StableSetting>) -> Result<(), Refusal> {
+    turn_off(layout);
     let Some(setting) = setting else { return Ok(()) };
     let positions = std::mem::take(&mut layout.kept_positions);
     check_setting(setting).map_err(Refusal::BadStableAddress)?;

@@ -440,6 +440,24 @@ fn a_recovered_group_is_taken_over_and_its_old_replicas_stay() {
 }
 
 #[test]
+fn a_restored_cluster_keeps_balancing_and_forgets_the_old_machines() {
+    let old = (*cluster(&NO_ZONES, &[], &[500; 2]).layout()).clone();
+    let mut world = cluster(&NO_ZONES, &[], &[500; 2]);
+    for (slot, name) in ["broker-a", "broker-b"].into_iter().enumerate() {
+        let id = crate::restored_id(world.uuid());
+        world.raft(name).id = id;
+        world.machines.values_mut().for_each(|machine| machine.replicas[slot].report.group_id = id);
+    }
+    settle(&mut world);
+    let mut backed_up = old.clone();
+    let lost = crate::Node { name: "lost".to_owned(), folder: Some(world.uuid()), ..Default::default() };
+    backed_up.nodes.insert("lost:1".to_owned(), lost);
+    let layout = plan(&backed_up, &world.reports, &mut || 0);
+    assert_eq!((layout.balancing, layout.nodes), (crate::Balancing::On, old.nodes));
+    assert_eq!(layout.groups["broker-b"].former_ids, [old.groups["broker-b"].id]);
+}
+
+#[test]
 fn a_node_with_a_new_address_stays_one_node() {
     let mut world = cluster(&NO_ZONES, &[], &[500; 2]);
     let machine = world.machines.remove(N3).unwrap();
