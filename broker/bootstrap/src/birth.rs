@@ -11,6 +11,7 @@
 //! | `exchange` | one question and its answer on the Raft port |
 //! | `calls` | the calls with which running members reach a node that does not know them |
 //! | `member` | a member's answers and calls, and the search for its own address |
+//! | `meeting` | lets the seeds of a restore agree, by the same exchange |
 //! | `seed` | a node's steps on its disks, in a crash-safe order |
 //! | `decide`, `view` | choose the next step from one round of answers, without I/O |
 //! | `files` | the birth file and the mark |
@@ -23,6 +24,7 @@ mod decide;
 mod error;
 mod exchange;
 mod files;
+mod meeting;
 mod member;
 mod plant;
 mod record;
@@ -37,6 +39,7 @@ mod view;
 mod wait;
 
 pub use error::BirthError;
+pub use meeting::{Meeting, MeetingError};
 pub use member::answers_of_running_node;
 pub use member::{call_seeds, find_own_address};
 pub use record::{ClientAddress, Record, Terms};

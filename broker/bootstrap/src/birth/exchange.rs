@@ -17,6 +17,7 @@ use ledgermq_dledger::SideProtocol;
 use ledgermq_dledger::log::payload_crc;
 use ledgermq_security::Secret;
 use ring::hmac::{self, HMAC_SHA256};
+use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::watch;
@@ -92,6 +93,12 @@ pub(super) async fn ask(seed: &str, key: &Key) -> Result<Heard, Silence> {
     within(EXCHANGE_TIMEOUT, put_question(stream, key)).await.map_err(unreachable)?
 }
 
+/// Like [`ask`], but returns the answer's JSON unparsed.
+pub(super) async fn ask_json(seed: &str, key: &Key) -> Result<Vec<u8>, Silence> {
+    let stream = connect(seed, CONNECT_TIMEOUT).await?;
+    Ok(within(EXCHANGE_TIMEOUT, fetch_answer(stream, key)).await.map_err(unreachable)??.0)
+}
+
 /// Offers `answer` to the node at `seed`. Returns once that node has the answer, or the connection
 /// has ended. A running node keeps the connection for [`EXCHANGE_TIMEOUT`].
 pub(super) async fn call(seed: &str, cluster: &str, key: &Key, answer: Arc<Answer>) {
@@ -120,7 +127,15 @@ async fn connect(seed: &str, limit: Duration) -> Result<TcpStream, Silence> {
     Err(silence)
 }
 
-async fn put_question(mut stream: TcpStream, key: &Key) -> io::Result<Result<Heard, Silence>> {
+async fn put_question(stream: TcpStream, key: &Key) -> io::Result<Result<Heard, Silence>> {
+    Ok(fetch_answer(stream, key).await?.and_then(|(json, clock_ahead_ms)| {
+        let answer = serde_json::from_slice::<Answer>(&json).ok().filter(|answer| answer.standing.is_valid());
+        answer.map(|answer| Heard { answer, clock_ahead_ms }).ok_or(Silence::OtherVersion)
+    }))
+}
+
+/// Returns the JSON of the answer, and how far the answering node's clock is ahead.
+async fn fetch_answer(mut stream: TcpStream, key: &Key) -> io::Result<Result<(Vec<u8>, i64), Silence>> {
     let challenge: [u8; CHALLENGE_LEN] = rand::random();
     let mut signed = [&QUESTION_MAGIC[..], &[VERSION, u8::from(key.has_secret)], &challenge].concat();
     stream.write_all(&[&signed, hmac::sign(&key.mac, &signed).as_ref()].concat()).await?;
@@ -146,9 +161,7 @@ async fn put_question(mut stream: TcpStream, key: &Key) -> io::Result<Result<Hea
     if hmac::verify(&key.mac, &signed, mac).is_err() {
         return Ok(Err(Silence::OtherSecret));
     }
-    let answer = serde_json::from_slice::<Answer>(json).ok().filter(|answer| answer.standing.is_valid());
-    let clock_ahead_ms = clock_ms.saturating_sub(clock_now_ms());
-    Ok(answer.map(|answer| Heard { answer, clock_ahead_ms }).ok_or(Silence::OtherVersion))
+    Ok(Ok((json.to_vec(), clock_ms.saturating_sub(clock_now_ms()))))
 }
 
 /// Answers the questions on `listener` with the newest of `answers`, until the future is dropped.
@@ -158,7 +171,7 @@ pub(super) async fn serve(
     listener: &TcpListener,
     cluster: &str,
     key: &Key,
-    answers: watch::Receiver<Arc<Answer>>,
+    answers: watch::Receiver<Arc<impl Serialize + Send + Sync + 'static>>,
     note_call: impl Fn(IpAddr, Option<Heard>) + Clone + Send + Sync + 'static,
 ) -> ! {
     let own_name = name_checksum(cluster);
@@ -216,7 +229,11 @@ async fn read_word(stream: &mut TcpStream) -> io::Result<[u8; 4]> {
 
 /// Answers the question whose first bytes have been read. `answer` is called after the question has
 /// arrived, so that the answer is never older than the question.
-async fn answer_question(mut stream: TcpStream, key: &Key, answer: impl FnOnce() -> Arc<Answer>) -> io::Result<()> {
+async fn answer_question<A: Serialize>(
+    mut stream: TcpStream,
+    key: &Key,
+    answer: impl FnOnce() -> Arc<A>,
+) -> io::Result<()> {
     let mut question = [0; QUESTION_LEN + MAC_LEN];
     let (magic, rest) = question.split_at_mut(QUESTION_MAGIC.len());
     magic.copy_from_slice(&QUESTION_MAGIC);

@@ -1,0 +1,168 @@
+//! A meeting of all seeds, in which the processes of one restore agree.
+//!
+//! The meeting has steps. In each step, every seed shows one value on its Raft port, and waits for
+//! the values of all seeds. Nothing is stored, so a seed that starts again ends the meeting.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ledgermq_security::Secret;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::answer::Silence;
+use super::error::BirthError;
+use super::exchange::{self, Key};
+
+/// Pause between two questions to one seed.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Time after which a seed that has taken part, and no longer answers, counts as gone.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Longest time for which a leaving seed lets the others read its values.
+const FAREWELL_MAX: Duration = Duration::from_secs(10);
+
+/// Why a meeting has ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum MeetingError {
+    /// The seed at this address has failed, or has started again.
+    #[error("the restore on seed {0} has ended: see its output, and then run the command again on all seeds")]
+    Left(String),
+    /// Something else than a restore of this release answers at this address.
+    #[error("seed {0} runs a node, or another release: stop it, or correct `seeds`")]
+    Occupied(String),
+    /// The list of seeds does not name this process exactly once.
+    #[error("exactly one entry of `seeds` must lead to this machine: correct `seeds` or `raft_listen`")]
+    NoSeed,
+}
+
+/// What a seed shows.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Note {
+    /// Random id of the process.
+    run: Uuid,
+    /// One value for each step so far.
+    values: Vec<Value>,
+    has_left: bool,
+}
+
+/// One seed's part in a meeting.
+pub struct Meeting {
+    seeds: Vec<String>,
+    key: Key,
+    own: watch::Sender<Arc<Note>>,
+    /// The processes that have answered in the first step, in the order of the seeds.
+    runs: Vec<Uuid>,
+    _server: JoinSet<()>,
+}
+
+impl Meeting {
+    /// Begins to answer on the Raft port.
+    ///
+    /// # Errors
+    /// The port is taken.
+    pub async fn open(seeds: Vec<String>, listen: SocketAddr, secret: Option<&Secret>) -> Result<Meeting, BirthError> {
+        let (listener, key) = (exchange::bind(listen).await?, Key::new(secret));
+        let (own, notes) = watch::channel(Arc::new(Note { run: Uuid::new_v4(), values: Vec::new(), has_left: false }));
+        let (mut server, served_key) = (JoinSet::new(), key.clone());
+        server.spawn(async move {
+            exchange::serve(&listener, "", &served_key, notes, |_, _| {}).await;
+        });
+        Ok(Meeting { seeds, key, own, runs: Vec::new(), _server: server })
+    }
+
+    /// Takes the next step, and returns the values of all seeds in their order. `tell` gets a
+    /// sentence for each new reason to wait. The first step waits until all seeds have started.
+    ///
+    /// # Errors
+    /// [`MeetingError`] if a seed has left, or runs something else.
+    pub async fn share<T: Serialize + DeserializeOwned>(
+        &mut self,
+        value: &T,
+        tell: impl Fn(String),
+    ) -> Result<Vec<T>, MeetingError> {
+        let (step, value) = (self.own.borrow().values.len(), serde_json::to_value(value));
+        self.own.send_modify(|own| Arc::make_mut(own).values.push(value.expect("the keys of a value are strings")));
+        let mut values = Vec::new();
+        for (at, seed) in self.seeds.iter().enumerate() {
+            let mut note = self.await_step(seed, self.runs.get(at), step, &tell).await?;
+            if step == 0 {
+                self.runs.push(note.run);
+            }
+            values.push(
+                serde_json::from_value(note.values.swap_remove(step))
+                    .map_err(|_| MeetingError::Occupied(seed.clone()))?,
+            );
+        }
+        Ok(values)
+    }
+
+    async fn await_step(
+        &self,
+        seed: &str,
+        run: Option<&Uuid>,
+        step: usize,
+        tell: &impl Fn(String),
+    ) -> Result<Note, MeetingError> {
+        let (mut heard, mut told) = (Instant::now(), String::new());
+        let left = || Err(MeetingError::Left(seed.to_owned()));
+        loop {
+            let sentence = match self.ask(seed).await {
+                Ok(None) => return Err(MeetingError::Occupied(seed.to_owned())),
+                Ok(Some(note)) if run.is_some_and(|run| *run != note.run) => return left(),
+                Ok(Some(note)) if step < note.values.len() => return Ok(note),
+                Ok(Some(note)) if note.has_left => return left(),
+                Ok(Some(_)) => {
+                    heard = Instant::now();
+                    told.clone()
+                }
+                Err(_) if run.is_some() && heard.elapsed() >= SILENCE_MAX => return left(),
+                Err(Silence::Unreachable(why)) => {
+                    format!("waiting for seed {seed} ({why}): run the same command there")
+                }
+                Err(silence) => format!("seed {seed} {silence}"),
+            };
+            if sentence != told {
+                told.clone_from(&sentence);
+                tell(sentence);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn ask(&self, seed: &str) -> Result<Option<Note>, Silence> {
+        exchange::ask_json(seed, &self.key).await.map(|json| serde_json::from_slice(&json).ok())
+    }
+
+    /// Returns this process's position among the seeds, after the first step.
+    ///
+    /// # Errors
+    /// [`MeetingError::NoSeed`].
+    pub fn place(&self) -> Result<usize, MeetingError> {
+        let own = self.own.borrow().run;
+        match Vec::from_iter((0..self.runs.len()).filter(|at| self.runs[*at] == own))[..] {
+            [place] => Ok(place),
+            _ => Err(MeetingError::NoSeed),
+        }
+    }
+
+    /// Ends this seed's part, once the others have left too or have had the time to.
+    pub async fn leave(self) {
+        self.own.send_modify(|own| Arc::make_mut(own).has_left = true);
+        let others_leave = async {
+            for seed in &self.seeds {
+                while self.ask(seed).await.is_ok_and(|note| note.is_some_and(|note| !note.has_left)) {
+                    sleep(PAUSE).await;
+                }
+            }
+        };
+        let _ = timeout(FAREWELL_MAX, others_leave).await;
+    }
+}
