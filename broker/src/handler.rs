@@ -14,6 +14,7 @@ pub mod ack;
 pub mod acl;
 mod answer;
 pub mod assignment;
+pub mod backup;
 mod batch;
 pub mod broker_config;
 pub mod broker_stats;

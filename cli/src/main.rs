@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! broker, namesrv, console  the three server commands
+//! restore                 fills a node's data folder from the backup
 //! node                    the life of a broker process
 //! telemetry, open_files   logs and their export; the limit on open files
 //! systemd                 the report of a server's start
@@ -20,6 +21,7 @@ mod examples;
 mod namesrv;
 mod node;
 mod open_files;
+mod restore;
 mod systemd;
 mod telemetry;
 mod version;
@@ -67,6 +69,8 @@ enum Command {
     Admin(admin::AdminArgs),
     /// Move a running RocketMQ cluster to LedgerMQ, with its messages and its running clients
     Migrate(admin::MigrateArgs),
+    /// Restore a whole cluster from its backup. Run the same command on all seeds at the same time
+    Restore(restore::RestoreArgs),
     /// Verify, compare or print the logs of stopped replicas
     Inspect(inspect::InspectArgs),
     /// Print a completion script for your shell
@@ -120,6 +124,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Bench(args) => bench::run(args),
         Command::Admin(args) => run_admin(args),
         Command::Migrate(args) => run_admin(args.into()),
+        Command::Restore(args) => restore::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Inspect(args) => inspect::run(args),
         Command::Completions(args) => {
             completions::print(&args, &mut Cli::command());

@@ -24,6 +24,7 @@ use crate::retry::Attempts;
 use crate::route::TopicRoute;
 
 mod access;
+mod backup;
 mod census;
 mod figures;
 mod groups;

@@ -92,6 +92,9 @@ pub mod code {
     /// [`crate::retention::ForecastQuery`], and the response body is
     /// [`crate::retention::Forecast`].
     pub const LEDGER_RETENTION_FORECAST: i32 = 91142;
+    /// Checks a Raft group's backup. The body is [`crate::backup::BackupQuery`], and the response
+    /// body is [`crate::backup::BackupReport`].
+    pub const LEDGER_BACKUP_CHECK: i32 = 91150;
     /// Sent by a member to its group's stable address, to learn who answers there. No fields. The
     /// response has [`super::field::GROUP`], and the broker name as its remark.
     pub const LEDGER_WHICH_GROUP: i32 = 91082;
@@ -220,6 +223,7 @@ pub mod code {
             LEDGER_LINK_STAGE => Some("LEDGER_LINK_STAGE"),
             LEDGER_LINK_COPY => Some("LEDGER_LINK_COPY"),
             LEDGER_LINK_RECORDS => Some("LEDGER_LINK_RECORDS"),
+            LEDGER_BACKUP_CHECK => Some("LEDGER_BACKUP_CHECK"),
             LEDGER_OLD_MESSAGES => Some("LEDGER_OLD_MESSAGES"),
             LEDGER_PURGE_TOPIC => Some("LEDGER_PURGE_TOPIC"),
             LEDGER_RETENTION_FORECAST => Some("LEDGER_RETENTION_FORECAST"),

@@ -17,6 +17,7 @@
 //! stats, replicas, prune, kv_table       bodies for operators' tools
 //! readers, census                        the consumer groups of a topic; sums for the console
 //! retention                              a topic's retention; counts of old messages
+//! backup                                 whether a Raft group can be restored
 //! link                                   the steps that copy a broker name of RocketMQ
 //! register, pop, lock, consumer_list     bodies for name servers and consumers
 //! stable_claim                           what a broker says about its stable address
@@ -33,6 +34,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+pub mod backup;
 pub mod base64;
 pub mod census;
 pub mod consumer_list;

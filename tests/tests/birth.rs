@@ -9,6 +9,7 @@ mod joining;
 mod move_latency;
 mod recovery;
 mod refusals;
+mod restore;
 mod site;
 mod survivors;
 

@@ -6,11 +6,15 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
+//! restore   reads a backup into the folder of a new replica
+//! backup    uploads a group's log and checkpoints, and checks them
 //! progress  how far a replica has brought its backup
 //! store     puts, gets, lists and deletes objects
 //! ```
 
 #![forbid(unsafe_code)]
 
+pub mod backup;
 pub mod progress;
+pub mod restore;
 pub mod store;

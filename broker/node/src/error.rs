@@ -11,6 +11,14 @@ use thiserror::Error;
 /// Why a node or one of its replicas does not start or stop.
 #[derive(Debug, Error)]
 pub enum StartError {
+    /// A restore has found a node's data in the data folder.
+    #[error("{} holds {found}, and a restore overwrites nothing: move the folder's content away", path.display())]
+    NotEmpty {
+        /// The data folder.
+        path: PathBuf,
+        /// Name of a replica's folder, or of the identity file.
+        found: String,
+    },
     /// The config is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod catalogue;
 mod check;
 mod data_dir;
@@ -32,6 +33,7 @@ mod node;
 mod opening;
 mod placement;
 mod port;
+pub mod restore;
 mod restored;
 mod retention;
 pub mod salvage;

@@ -144,7 +144,8 @@ fn table(replica: &Replica) -> BTreeMap<String, String> {
     table
 }
 
-/// Describes the pause of retention after a restore, if it keeps expired messages.
+/// Describes the pause of retention after a restore. After a forced recovery, it does so only if
+/// the pause keeps expired messages.
 fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
     let (rules, now_ms) = (replica.config().rules(), replica.log.time_ms());
     let left_min = rules.paused_until_ms.checked_sub(now_ms)? / 60_000;
@@ -163,7 +164,10 @@ fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
              raise retention_ms with `ledgermq admin config`"
         )
     });
-    Some(of_topics.chain(of_group).collect())
+    let id = replica.log.handle.group().0;
+    let of_restore = (ledgermq_placement::restored_id(id) == id)
+        .then(|| format!("deletion by age is paused for another {left_min} min, because the group is restored"));
+    Some(of_restore.into_iter().chain(of_topics).chain(of_group).collect())
 }
 
 /// Describes the topics that lose their messages before their own retention ends.

@@ -14,12 +14,12 @@ use super::rights::Right::{self, ClusterGet, ClusterUpdate, Named, Node, OfMessa
 use crate::connection::places::Rank;
 use crate::connection::responder::Responder;
 use crate::handler::{
-    ack, acl, assignment, broker_config, broker_stats, catalogue, census, clean_up, client_calls, client_config,
-    clone_offset, connections, consume_stats, consumer_list, controller, delayed, epochs, faults, grpc_report,
-    ha_status, heartbeat, lent_subscription, link, lock, may_lead, members, notification, offset, old_messages, peek,
-    placement, pop, prune, query_message, queue_ends, queue_units, raft_status, recall, receipts, reply, request_mode,
-    reset_offset, rewind, room, runtime_info, send, send_back, subscription_group, topic, topic_stats, transaction,
-    upgrade, view_message, which_group,
+    ack, acl, assignment, backup, broker_config, broker_stats, catalogue, census, clean_up, client_calls,
+    client_config, clone_offset, connections, consume_stats, consumer_list, controller, delayed, epochs, faults,
+    grpc_report, ha_status, heartbeat, lent_subscription, link, lock, may_lead, members, notification, offset,
+    old_messages, peek, placement, pop, prune, query_message, queue_ends, queue_units, raft_status, recall, receipts,
+    reply, request_mode, reset_offset, rewind, room, runtime_info, send, send_back, subscription_group, topic,
+    topic_stats, transaction, upgrade, view_message, which_group,
 };
 
 /// Which members of a Raft group serve a kind of request.
@@ -353,6 +353,7 @@ requests! {
             task!(controller::elect, all_links);
         code::LEDGER_RAFT_STATUS => AnyReplica, ClusterGet, Operator, [is_private],
             task!(raft_status::raft_status, replicas);
+        code::LEDGER_BACKUP_CHECK => Leader, ClusterGet, Operator, [is_private, is_repeatable], task!(backup::check);
         code::LEDGER_STATE_DIGEST => AnyReplica, ClusterGet, Operator, [is_private], task!(raft_status::state_digest);
         code::LEDGER_TRANSFER => AnyMember, ClusterUpdate, Operator, [is_private, is_audited],
             task!(members::transfer, replica, links);

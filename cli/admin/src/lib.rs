@@ -21,6 +21,7 @@
 //! users, messages, existence      finds users and messages; tells names that exist from typos
 //! search                          reads the queues of a topic within a budget
 //! health, stats, namesrvs         judges the cluster; figures of brokers; compares name servers
+//! backup                          whether the Raft groups can be restored
 //! links                           the copies of RocketMQ's broker names
 //! delayed, census                 lists the delayed messages; sums up topics and consumer groups
 //! settings                        shows and changes the settings of Raft groups
@@ -38,6 +39,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backup;
 pub mod catalogue;
 pub mod census;
 pub mod checkup;

@@ -7,6 +7,7 @@
 mod acl;
 pub mod alias;
 pub mod as_node;
+pub mod backup;
 mod balance;
 mod birth;
 mod client;
@@ -232,6 +233,11 @@ enum AdminCommand {
         #[command(subcommand)]
         command: RaftCommand,
     },
+    /// Show whether `ledgermq restore` would work, and to which times
+    Backup {
+        #[command(subcommand)]
+        command: backup::BackupCommand,
+    },
     /// Move a RocketMQ cluster to this one, with its messages and offsets
     Link {
         #[command(subcommand)]
@@ -250,6 +256,7 @@ impl AdminCommand {
     fn is_read_only(&self) -> bool {
         match self {
             Self::Cluster | Self::Namesrv | Self::Stats | Self::Delayed | Self::Client { .. } => true,
+            Self::Backup { .. } => true,
             Self::Birth(_) | Self::Secrets(_) | Self::Join(_) => false,
             Self::Node { command } => matches!(command, node::NodeCommand::List),
             Self::Balance(of) => of.is_read_only(),
@@ -407,6 +414,7 @@ async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
         AdminCommand::User { command } => user::run(session, command).await,
         AdminCommand::Acl { command } => acl::run(session, command).await,
         AdminCommand::Quota { command } => quota::run(session, command).await,
+        AdminCommand::Backup { command } => backup::run(session, command).await,
         AdminCommand::Link { command } => link::run(session, command).await,
         AdminCommand::Upgrade { command } => upgrade::run(session, command).await,
         AdminCommand::Node { command } => node::run(session, command).await,

@@ -48,6 +48,12 @@ impl Site {
         Site::create(base_port, true, claims)
     }
 
+    /// Creates a further site of a test that has one: the same secret, and other ports.
+    pub(super) fn another() -> Result<Site> {
+        let (base_port, ports) = claim_ports()?;
+        Site::create(base_port, false, vec![ports])
+    }
+
     fn create(base_port: u16, has_hosts: bool, claims: Vec<Alone>) -> Result<Site> {
         let dir = tempfile::Builder::new().prefix("ledgermq-test-").tempdir()?;
         fs::write(dir.path().join("secret"), "a secret of more than twenty-four bytes\n")?;

@@ -95,7 +95,7 @@ impl AsNode {
 }
 
 /// Returns a dialer with the keys of the node that has this config.
-pub(super) fn dialer(config: &BrokerConfig) -> Result<Dialer> {
+pub fn dialer(config: &BrokerConfig) -> Result<Dialer> {
     let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
     let keys = NodeKeys::new(config.peer_tls.as_ref(), secret.as_ref().map(|it| it.expose().as_bytes()))?;
     Ok(Dialer::new(keys, Arc::default()))
@@ -143,7 +143,7 @@ impl NodeClient {
 
     /// Returns the leaders of the cluster named `cluster`, as the first of `namesrvs` that knows
     /// any lists them.
-    pub(super) async fn listed_leaders(&self, namesrvs: &[String], cluster: &str) -> Vec<String> {
+    pub async fn listed_leaders(&self, namesrvs: &[String], cluster: &str) -> Vec<String> {
         for namesrv in namesrvs {
             let brokers = self.listing(namesrv).await.unwrap_or_default().broker_addr_table.into_values();
             let ours = brokers.filter(|broker| broker.cluster == cluster);

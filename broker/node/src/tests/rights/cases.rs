@@ -274,6 +274,7 @@ fn cluster() -> Vec<Case> {
         case(CLUSTER_GET, body(Code::CONTROLLER_GET_SYNC_STATE_DATA, json!(["broker-a"]))),
         case(CLUSTER_UPDATE, fields(Code::UPDATE_BROKER_CONFIG, "").with_body(&b"autoCreateTopicEnable=true\n"[..])),
         case(CLUSTER_UPDATE, body(code::LEDGER_PRUNE_GROUPS, prune)),
+        case(CLUSTER_GET, body(code::LEDGER_BACKUP_CHECK, json!({}))),
         case(CLUSTER_GET, fields(code::LEDGER_LINK_STATUS, "")),
         case("Super", fields(code::LEDGER_LINK_STAGE, "")).answered(Answer::SYSTEM_ERROR),
         case("Super", fields(code::LEDGER_LINK_COPY, "")).answered(Answer::SYSTEM_ERROR),

@@ -1,0 +1,160 @@
+//! A replica's backup task. It watches the commit index, and uploads while the replica leads.
+//!
+//! ```text
+//! tail:    round -- 5 s -- round -- 5 s -- round ...      publishes the stretch that it has uploaded
+//! upkeep:  list, fill gaps, checkpoint, expire ...        finds the checkpoint that leads to that stretch
+//! ```
+
+use std::time::Duration;
+
+use ledgermq_dledger::Stamper;
+use ledgermq_net::beat;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::error::BackupError;
+use super::inventory::Inventory;
+use super::names::Checkpoint;
+use super::tail::{ROUND_INTERVAL, Stretch, Tail};
+use super::uploader::Uploader;
+use crate::progress::BackupProgress;
+
+/// Interval at which the commit index is read. It is the precision of a restore to a time.
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Longest time between two listings, which find lost objects and expired ones.
+const PASS_INTERVAL_MAX: Duration = Duration::from_secs(600);
+
+/// Pause after a failed round, and after the first failed pass. Further pauses of passes double.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Shortest time between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+impl<S: Stamper> Uploader<S> {
+    /// Runs until it is dropped, or the group is closed. A copy never touches the store.
+    pub async fn run(&self, progress: &BackupProgress) {
+        let watch_commits = async {
+            loop {
+                self.note_commit(0);
+                beat::pause(TICK_INTERVAL).await;
+            }
+        };
+        let lead = async {
+            let mut role = self.log.watch_role();
+            while let Ok(term) = role.wait_for(|role| role.serves()).await.map(|role| role.term) {
+                // A member that has joined a copy learns that from its peers, so ask at each term.
+                if self.log.lineage().origin().is_some_and(|origin| origin.is_copy) {
+                    return;
+                }
+                let (stretch, anchor, warned) = Default::default();
+                let leadership = Leadership { uploader: self, progress, term, stretch, anchor, warned };
+                tokio::select! {
+                    biased;
+                    _ = role.wait_for(|role| !role.serves() || role.term != term) => {}
+                    () = Box::pin(leadership.keep_up()) => {}
+                    () = Box::pin(leadership.follow_log()) => {}
+                }
+            }
+        };
+        tokio::select! {
+            () = watch_commits => {}
+            () = lead => {}
+        }
+    }
+}
+
+struct Leadership<'a, S: Stamper> {
+    uploader: &'a Uploader<S>,
+    progress: &'a BackupProgress,
+    term: u64,
+    stretch: watch::Sender<Stretch>,
+    /// A checkpoint, and the base of the stretch to which it leads without a gap.
+    anchor: Mutex<Option<(Checkpoint, u64)>>,
+    warned: Mutex<Option<Instant>>,
+}
+
+impl<S: Stamper> Leadership<'_, S> {
+    async fn follow_log(&self) {
+        let mut tail = Tail::new(self.term);
+        loop {
+            let due = Instant::now() + ROUND_INTERVAL - TICK_INTERVAL;
+            let round = tail.round(self.uploader).await.inspect_err(|error| self.fail(error));
+            let Ok(Some(stretch)) = round else {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            self.stretch.send_replace(stretch);
+            self.report();
+            let lacks_checkpoint = || self.anchor.lock().is_some_and(|(it, _)| it.index > stretch.index);
+            loop {
+                beat::pause(TICK_INTERVAL).await;
+                if Instant::now() >= due || tail.is_pressed(self.uploader) || lacks_checkpoint() {
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn keep_up(&self) {
+        let interval = Duration::from_millis(self.uploader.schedule.checkpoint_interval_ms).min(PASS_INTERVAL_MAX);
+        let (mut rounds, mut due, mut pause) = (self.stretch.subscribe(), Instant::now(), RETRY_PAUSE);
+        loop {
+            // All rounds fail in a full store, which only a pass can empty.
+            beat::pause_unless(interval, rounds.changed()).await;
+            let stretch = *rounds.borrow_and_update();
+            let is_current =
+                self.checkpoint_of(&stretch).is_some_and(|it| !self.uploader.is_outdated(&it, stretch.index));
+            if is_current && Instant::now() < due {
+                continue;
+            }
+            match self.pass(stretch).await {
+                Ok(()) => (due, pause) = (Instant::now() + interval, RETRY_PAUSE),
+                Err(error) => {
+                    self.fail(&error);
+                    sleep(pause).await;
+                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                }
+            }
+        }
+    }
+
+    async fn pass(&self, stretch: Stretch) -> Result<(), BackupError> {
+        let anchor = |checkpoint: Option<Checkpoint>| {
+            *self.anchor.lock() = checkpoint.map(|it| (it, stretch.base));
+            self.report();
+        };
+        let mut inventory = Inventory::list(&self.uploader.store, self.uploader.log.group()).await?;
+        anchor(inventory.base_for(stretch.index).ok());
+        // Expiry comes first, because it makes room in a full store.
+        let expired = self.uploader.expire(self.term, &inventory).await;
+        // A checkpoint is useless until a round has reached the local log.
+        if stretch.index > 0 && stretch.index + 1 >= self.uploader.local_first() {
+            anchor(Some(self.uploader.mend(self.term, &mut inventory, stretch.index).await?));
+        }
+        expired
+    }
+
+    fn checkpoint_of(&self, stretch: &Stretch) -> Option<Checkpoint> {
+        self.anchor.lock().filter(|(_, base)| *base == stretch.base).map(|(checkpoint, _)| checkpoint)
+    }
+
+    /// Reports the time of the last round, if a restore reaches it.
+    fn report(&self) {
+        let stretch = *self.stretch.borrow();
+        if self.checkpoint_of(&stretch).is_some_and(|checkpoint| checkpoint.index <= stretch.index) {
+            self.progress.reached(stretch.ms);
+        }
+    }
+
+    fn fail(&self, error: &BackupError) {
+        let mut warned = self.warned.lock();
+        if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned = Some(Instant::now());
+            tracing::warn!(group = %self.uploader.log.group(), %error, "a step of the backup has failed: retrying");
+        }
+        self.progress.failed(error.to_string());
+    }
+}

@@ -1,0 +1,109 @@
+//! Keeps the end of the backup close to the end of the log. This work never waits for a checkpoint
+//! or a long listing.
+
+use std::time::Duration;
+
+use ledgermq_dledger::log::ViewError;
+use ledgermq_dledger::{FramePos, LogPos, Stamper};
+
+use super::card::list_heads;
+use super::error::BackupError;
+use super::names::Head;
+use super::seal;
+use super::uploader::{OBJECT_BYTES, Uploader, blocking};
+
+/// Longest time between two uploads of a group that changes. Two such times and an election fit
+/// into the 15 s that a restore may lose.
+pub const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time between two heads of an idle group.
+const IDLE_HEAD_INTERVAL_MS: u64 = 60_000;
+
+/// Number of heads that stay. A listing during a change of heads must find one.
+const HEADS_KEPT: usize = 2;
+
+/// What one leadership has uploaded without a gap: the entries after `base`, up to `index`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Stretch {
+    pub(super) base: u64,
+    pub(super) index: u64,
+    /// The time at which the group had acknowledged no later entry.
+    pub(super) ms: u64,
+}
+
+/// The uploads of one leadership.
+#[derive(Debug, Default)]
+pub(super) struct Tail {
+    term: u64,
+    /// The group's heads. `None` at first and after a failure, as a failed put may have landed.
+    heads: Option<Vec<Head>>,
+    stretch: Option<Stretch>,
+    /// The log position up to which the last round has uploaded.
+    end: LogPos,
+}
+
+impl Tail {
+    pub(super) fn new(term: u64) -> Tail {
+        Tail { term, ..Tail::default() }
+    }
+
+    /// Whether to upload before the time is up: a full piece waits, or a full segment, which
+    /// retention may delete.
+    pub(super) fn is_pressed<S: Stamper>(&self, uploader: &Uploader<S>) -> bool {
+        let view = uploader.log.reader();
+        view.published() >= self.end + OBJECT_BYTES.min(view.layout().room(self.end))
+    }
+
+    /// Uploads all that is committed. Returns `None` if no majority confirms this leader.
+    pub(super) async fn round<S: Stamper>(&mut self, uploader: &Uploader<S>) -> Result<Option<Stretch>, BackupError> {
+        let (store, group, term) = (&uploader.store, uploader.log.group(), self.term);
+        let mut heads = match self.heads.take() {
+            Some(heads) => heads,
+            None => list_heads(store).await?.remove(&group).unwrap_or_default(),
+        };
+        let ms = uploader.now_ms();
+        let Ok(index) = uploader.log.read_barrier().await else { return Ok(None) };
+        let Some(last) = find(uploader, index).await? else { return Ok(None) };
+        let stretch = match &mut self.stretch {
+            Some(stretch) => stretch,
+            None => {
+                let base = start_of(uploader, heads.last(), index).await?;
+                self.stretch.insert(Stretch { base, index: base, ms: 0 })
+            }
+        };
+        if stretch.index + 1 < uploader.local_first() {
+            tracing::warn!(%group, index = stretch.index, "retention has overtaken the backup, which starts anew");
+            (stretch.base, stretch.index) = (index, index);
+        }
+        uploader.put_pieces(term, stretch.index + 1, index, |piece| stretch.index = piece.last).await?;
+        if heads.last().is_none_or(|head| head.index < index || ms.abs_diff(head.ms) >= IDLE_HEAD_INTERVAL_MS) {
+            let head = Head { group, index, term, ms, chain: last.chain.into() };
+            let card = serde_json::to_vec(&(uploader.card)()).expect("a card serializes to JSON");
+            seal::put(store, &head.name(), vec![card.into()]).await?;
+            heads.push(head);
+        }
+        while heads.len() > HEADS_KEPT {
+            store.delete(&heads.remove(0).name()).await?;
+        }
+        (stretch.ms, self.end, self.heads) = (ms, last.end(), Some(heads));
+        Ok(self.stretch)
+    }
+}
+
+/// Returns the entry after which a new leader uploads. `commit` was read after `head`.
+async fn start_of<S: Stamper>(uploader: &Uploader<S>, head: Option<&Head>, commit: u64) -> Result<u64, BackupError> {
+    let Some(head) = head else { return Ok(commit) };
+    if head.index > commit || find(uploader, head.index).await?.is_some_and(|own| u64::from(own.chain) != head.chain) {
+        return Err(BackupError::Diverged(head.index));
+    }
+    Ok(head.index)
+}
+
+/// Locates a frame, if the local log has it.
+async fn find<S: Stamper>(uploader: &Uploader<S>, index: u64) -> Result<Option<FramePos>, ViewError> {
+    let view = uploader.log.reader().clone();
+    match blocking(move || view.find(index)).await {
+        Err(ViewError::Gone { .. }) => Ok(None),
+        found => found,
+    }
+}

@@ -1,0 +1,196 @@
+//! Backups of a real log into a store in memory, and restores from them.
+
+mod scene;
+
+use std::sync::atomic::Ordering;
+
+use ledgermq_protocol::backup::BackupQuery;
+
+use self::scene::{GROUP, Scene, state_files};
+use super::tail::Tail;
+use super::uploader::OBJECT_BYTES;
+use super::{BackupError, Card, check, expiry, oldest_restorable_index, seal};
+use crate::restore::RestoreError;
+
+async fn problems(scene: &Scene, verify: bool) -> String {
+    check(&scene.store, GROUP, BackupQuery { verify, ..BackupQuery::default() }).await.problems.join("; ")
+}
+
+/// Expects a restore to stop with `words`. Returns the entry that the advised time reaches.
+async fn stop_of(scene: &Scene, time_ms: Option<u64>, words: &str) -> u64 {
+    let stop = scene.restore(time_ms).await;
+    let Err(RestoreError::Unreachable { reason, reachable_ms: Some((_, until_ms)) }) = stop else { panic!("{stop:?}") };
+    assert!(reason.contains(words), "{reason}");
+    scene.restore(Some(until_ms)).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_has_the_state_and_the_log_of_all_leaders() {
+    let mut scene = Scene::start().await;
+    scene.state_bytes.store(OBJECT_BYTES + 5, Ordering::Relaxed);
+    scene.append(12).await;
+    scene.truncate().await;
+    scene.back_up().await;
+    let (middle, _) = scene.append(7).await;
+    scene.change_leader();
+    let (last, _) = scene.append(9).await;
+    scene.round().await;
+    // The former leader's uploads arrive late, and overlap.
+    scene.uploader.put_pieces(1, middle - 3, middle + 1, drop).await.unwrap();
+    assert_eq!(scene.restore(None).await.unwrap(), last);
+    for (name, _, content) in state_files(OBJECT_BYTES + 5) {
+        assert!(std::fs::read(scene.restored().join("gen-0").join(name)).unwrap() == content, "{name} differs");
+    }
+    assert_eq!(problems(&scene, true).await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_selects_exactly_the_entries_before_it() {
+    let mut scene = Scene::start().await;
+    let (_, too_early) = scene.append(1).await;
+    scene.append(1).await;
+    scene.back_up().await;
+    let mut moments = Vec::new();
+    for count in [0, 1, 0, 1, 8, 1, 0] {
+        moments.push(scene.append(count).await);
+    }
+    scene.round().await;
+    for (index, ms) in moments {
+        assert_eq!(scene.restore(Some(ms)).await.unwrap(), index);
+    }
+    stop_of(&scene, Some(too_early), "no checkpoint from before that time").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_group_uploads_neither_pieces_nor_checkpoints() {
+    let mut scene = Scene::start().await;
+    scene.uploader.schedule.checkpoint_interval_ms = 0;
+    scene.back_up().await;
+    let before = scene.inventory().await;
+    scene.change_leader();
+    scene.back_up().await;
+    let after = scene.inventory().await;
+    assert_eq!((before.pieces, before.checkpoints), (after.pieces, after.checkpoints));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_lost_piece_stops_a_restore_until_the_leader_replaces_it() {
+    let mut scene = Scene::start().await;
+    let first = scene.back_up().await;
+    for count in [2, 12, 1] {
+        scene.append(count).await;
+        scene.round().await;
+    }
+    for piece in scene.inventory().await.pieces.into_iter().filter(|piece| piece.first > first) {
+        let (name, gap) = (piece.name(GROUP), format!("entries {} to {}", piece.first, piece.last));
+        scene.damage(&name).await;
+        assert!(problems(&scene, true).await.contains(&name));
+        assert!(stop_of(&scene, None, &name).await < piece.first);
+        scene.store.delete(&name).await.unwrap();
+        assert!(problems(&scene, false).await.contains(&gap));
+        assert!(stop_of(&scene, None, &gap).await < piece.first);
+        assert_eq!(scene.back_up().await, scene.restore(None).await.unwrap());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_checkpoint_stands_in_for_a_damaged_one() {
+    let mut scene = Scene::start().await;
+    scene.back_up().await;
+    let (last, _) = scene.append(3).await;
+    scene.round().await;
+    let newest = scene.uploader.put_checkpoint(1).await.unwrap();
+    scene.damage(&newest.part_name(GROUP, 0)).await;
+    assert_eq!(scene.restore(None).await.unwrap(), last);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nonsense_with_a_right_checksum_is_an_error() {
+    let mut scene = Scene::start().await;
+    scene.append(3).await;
+    scene.back_up().await;
+    for name in scene.inventory().await.names().iter().filter(|name| name.starts_with("groups")) {
+        let intact = seal::get(&scene.store, name).await.unwrap();
+        for wrong in [intact.slice(..0), intact.slice(1..), intact.slice(..intact.len() / 2), vec![0xff; 99].into()] {
+            seal::put(&scene.store, name, vec![wrong]).await.unwrap();
+            assert!(scene.restore(None).await.unwrap_err().to_string().contains("the object groups/"), "{name}");
+        }
+        seal::put(&scene.store, name, vec![intact]).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_retention_has_overtaken_starts_anew() {
+    let mut scene = Scene::start().await;
+    let first = scene.back_up().await;
+    let (_, in_gap) = scene.append(3).await;
+    scene.append(12).await;
+    scene.truncate().await;
+    scene.round().await;
+    assert_eq!(stop_of(&scene, None, "lacks the entries").await, first);
+    assert_eq!(scene.back_up().await, scene.restore(None).await.unwrap());
+    assert_eq!(stop_of(&scene, Some(in_gap), "lacks the entries").await, first);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expiry_keeps_every_time_within_the_limit() {
+    let mut scene = Scene::start().await;
+    scene.uploader.schedule.checkpoint_interval_ms = 0;
+    let mut moments = Vec::new();
+    for _ in 0..3 {
+        moments.push((scene.back_up().await, scene.append(11).await));
+        scene.round().await;
+        scene.truncate().await;
+    }
+    // This checkpoint lacks its last entries, so it must not replace an older one.
+    scene.uploader.put_checkpoint(1).await.unwrap();
+    for (at, keep_from_ms) in [(0, 0), (1, moments[1].1.1), (2, u64::MAX)] {
+        let expired = expiry::expired(&scene.inventory().await, keep_from_ms, 1, scene.uploader.local_first());
+        assert_eq!(expired.iter().any(|name| name.contains("/log/")), at > 0);
+        expiry::delete(&scene.store, expired).await.unwrap();
+        assert_eq!(oldest_restorable_index(&scene.store, GROUP).await.unwrap(), Some(moments[at].0));
+        for (_, (index, ms)) in &moments[at..] {
+            assert_eq!(scene.restore(Some(*ms)).await.unwrap(), *index);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_leader_leaves_the_unfinished_checkpoint_of_its_successor() {
+    let scene = Scene::start().await;
+    let unfinished = scene.uploader.put_checkpoint(2).await.unwrap();
+    scene.store.delete(&unfinished.name(GROUP)).await.unwrap();
+    let inventory = scene.inventory().await;
+    let by_term = [1, 3].map(|term| expiry::expired(&inventory, u64::MAX, term, 1));
+    assert_eq!(by_term, [vec![], vec![unfinished.part_name(GROUP, 0)]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_backup_goes_only_when_the_restore_and_its_last_head_have_expired() {
+    let mut scene = Scene::start().await;
+    scene.back_up().await;
+    let pack = format!("{}/packs/1-1", crate::store::group_folder(GROUP));
+    scene.store.put(&pack, Vec::new()).await.unwrap();
+    let head_ms = scene.inventory().await.heads[0].ms;
+    for (recovered_ms, keep_from_ms, is_gone) in
+        [(0, head_ms - 1, false), (head_ms + 1, head_ms, false), (0, head_ms, true)]
+    {
+        let card = Card { replaces: vec![GROUP.0], recovered_ms, ..Card::default() };
+        expiry::delete_ended(&scene.store, &card, keep_from_ms).await.unwrap();
+        assert_eq!(scene.inventory().await.names().is_empty(), is_gone);
+    }
+    assert!(scene.store.get(&pack).await.is_ok());
+}
+
+/// A group that starts from old copies of its folders would mix two logs under one id.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_has_gone_back_in_time_uploads_nothing() {
+    let mut scene = Scene::start().await;
+    scene.append(3).await;
+    scene.back_up().await;
+    let other = Scene::on(scene.store.clone()).await;
+    for _ in ["shorter", "longer"] {
+        other.append(2).await;
+        assert!(matches!(Tail::new(2).round(&other.uploader).await, Err(BackupError::Diverged(_))));
+    }
+}

@@ -1,0 +1,133 @@
+//! `ledgermq restore` on empty machines with other addresses. `disaster` has the drill under load.
+
+mod disaster;
+mod steps;
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use ledgermq_tests::cluster::{PATIENCE, await_that};
+use ledgermq_tests::program;
+use ledgermq_tests::store::TestStore;
+
+use self::steps::{
+    THREE, await_backup, await_output, destroy, empty_site, restore, restore_command, store_lines, together,
+};
+use super::site::Site;
+
+/// Returns the sorted paths of the files below `folder`.
+fn files(folder: impl AsRef<Path>) -> Result<Vec<String>> {
+    let found = program::run(Command::new("find").arg(folder.as_ref()).args(["-type", "f"]))?;
+    let mut paths = Vec::from_iter(String::from_utf8(found.stdout)?.lines().map(str::to_owned));
+    paths.sort();
+    Ok(paths)
+}
+
+#[test]
+fn one_command_on_each_seed_restores_a_lost_cluster() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = format!("{}\n{}", super::ONE_GROUP, store_lines(&store, ""));
+    let mut old = Site::founded(&lines)?;
+    await_backup(&old)?;
+    old.send("before")?;
+    await_backup(&old)?;
+    assert!(old.run(&["admin", "backup", "verify"])?.contains("a restore would work"));
+    let mut new = empty_site(THREE, &lines)?;
+    let config = new.config(1);
+    assert!(new.fail(&["restore", "-c", &config, "--take-over"])?.contains("the cluster is not lost"));
+    assert_eq!(program::output(&mut restore_command(&new, 1, &[])?)?.status.code(), Some(2));
+    destroy(&mut old, THREE)?;
+
+    let pieces =
+        Vec::from_iter(files(store.url())?.into_iter().filter(|path| path.contains("/log/") && !path.contains('#')));
+    let (piece, intact) = (&pieces[0], std::fs::read(&pieces[0])?);
+    std::fs::write(piece, &intact[1..])?;
+    let said = new.fail(&["restore", "-c", &config, "--dry-run", "--verify"])?;
+    assert!(said.contains(&piece[store.url().len() + 1..]) && said.contains("lacks the entries 1 to"), "{said}");
+    std::fs::write(piece, intact)?;
+    new.run(&["restore", "-c", &config, "--dry-run", "--verify"])?;
+
+    let options = |machine| if machine == 2 { vec!["--rehearsal", "--time", "0s"] } else { vec!["--rehearsal"] };
+    for output in together(THREE.iter().map(|machine| restore_command(&new, *machine, &options(*machine))))? {
+        let said = program::words(&output);
+        assert!(!output.status.success() && said.contains("make it equal on all seeds"), "{said}");
+    }
+
+    restore(&mut new, THREE, &["--take-over"])?;
+    await_output(&new, &["admin", "health"], |said| said.contains("paused"))?;
+    new.kill(1)?;
+    assert!(new.fail(&["restore", "-c", &config, "--rehearsal"])?.contains("overwrites nothing"));
+    new.send("after")?;
+    new.await_stored(&["before", "after"])
+}
+
+#[test]
+#[ignore = "drill: restores a cluster of three groups twice"]
+fn a_restore_undoes_a_wrong_topic_delete_and_can_be_restored_again() -> Result<()> {
+    let store = TestStore::start()?;
+    let lines = store_lines(&store, "");
+    let mut old = Site::founded(&lines)?;
+    old.run(&["admin", "topic", "create", "Orders", "--queues", "1"])?;
+    await_backup(&old)?;
+    let bodies = Vec::from_iter((0..12).map(|number| format!("order-{number:02}")));
+    bodies.iter().try_for_each(|body| old.send(body))?;
+    let before_ms = await_backup(&old)?;
+    old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
+    old.run(&["admin", "topic", "create", "Later"])?;
+    await_backup(&old)?;
+    destroy(&mut old, THREE)?;
+
+    let mut new = empty_site(THREE, &lines)?;
+    restore(&mut new, THREE, &["--take-over", "--time", &before_ms.to_string()])?;
+    // This order passes through the catalogue, which would also redo the deletion.
+    await_output(&new, &["admin", "subscription", "set", "billing", "--tries", "5"], |_| true)?;
+    assert!(!new.run(&["admin", "topic", "list"])?.contains("Later"));
+    new.send("restored")?;
+    await_backup(&new)?;
+    let bodies = Vec::from_iter(bodies.iter().map(String::as_str).chain(["restored"]));
+    new.await_stored(&bodies)?;
+    destroy(&mut new, THREE)?;
+
+    let mut third = empty_site(THREE, &lines)?;
+    restore(&mut third, THREE, &["--take-over"])?;
+    third.await_stored(&bodies)
+}
+
+#[test]
+#[ignore = "drill: runs three clusters, and waits for a backup to expire"]
+fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
+    let store = TestStore::folder()?;
+    let (lines, brief) =
+        (store_lines(&store, ""), store_lines(&store, "backup_keep_ms = 1000\ncheckpoint_interval_ms = 1000"));
+    let mut old = Site::founded(&lines)?;
+    old.send("before")?;
+    await_backup(&old)?;
+    let mut copy = empty_site(THREE, &brief)?;
+    copy.configure(4, &[4], &format!("namesrv = ['{}']\n{lines}", old.namesrv()))?;
+    assert!(copy.fail(&["restore", "-c", &copy.config(4), "--rehearsal"])?.contains("name servers of its own"));
+    restore(&mut copy, THREE, &["--rehearsal"])?;
+    copy.await_stored(&["before"])?;
+    copy.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
+    assert!(copy.fail(&["admin", "backup", "status"])?.contains("makes no backup"));
+
+    old.send("beside")?;
+    await_backup(&old)?;
+    old.await_whole()?;
+    old.await_stored(&["before", "beside"])?;
+    destroy(&mut old, THREE)?;
+    assert_eq!(std::fs::read_dir(Path::new(store.url()).join("groups"))?.count(), 3);
+    let objects = files(store.url())?;
+    copy.run(&["admin", "topic", "create", "Rehearsed"])?;
+    // A leader would upload within this time.
+    std::thread::sleep(std::time::Duration::from_secs(7));
+    assert_eq!(files(store.url())?, objects);
+
+    let mut new = empty_site(&[1], &brief)?;
+    restore(&mut new, &[1], &["--take-over"])?;
+    new.await_stored(&["before", "beside"])?;
+    assert!(!new.run(&["admin", "topic", "list"])?.contains("Rehearsed"));
+    let is_gone = |path: &String| path.ends_with("/cluster") || path.contains('#') || !Path::new(path).is_file();
+    await_that("the replaced backup expires", PATIENCE, || Ok(objects.iter().all(is_gone)))?;
+    await_output(&new, &["admin", "backup", "verify"], |_| true)
+}
