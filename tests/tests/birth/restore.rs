@@ -95,6 +95,39 @@ fn a_restore_undoes_a_wrong_topic_delete_and_can_be_restored_again() -> Result<(
 }
 
 #[test]
+#[ignore = "drill: sends 40 MiB, and waits for retention"]
+fn a_backup_that_retention_has_overtaken_is_restored_with_its_queue_starts() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = format!("{}\nretention_bytes = '8MiB'\n{}", super::ONE_GROUP, store_lines(&store, ""));
+    let mut old = Site::founded(&lines)?;
+    let input = old.path(1, "input");
+    std::fs::write(&input, format!("{:1000}\n", "filler").repeat(20_000))?;
+    let send = || {
+        let output = old.command(&["produce", "-t", "Orders"])?.stdin(std::fs::File::open(&input)?).output()?;
+        anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    };
+    await_backup(&old)?;
+    store.cut_off()?;
+    send()?;
+    let has_first_segment = |machine: &u16| old.has(*machine, &format!("data/broker-a/log/{:020}", 0));
+    await_that("retention overtakes the backup", PATIENCE, || Ok(!THREE.iter().any(has_first_segment)))?;
+    store.bring_back()?;
+    await_backup(&old)?;
+    // The restore applies the deletions that these messages cause.
+    send()?;
+    old.send("the last")?;
+    await_backup(&old)?;
+    destroy(&mut old, THREE)?;
+
+    let mut new = empty_site(THREE, &lines)?;
+    restore(&mut new, THREE, &["--take-over"])?;
+    new.await_stored(&["the last"])?;
+    await_output(&new, &["consume", "-t", "Orders"], |read| (4_000..10_000).contains(&read.matches("filler").count()))?;
+    await_backup(&new).map(drop)
+}
+
+#[test]
 #[ignore = "drill: runs three clusters, and waits for a backup to expire"]
 fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     let store = TestStore::folder()?;
