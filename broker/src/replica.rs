@@ -17,6 +17,7 @@ pub(crate) mod gate;
 mod group_creation;
 mod group_use;
 pub mod handles;
+pub mod history;
 pub mod log;
 pub(crate) mod majority_room;
 mod member_filters;
@@ -71,6 +72,8 @@ pub struct Replica {
     pub log: Log,
     /// The state built by applying the committed log entries.
     pub applied: AppliedState,
+    /// The messages that the topics keep in the store.
+    pub history: history::HistoryAccess,
     /// The clients that are connected to this replica.
     pub clients: Clients,
     /// The free space on this node's disk and on the disks of a majority of members.

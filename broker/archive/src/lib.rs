@@ -6,6 +6,7 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
+//! history   packs the messages that outlive the log, and reads them
 //! restore   reads a backup into the folder of a new replica
 //! backup    uploads a group's log and checkpoints, and checks them
 //! progress  how far a replica has brought its backup
@@ -15,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod backup;
+pub mod history;
 pub mod progress;
 pub mod restore;
 pub mod store;

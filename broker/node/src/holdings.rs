@@ -30,7 +30,9 @@ pub fn holds(replica: &Replica) -> Vec<String> {
     ];
     let topics = own_topics(replica);
     let counted = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| several(count, what));
-    let of_topics = topics.iter().flat_map(|topic| binding(topic).into_iter().chain(unread(tables, topic)));
+    let of_topics = topics
+        .iter()
+        .flat_map(|topic| binding(topic).into_iter().chain(history(tables, topic)).chain(unread(tables, topic)));
     let link = tables.is_mirror().then(|| "a link to RocketMQ".to_owned());
     let mut lines: Vec<_> = link.into_iter().chain(counted).chain(of_topics).take(LINES_MAX + 1).collect();
     if let Some(last) = lines.get_mut(LINES_MAX) {
@@ -76,6 +78,14 @@ fn binding(topic: &Topic) -> Option<String> {
     } else {
         None
     }
+}
+
+/// Counts the messages of a topic with a history. They are kept although consumers have read them.
+fn history(tables: &Tables, topic: &Topic) -> Option<String> {
+    tables.history(topic.key())?;
+    let kept =
+        (0..topic.queue_count()).map(|queue| topic.next_offset(queue).saturating_sub(topic.min_offset(queue))).sum();
+    (kept > 0).then(|| format!("{} in the history of topic {}", several(kept, "message"), topic.name()))
 }
 
 /// Counts a topic's messages that each of its consumer groups has not read.

@@ -16,7 +16,7 @@ use ledgermq_dledger::group::{Flush, GroupTuning};
 use ledgermq_dledger::log::{LogView, Meta};
 use ledgermq_dledger::{GroupId, GroupSetup, MemberAddress};
 use ledgermq_protocol::names;
-use ledgermq_state::apply::{BrokerMachine, ConsumeQueues, KeyIndex, MachineConfig, OpenError, TimerRows};
+use ledgermq_state::apply::{BrokerMachine, ConsumeQueues, KeyIndex, MachineConfig, OpenError, PackRows, TimerRows};
 use ledgermq_state::command::{Genesis, GroupSettings, Member, PutSubscriptionGroup};
 use ledgermq_state::stamp::BrokerStamper;
 use ledgermq_state::store::{Kv, RocksBudget, RocksKv};
@@ -41,6 +41,7 @@ pub(super) struct OpenState {
     pub(super) queues: ConsumeQueues,
     pub(super) keys: KeyIndex,
     pub(super) timers: TimerRows,
+    pub(super) packs: PackRows,
 }
 
 /// The parts of a group that are created before its log is opened.
@@ -168,6 +169,7 @@ impl Layer {
             queues: machine.queues(),
             keys: machine.key_index(),
             timers: machine.timers(),
+            packs: machine.packs(),
         };
         *self.opened.lock() = Some(opened);
         Ok((stamper, machine))

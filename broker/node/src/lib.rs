@@ -18,6 +18,7 @@ mod error;
 mod group_use;
 mod grpc;
 mod health;
+mod history;
 mod holdings;
 mod host;
 mod hosted;

@@ -155,7 +155,15 @@ impl BrokerNode {
 
         let segment_sizes = handles.iter().map(|handle| handle.reader().layout().segment_size);
         let room = Room::new(&config.data_dir, config.disk_keep_bytes, segment_sizes, Arc::clone(&faults));
-        let shared = SharedByReplicas { room, replicas: LiveList::default(), faults, guard, dialer, store };
+        let shared = SharedByReplicas {
+            room,
+            history_cache: Arc::default(),
+            replicas: LiveList::default(),
+            faults,
+            guard,
+            dialer,
+            store,
+        };
         let opened = match open_all(&config, prepared, handles, &shared).await {
             Ok(opened) => opened,
             Err(error) => return stop_logs(node).await.and(Err(error)),

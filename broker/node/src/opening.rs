@@ -18,6 +18,7 @@ use ledgermq_broker::namesrv::routes::Routes;
 use ledgermq_broker::replica::applied::AppliedState;
 use ledgermq_broker::replica::clients::Clients;
 use ledgermq_broker::replica::disk::Disk;
+use ledgermq_broker::replica::history::HistoryAccess;
 use ledgermq_broker::replica::log::Log;
 use ledgermq_broker::replica::room::Room;
 use ledgermq_broker::replica::service::{Service, Stage};
@@ -46,6 +47,7 @@ pub(super) type LogHandle = GroupHandle<BrokerStamper<Ticket>>;
 /// The node-wide components that all replicas on a node share.
 pub(super) struct SharedByReplicas {
     pub(super) room: Arc<Room>,
+    pub(super) history_cache: Arc<ledgermq_archive::history::Cache>,
     pub(super) replicas: LiveList<Replica>,
     pub(super) faults: Arc<Faults>,
     pub(super) guard: Arc<Guard>,
@@ -108,6 +110,7 @@ impl Prepared {
         };
         let replica = Replica {
             config: LiveConfig::new(config.clone(), Arc::clone(&opened.tables)),
+            history: HistoryAccess::new(handle.group(), opened.packs, shared.store.clone(), &shared.history_cache),
             log: Log::new(handle, Arc::clone(&opened.tables)),
             applied: AppliedState {
                 tables: opened.tables,

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::restored::Restored;
-use super::topic_retention;
+use super::{history, topic_retention};
 
 /// Minimum time between two warnings that retention cannot free space.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -36,6 +36,7 @@ async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: w
     let planner = Arc::new(Mutex::new(Planner::new(replica.applied.waiting.clone())));
     let mut warned: Option<Instant> = None;
     let mut restored = Restored::find(&group_dir, replica.tables().last_store_ms());
+    let mut histories = history::Choice::default();
     loop {
         looks.tick().await;
         if let Some(restore) = &restored
@@ -44,11 +45,15 @@ async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: w
             restored = None;
         }
         replica.disk.awaits_pause.store(restored.is_some(), Ordering::Release);
-        let (conditions, is_paused) = conditions(&replica);
+        let (conditions, own_ms, is_paused) = conditions(&replica);
         // A mirror deletes nothing, so that it can be compared with its source.
         if !replica.serves() || replica.tables().is_mirror() {
             planner.lock().follow(&conditions);
             age_clock.send_replace(None);
+            histories = history::Choice::default();
+            continue;
+        }
+        if !histories.settle(&replica, own_ms).await {
             continue;
         }
         let first_step = move |planner: &mut Planner| planner.look(&conditions).and_then(|()| planner.step());
@@ -69,8 +74,9 @@ async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: w
     }
 }
 
-/// Returns the inputs of a retention pass, and whether deletion by age is paused.
-fn conditions(replica: &Replica) -> (Conditions, bool) {
+/// Returns the inputs of a retention pass, the `retention_ms` from which they follow, and whether
+/// deletion by age is paused.
+fn conditions(replica: &Replica) -> (Conditions, u64, bool) {
     // Read before the settings, which a leader's first pass may change.
     let (awaits_catalogue, may_delete) =
         (replica.awaits_catalogue(), replica.catalogue.may_delete.load(Ordering::Acquire));
@@ -101,7 +107,7 @@ fn conditions(replica: &Replica) -> (Conditions, bool) {
             || replica.disk.room.missing_bytes() > 0,
         disk_start: verdict.disk_start,
     };
-    (conditions, awaits_catalogue || !may_delete || is_restored)
+    (conditions, rules.retention.ms, awaits_catalogue || !may_delete || is_restored)
 }
 
 /// Calls the retention planner on a blocking thread. A store error ends the current retention pass.

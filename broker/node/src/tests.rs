@@ -36,6 +36,7 @@ mod grpc_telemetry;
 mod grpc_transactions;
 mod grpc_transport;
 mod guards;
+mod history;
 mod hosting;
 mod key_queues;
 mod listing;

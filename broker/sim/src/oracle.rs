@@ -8,7 +8,9 @@ use ledgermq_dledger::log::LogView;
 use ledgermq_dledger::{Frame, FrameKind};
 use ledgermq_protocol::message::record::{RecordRef, Records};
 use ledgermq_protocol::names;
-use ledgermq_state::command::{Command, LockQueues, OffsetCommit, TopicSettings, TrimQueues, UnlockQueues};
+use ledgermq_state::command::{
+    Command, HistoryStep, LockQueues, OffsetCommit, TopicSettings, TrimQueues, UnlockQueues,
+};
 use ledgermq_state::tables::Tables;
 
 use super::access::OracleAccess;
@@ -41,11 +43,18 @@ pub(super) struct OracleTopic {
     pub(super) locks: BTreeMap<(String, u32), (String, u64)>,
     /// The highest offset up to which each queue was trimmed.
     trimmed: BTreeMap<u32, u64>,
+    /// Where the log began when the topic got its history.
+    history_pos: Option<u64>,
 }
 
 impl OracleTopic {
     /// Returns the offset of a queue's first message, if the log is deleted before `kept_pos`.
     pub(super) fn first_offset(&self, queue: u32, kept_pos: u64) -> u64 {
+        self.first_local_offset(queue, self.history_pos.unwrap_or(kept_pos))
+    }
+
+    /// Like [`Self::first_offset`], without the history.
+    pub(super) fn first_local_offset(&self, queue: u32, kept_pos: u64) -> u64 {
         let messages = self.messages.get(&queue).map_or(&[][..], Vec::as_slice);
         let deleted = messages.partition_point(|stored| stored.physical_offset < kept_pos) as u64;
         deleted.max(self.trimmed.get(&queue).copied().unwrap_or(0))
@@ -183,6 +192,7 @@ impl Oracle {
                 }
             }
             Command::TrimQueues(trim) => self.trim(trim),
+            Command::ChangeHistory(change) => self.change_history(change.step),
             Command::MoveTimers(timers) => {
                 // A command without message records can only drop messages: it recalls a delayed
                 // message or rolls back a half message.
@@ -237,6 +247,19 @@ impl Oracle {
             }
         }
         Ok(())
+    }
+
+    /// The model knows no packs. They must never change which messages a topic has.
+    fn change_history(&mut self, step: Option<HistoryStep>) {
+        let kept_pos = self.kept_pos;
+        let Some(HistoryStep::Begin(name) | HistoryStep::End(name)) = &step else { return };
+        let Some(topic) = self.topics.get_mut(name) else { return };
+        let is_local = |queue| topic.first_offset(queue, kept_pos) == topic.first_local_offset(queue, kept_pos);
+        if matches!(step, Some(HistoryStep::Begin(_))) {
+            topic.history_pos.get_or_insert(kept_pos);
+        } else if (0..topic.queues).all(is_local) {
+            topic.history_pos = None;
+        }
     }
 
     fn trim(&mut self, trim: TrimQueues) {

@@ -180,7 +180,7 @@ fn check_retentions(
         let Some(value) = config.attributes.get(RETENTION_MS) else { return Ok(()) };
         let has_value = |copy: &TopicConfig| copy.attributes.get(RETENTION_MS) == Some(value);
         let is_old = known.get(group).map_or_else(|| known.values().any(has_value), has_value);
-        if is_old { Ok(()) } else { topic::check_retention(name, value, retention_in(replica, draft, group)) }
+        if is_old { Ok(()) } else { topic::check_retention(replica, name, value, retention_in(replica, draft, group)) }
     })
 }
 

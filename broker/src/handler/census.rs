@@ -12,7 +12,6 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::ConsumerConnectionList;
 use ledgermq_protocol::remoting::headers::topic::TopicOnly;
-use ledgermq_state::apply::Unit;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::GroupCount;
 use ledgermq_state::tables::Topic;
@@ -21,12 +20,12 @@ use super::answer::{Handled, answer_from_disk, confirm_leader};
 use super::consume_stats::committed_topics;
 use super::offset::flush_group_offsets;
 use super::parse::header;
-use super::queue_ends::{first_store_time, store_time};
+use super::queue_ends::first_store_time;
 use super::raft_status::answer;
 use super::readers::unread;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
-use crate::reading::queue::record_at;
+use crate::reading::time::store_time;
 use crate::replica::Replica;
 
 /// Maximum number of topics in one page. Each page costs a sorted copy of all topics.
@@ -99,14 +98,22 @@ pub async fn groups(replica: Arc<Replica>, request: RemotingCommand, _: &Respond
         let groups = replica.tables().groups_after(request.ext.get(field::AFTER).unwrap_or_default(), PAGE_GROUPS_MAX);
         for (count, (group, _)) in (1..).zip(groups) {
             if !names::is_system_group(&group) {
-                let mut oldest: Option<Unit> = None;
-                let mut row = group_row(&replica, &group, |_, _, _, first| {
-                    oldest = oldest.into_iter().chain(first).min_by_key(|unit| unit.physical_offset);
+                let mut oldest: Option<(u64, Arc<Topic>, u32, u64)> = None;
+                let mut remote_age_ms = 0;
+                let mut row = group_row(&replica, &group, |topic, queue, _, first| {
                     queues += 1;
+                    let Some(offset) = first else { return Ok(()) };
+                    match replica.applied.queues.read(topic, queue, offset, 1)?.first() {
+                        Some(unit) if oldest.as_ref().is_some_and(|(pos, ..)| *pos < unit.physical_offset) => {}
+                        Some(unit) => oldest = Some((unit.physical_offset, Arc::clone(topic), queue, offset)),
+                        None => remote_age_ms = remote_age_ms.max(age_ms(&replica, topic, queue, offset)?),
+                    }
                     Ok(())
                 })?;
-                // The log is in the order of time, so one record gives the age for all queues.
-                row.lag.behind_ms = age_ms(&replica, oldest)?;
+                // The log is in the order of time, so one record gives the age for all its queues.
+                let local_age_ms =
+                    oldest.map_or(Ok(0), |(_, topic, queue, offset)| age_ms(&replica, &topic, queue, offset))?;
+                row.lag.behind_ms = local_age_ms.max(remote_age_ms);
                 page.rows.push(row);
             }
             if count == PAGE_GROUPS_MAX || queues >= PAGE_QUEUES {
@@ -132,7 +139,7 @@ pub async fn group(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
                 queue,
                 offset: first_unread(&replica, &group, topic, queue),
                 end: topic.next_offset(queue),
-                lag: Lag { messages, behind_ms: age_ms(&replica, first)? },
+                lag: Lag { messages, behind_ms: first.map_or(Ok(0), |offset| age_ms(&replica, topic, queue, offset))? },
                 deleted: committed.map_or(0, |committed| topic.min_offset(queue).saturating_sub(committed)),
             });
             Ok(())
@@ -146,11 +153,11 @@ pub async fn group(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
 }
 
 /// Sums a consumer group up, except for the age of its lag. `visit` gets each queue with the number
-/// of its unconsumed messages, and the place of the first one.
+/// of its unconsumed messages, and the offset of the first one.
 fn group_row(
     replica: &Replica,
     group: &Arc<str>,
-    mut visit: impl FnMut(&Topic, u32, u64, Option<Unit>) -> Result<(), Refusal>,
+    mut visit: impl FnMut(&Arc<Topic>, u32, u64, Option<u64>) -> Result<(), Refusal>,
 ) -> Result<GroupRow, Refusal> {
     let mut row = GroupRow::default();
     row.name = group.to_string();
@@ -160,11 +167,8 @@ fn group_row(
             continue;
         }
         for queue in 0..topic.settings().read_queues {
-            let (messages, mut first) = (unread(replica, group, &topic, queue), None);
-            if messages > 0 {
-                let offset = first_unread(replica, group, &topic, queue);
-                first = replica.applied.queues.read(&topic, queue, offset, 1)?.first().copied();
-            }
+            let messages = unread(replica, group, &topic, queue);
+            let first = (messages > 0).then(|| first_unread(replica, group, &topic, queue));
             row.lag.messages += messages;
             visit(&topic, queue, messages, first)?;
         }
@@ -184,8 +188,7 @@ fn first_unread(replica: &Replica, group: &str, topic: &Topic, queue: u32) -> u6
 }
 
 /// Returns the age of a message by the log's clock, or 0 if there is no message.
-fn age_ms(replica: &Replica, unit: Option<Unit>) -> Result<u64, Refusal> {
-    let Some(unit) = unit else { return Ok(0) };
-    let stored_ms = record_at(replica, &unit, |record| record.store_timestamp_ms())?;
+fn age_ms(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> Result<u64, Refusal> {
+    let stored_ms = store_time(replica, topic, queue, offset)?;
     Ok(stored_ms.map_or(0, |stored_ms| replica.log.time_ms().saturating_sub(stored_ms.unsigned_abs())))
 }

@@ -24,10 +24,11 @@ use tokio::sync::Semaphore;
 use super::answer::{Handled, answer_from_disk, confirm_leader, success};
 use super::offset::flush_group_offsets;
 use super::parse::header;
-use super::queue_ends::{NO_MESSAGE_MS, store_time};
+use super::queue_ends::NO_MESSAGE_MS;
 use super::topic_stats::message_queue;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
+use crate::reading::time::store_time;
 use crate::replica::{Replica, wall_clock_ms};
 
 /// Maximum number of consumer groups in one page of results.

@@ -9,13 +9,14 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::topic::CreateTopic;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{Command, GroupSettings, PutSubscriptionGroup, SetRequestMode};
-use ledgermq_state::stamp::Refusal;
+use ledgermq_state::stamp::{Refusal, unreadable};
 use ledgermq_state::tables::{GroupTopic, Topic};
 use ledgermq_state::wait::sent_ms;
 
 use super::{subscription_group, topic};
 use crate::namesrv::topics::config_of;
-use crate::reading::queue::record_at;
+use crate::reading::queue::record_at_offset;
+use crate::reading::time::store_time;
 use crate::replica::Replica;
 
 /// Returns all items for which the Raft group has a value that the catalogue should know.
@@ -132,16 +133,19 @@ pub fn has_message_after(replica: &Replica, item: &Item, time_ms: u64) -> bool {
 /// such a message counts from its send, if that time is known. The producer's clock may be wrong.
 fn is_sent_to_after(replica: &Replica, topic: &Topic, queue: u32, time_ms: u64) -> Result<bool, Refusal> {
     let is_later = |ms: u64| ms > time_ms;
-    let judge = |record: RecordRef<'_>| {
-        is_later(record.store_timestamp_ms().unsigned_abs())
-            .then(|| sent_ms(topic.name(), record.properties()).is_none_or(is_later))
-    };
+    // The time of the last message is known without the store, and mostly decides.
+    let last_ms = store_time(replica, topic, queue, topic.next_offset(queue).saturating_sub(1))?;
+    if !last_ms.map(i64::unsigned_abs).is_some_and(is_later) {
+        return Ok(false);
+    }
     for offset in (topic.min_offset(queue)..topic.next_offset(queue)).rev() {
-        let units = replica.applied.queues.read(topic, queue, offset, 1)?;
-        match units.first().map(|unit| record_at(replica, unit, judge)).transpose()?.flatten().flatten() {
-            Some(true) => return Ok(true),
-            Some(false) => {}
-            None => break,
+        let Some(record) = record_at_offset(replica, topic, queue, offset)? else { break };
+        let record = RecordRef::decode(&record).map_err(|error| unreadable(&error))?;
+        if !is_later(record.store_timestamp_ms().unsigned_abs()) {
+            break;
+        }
+        if sent_ms(topic.name(), record.properties()).is_none_or(is_later) {
+            return Ok(true);
         }
     }
     Ok(false)

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledgermq_protocol::json::Body;
-use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, Forecast, ForecastQuery, OldMessages, OldMessagesQuery, Purge};
 use ledgermq_state::command::{Command, TRIM_LEVEL, TrimQueues};
 use ledgermq_state::retention::{Backlog, forecast_start, shortened_topics};
-use ledgermq_state::stamp::{Refusal, check_level, unreadable};
+use ledgermq_state::stamp::{Refusal, check_level};
 use ledgermq_state::tables::{GroupQueue, Topic};
 
 use super::answer::{Handled, answer_from_disk, carry_out, confirm_leader, success};
@@ -22,7 +21,7 @@ use super::topic::check_not_system;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
-use crate::reading::queue::record_at_offset;
+use crate::reading::time::{Precision, first_offset_since};
 use crate::replica::Replica;
 use crate::replica::starts::StartsQuestion;
 
@@ -84,7 +83,7 @@ pub async fn forecast(replica: Arc<Replica>, request: RemotingCommand, _: &Respo
         Forecast {
             messages: Backlog::with_consumed(tables, queues).count(&deleted),
             unconsumed: Backlog::of(tables, queues).count(&deleted),
-            shortened_topics: shortened_topics(tables, retention),
+            shortened_topics: if replica.store.is_some() { Vec::new() } else { shortened_topics(tables, retention) },
             expired,
         }
     };
@@ -126,30 +125,11 @@ pub async fn first_offsets_since(
             first_offsets.push(first);
             continue;
         }
-        let (replica, topic) = (Arc::clone(replica), Arc::clone(topic));
-        let search = move || first_offset_since(&replica, &topic, queue, time_ms);
-        first_offsets.push(Lane::LookUp.read("a search for old messages", search).await??);
+        let (lane, replica, topic) = (Lane::of_queue(topic, queue), Arc::clone(replica), Arc::clone(topic));
+        let search = move || first_offset_since(&replica, (&topic, queue), time_ms, Precision::Exact);
+        first_offsets.push(lane.read("a search for old messages", search).await??);
     }
     Ok(first_offsets)
-}
-
-/// Searches one queue. Each probe verifies that its record has the probed offset, so a damaged
-/// ConsumeQueue unit cannot make a young message look old.
-fn first_offset_since(replica: &Replica, topic: &Topic, queue: u32, time_ms: u64) -> Result<u64, Refusal> {
-    let (mut low, mut high) = (topic.min_offset(queue), topic.next_offset(queue));
-    // The first message is often young, and one read shows that.
-    let mut middle = low;
-    while low < high {
-        let record = record_at_offset(replica, topic, queue, middle)?;
-        let record = record.as_deref().map(RecordRef::decode).transpose().map_err(|error| unreadable(&error))?;
-        if record.is_some_and(|record| record.store_timestamp_ms().unsigned_abs() >= time_ms) {
-            high = middle;
-        } else {
-            low = middle + 1;
-        }
-        middle = low + (high - low) / 2;
-    }
-    Ok(low)
 }
 
 /// Deletes the messages before `first_offsets`, and returns their number.

@@ -403,7 +403,11 @@ async fn search_queues(
             }
             continue;
         };
-        let mut found = look(replica, asked, queue, left).await?;
+        let mut found = match look(replica, asked, queue, left).await {
+            // An unreadable queue must not keep the messages of the other queues from the consumer.
+            Err(_) if !around.found.is_empty() => break,
+            found => found?,
+        };
         let dead = std::mem::take(&mut found.dead);
         if !dead.is_empty() {
             // If moving the messages to the dead-letter topic fails, a later pop tries again.

@@ -1,12 +1,13 @@
 //! Selects the messages of a queue for a pop: first those whose invisible time has expired,
 //! earliest first, then new ones.
 //!
-//! This module only reads applied state and the log. The pop's log entry ensures that no other pop
+//! This module only reads messages and applied state. The pop's log entry ensures that no other pop
 //! gets the same messages.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ledgermq_archive::history::Reach;
 use ledgermq_protocol::message::record::{QUEUE_OFFSET_AT, RecordRef};
 use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::names;
@@ -18,9 +19,9 @@ use ledgermq_state::tables::{GroupQueue, HandedOutMessage, QueuePops, Tables, To
 use crate::connection::answer_budget::AnswerAccount;
 use crate::consumer::parked::Urgent;
 use crate::reading::filter::has_tag_of;
-use crate::reading::from_disk;
 use crate::reading::lane::pop_turn;
 use crate::reading::queue::{BYTES_DEFAULT, Read, ReadRequest, ReadScope, read};
+use crate::reading::{from_disk, history};
 use crate::replica::Replica;
 
 /// Maximum number of popped, unacknowledged messages per group and queue. Without it, a group that
@@ -30,6 +31,19 @@ const HANDED_OUT_PER_QUEUE_MAX: usize = 16_384;
 /// Response size in bytes at which no more messages are added, as for pulls. A single message may
 /// be larger.
 pub(super) const BYTES_MAX: usize = BYTES_DEFAULT;
+
+/// Most requests to the store for one look at a queue. Other consumers can displace its messages
+/// from the cache before they are read.
+const FETCHES_MAX: usize = 3;
+
+/// The result of one pass over a queue.
+enum Pass {
+    Found(QueueFindings),
+    /// A message must be read from the disk, which the caller did not allow.
+    Cold,
+    /// The message at this offset must first be fetched from the store.
+    Remote(u64, Reach),
+}
 
 /// The validated parameters of a pop or peek.
 #[derive(Debug, Clone)]
@@ -291,6 +305,10 @@ impl QueueFindings {
         QueueFindings { again, dead, fresh, from: at, to: at, moves: false, lacks_room: false }
     }
 
+    fn without_room() -> Self {
+        QueueFindings { lacks_room: true, ..QueueFindings::nothing(0) }
+    }
+
     /// Returns the number of deliverable messages.
     pub(super) fn len(&self) -> usize {
         self.again.len() + self.fresh.len()
@@ -332,12 +350,34 @@ pub(super) async fn look(
     queue: u32,
     messages_max: usize,
 ) -> Result<QueueFindings, Refusal> {
-    if let Some(found) = look_at(replica, asked, queue, messages_max, ReadScope::WarmOnly)? {
-        // Check the memory budget for responses before committing the pop: a response that is
-        // rejected afterwards wastes one delivery attempt.
-        let has_room = asked.account.as_ref().is_none_or(|account| account.admits(found.rewritten_bytes(asked)));
-        return Ok(if has_room { found } else { QueueFindings { lacks_room: true, ..QueueFindings::nothing(0) } });
+    for _ in 0..=FETCHES_MAX {
+        let pass = match look_at(replica, asked, queue, messages_max, ReadScope::WarmOnly)? {
+            // Check the memory budget for responses before committing the pop: a response that is
+            // rejected afterwards wastes one delivery attempt.
+            Pass::Found(found) if asked.account.as_ref().is_some_and(|it| !it.admits(found.rewritten_bytes(asked))) => {
+                Pass::Found(QueueFindings::without_room())
+            }
+            Pass::Cold => look_cold(replica, asked, queue, messages_max).await?,
+            pass => pass,
+        };
+        match pass {
+            Pass::Found(found) => return Ok(found),
+            Pass::Cold => unreachable!("a read of the whole log is never cold"),
+            // Boxing this rare work keeps the task of every other pop small.
+            Pass::Remote(offset, reach) => {
+                Box::pin(history::fetch(replica, &asked.topic, (queue, offset), reach)).await?
+            }
+        }
     }
+    Err(history::busy())
+}
+
+async fn look_cold(
+    replica: &Arc<Replica>,
+    asked: &Arc<PopQuery>,
+    queue: u32,
+    messages_max: usize,
+) -> Result<Pass, Refusal> {
     // Do not wait here for space in the memory budget for responses, because that would block other
     // pops on this queue. `serve` waits between attempts instead.
     let has_room = || asked.account.as_ref().is_none_or(|account| account.has_backlog_room());
@@ -345,34 +385,33 @@ pub(super) async fn look(
     // Check the memory budget for responses again: other disk reads may have used it up while this
     // one waited.
     let Some(_disk_turn) = disk_turn.filter(|_| has_room()) else {
-        return Ok(QueueFindings { lacks_room: true, ..QueueFindings::nothing(0) });
+        return Ok(Pass::Found(QueueFindings::without_room()));
     };
     let (replica, wanted) = (Arc::clone(replica), Arc::clone(asked));
     let reading = move || look_at(&replica, &wanted, queue, messages_max, ReadScope::All);
-    let mut found =
-        from_disk("a pop of old messages", reading).await.flatten()?.unwrap_or_else(|| QueueFindings::nothing(0));
-    if let Some(account) = &asked.account {
+    let mut pass = from_disk("a pop of old messages", reading).await??;
+    if let (Some(account), Pass::Found(found)) = (&asked.account, &mut pass) {
         for (_, record) in found.again.iter_mut().chain(&mut found.fresh) {
             *record = account.charged(std::mem::take(record));
         }
     }
-    Ok(found)
+    Ok(pass)
 }
 
-/// Selects messages from a queue. Returns `None` if that needs a disk read and `reads` does not
-/// allow one.
+/// Selects messages from a queue. The selection ends before a message that the store must supply,
+/// unless that message is the first.
 fn look_at(
     replica: &Replica,
     asked: &PopQuery,
     queue: u32,
     messages_max: usize,
     reads: ReadScope,
-) -> Result<Option<QueueFindings>, Refusal> {
+) -> Result<Pass, Refusal> {
     let held = asked.held(replica, queue, replica.log.clock_ms());
     let at = asked.position(replica.tables(), queue);
     let mut found = QueueFindings::nothing(at);
     if held.is_blocked {
-        return Ok(Some(found));
+        return Ok(Pass::Found(found));
     }
     let committed = replica.tables().committed(&asked.key(queue));
     found.moves = committed.is_none_or(|committed| committed.is_reset);
@@ -388,7 +427,12 @@ fn look_at(
         let wanted = wanted(asked, queue, &all, offset, (1, 1));
         let record = match read(replica, &wanted, reads)? {
             Read::Messages(messages) => messages.slices.into_iter().next(),
-            Read::Cold => return Ok(None),
+            Read::Cold => return Ok(Pass::Cold),
+            Read::Remote if bytes == 0 => return Ok(Pass::Remote(offset, Reach::OneBlock)),
+            Read::Remote => {
+                left = 0;
+                break;
+            }
             Read::GivenUp => None,
         };
         let Some(record) = record else { continue };
@@ -426,12 +470,13 @@ fn look_at(
                 }
                 found.fresh = messages.slices.into_iter().map(|record| (queue_offset(&record), record)).collect();
             }
-            Read::Cold => return Ok(None),
-            Read::GivenUp => {}
+            Read::Cold => return Ok(Pass::Cold),
+            Read::Remote if bytes == 0 => return Ok(Pass::Remote(from, Reach::Ahead)),
+            Read::Remote | Read::GivenUp => {}
         }
     }
     found.moves |= found.to != found.from;
-    Ok(Some(found))
+    Ok(Pass::Found(found))
 }
 
 fn wanted<'a>(

@@ -115,12 +115,13 @@ async fn take_in(replica: &Replica, query: &PopQuery, unread: PoppedQueue) -> Re
 /// lacks, and adds these messages to the index.
 async fn index(replica: &Arc<Replica>, topic: &Arc<Topic>, key: &GroupQueue) -> Result<(), Refusal> {
     let Some((covered, missing)) = unindexed(replica, key, READS_MAX) else { return Ok(()) };
+    let lane = Lane::of_queue(topic, key.queue);
     let (reader, topic, queue) = (Arc::clone(replica), Arc::clone(topic), key.queue);
     let reading = move || {
         let named = |offset| first_topic(&reader, &topic, queue, offset).map(|name| (offset, name));
         missing.into_iter().map(named).collect::<Result<Vec<_>, Refusal>>()
     };
-    let added = Lane::LookUp.read("a read of retry messages", reading).await??;
+    let added = lane.read("a read of retry messages", reading).await??;
     replica.tables().with_pops(|pops| {
         if let Some(held) = pops.queue(key) {
             replica.clients.retries.extend(key, held, covered, added);

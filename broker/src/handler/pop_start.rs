@@ -12,15 +12,14 @@ use std::sync::Arc;
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
 use ledgermq_protocol::names;
-use ledgermq_state::apply::Boundary;
 use ledgermq_state::command::{Command, POPPED_QUEUES_MAX, PopMessages, PoppedQueue, START_LEVEL, SetStart};
 use ledgermq_state::stamp::{Answer, Refusal};
 use ledgermq_state::tables::{GroupTopic, Topic};
 
 use super::answer::carry_out;
-use super::queue_ends::offset_at;
 use crate::reading::checks::{is_young, topic_named};
 use crate::reading::from_disk;
+use crate::reading::time::{Precision, first_offset_since};
 use crate::replica::log::outcome;
 use crate::replica::starts::StartsQuestion;
 use crate::replica::{Replica, commits};
@@ -104,7 +103,8 @@ impl Arrival {
         }
         let (topic, replica) = (topic_named(replica, topic.name())?, Arc::clone(replica));
         let search = move |(queue, end): (u32, u64)| {
-            Ok(offset_at(&replica, &topic, queue, start_ms as i64, Boundary::Lower)?.min(end))
+            // After an error, a push consumer would start at the queue's end.
+            Ok(first_offset_since(&replica, (&topic, queue), start_ms, Precision::ExactOrEarlier)?.min(end))
         };
         from_disk("the start of a consumer group", move || ends.into_iter().map(search).collect()).await?
     }

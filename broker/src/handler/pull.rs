@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ledgermq_archive::history::Reach;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{
@@ -39,7 +40,7 @@ use crate::members::MemberLinks;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
 use crate::reading::lane::Lane;
 use crate::reading::queue::{BYTES_DEFAULT, Messages, Read, ReadRequest, ReadScope, read};
-use crate::reading::{filter, from_disk};
+use crate::reading::{filter, from_disk, history};
 use crate::replica::Replica;
 
 /// Maximum number of messages in one pull response. Official clients request 32.
@@ -56,6 +57,10 @@ const HOLD_MAX: Duration = Duration::from_secs(60);
 /// responses. The pull waits for its suspend timeout, clamped to these bounds. A pull without a
 /// suspend timeout waits for the upper bound.
 const ROOM_WAIT_MS: RangeInclusive<i64> = 1_000..=20_000;
+
+/// Most requests to the store for one pull. Other consumers can displace its messages from the
+/// cache while it waits for response memory.
+const FETCHES_MAX: u8 = 3;
 
 /// The state of a pull request while [`serve`] handles it.
 struct Pull {
@@ -161,7 +166,14 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 }
                 PullOutcome::Messages(messages) => return send_messages(replica, pull, &checked, messages),
                 PullOutcome::TooSmall => return send_too_small(pull.responder, checked),
+                // The pull may wait long, and must not use up the budget that sends need.
+                PullOutcome::Cold | PullOutcome::Remote if !pull.responder.park(replica.clients.pulls.budget()) => {
+                    let remark = "[TIMEOUT_CLEAN_QUEUE] too many pulls are waiting on this broker, try again later";
+                    return pull.responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
+                }
                 PullOutcome::Cold => return detach(read_cold(shared(), pull, checked)),
+                PullOutcome::Remote if checked.fetches == FETCHES_MAX => return pull.responder.refuse(history::busy()),
+                PullOutcome::Remote => return detach(fetch_remote(shared(), pull, checked)),
                 PullOutcome::Beyond if replica.serves() => return detach(confirm_beyond(shared(), pull, checked)),
                 PullOutcome::Beyond | PullOutcome::NothingNew => Step::Park(checked),
             },
@@ -235,15 +247,18 @@ fn send_too_small(responder: Responder, checked: PullSource) {
     responder.send(answer);
 }
 
+/// Fetches a pull's messages from the store, and looks again.
+async fn fetch_remote(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
+    let place = (checked.queue, pull.header.queue_offset as u64);
+    match history::fetch(&replica, &checked.topic, place, Reach::Ahead).await {
+        Ok(()) => serve(&replica, pull, Step::Look(PullSource { fetches: checked.fetches + 1, ..checked })),
+        Err(refusal) => pull.responder.refuse(refusal),
+    }
+}
+
 /// Reads old messages from disk for a pull, once the client's and the node's memory budgets for
 /// responses have space for them.
-async fn read_cold(replica: Arc<Replica>, mut pull: Pull, checked: PullSource) {
-    // Charge the request to the memory budget for parked pulls: it may wait long, and must not use
-    // up the budget that sends need.
-    if !pull.responder.park(replica.clients.pulls.budget()) {
-        let remark = "[TIMEOUT_CLEAN_QUEUE] too many pulls are waiting on this broker, try again later";
-        return pull.responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
-    }
+async fn read_cold(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
     let connection = Arc::clone(pull.responder.connection());
     let patience_ms = match pull.header.suspend_timeout_ms {
         ..=0 => *ROOM_WAIT_MS.end(),
@@ -380,6 +395,8 @@ struct PullSource {
     /// group's members have different subscriptions.
     retries: Option<Retries>,
     min: i64,
+    /// Number of times that the pull has waited for the store.
+    fetches: u8,
 }
 
 impl PullSource {
@@ -409,7 +426,7 @@ fn check(replica: &Arc<Replica>, pull: &PullMessage, connection: u64) -> Result<
     let filter = filter::of(replica, pull, connection, broadcast)?;
     let retries = replica.clients.consumers.retries(&pull.consumer_group, &pull.topic, connection);
     let min = topic.min_offset(queue) as i64;
-    Ok(PullSource { topic, queue, filter, retries, min })
+    Ok(PullSource { topic, queue, filter, retries, min, fetches: 0 })
 }
 
 /// Buffers the offset commit that a pull carries, if it has one.
@@ -433,6 +450,8 @@ enum PullOutcome {
     /// The requested messages may not be in memory, so they must be read on a thread that may block
     /// on the disk.
     Cold,
+    /// The requested messages must first be fetched from the store.
+    Remote,
     /// The pull finds nothing new: its offset is the next one to be written in the queue.
     NothingNew,
     /// The pull's offset lies beyond the end of the queue: it is greater than the next one to be
@@ -484,6 +503,7 @@ fn look(replica: &Replica, pull: &PullMessage, checked: &PullSource, reads: Read
             PullOutcome::Messages(messages)
         }
         Read::Cold => PullOutcome::Cold,
+        Read::Remote => PullOutcome::Remote,
         Read::GivenUp => PullOutcome::TooSmall,
     })
 }

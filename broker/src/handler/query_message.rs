@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! key index (positions by hash, newest first) --> read each record --> compare topic and key
+//! then the key tables of the topic's history, in the same way
 //! ```
 //! Every replica serves queries from its applied state. The leader's response covers all messages
 //! acknowledged before the query. Results are sorted newest first, as in RocketMQ.
@@ -12,6 +13,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ledgermq_archive::history::KeyQuery;
 use ledgermq_dledger::LogPos;
 use ledgermq_dledger::log::view::ViewError;
 use ledgermq_protocol::message::properties::{self, name};
@@ -26,7 +28,8 @@ use super::parse::header;
 use super::shown_host::{shown_host, with_host};
 use super::view_message::is_trimmed;
 use crate::connection::responder::Responder;
-use crate::reading::from_disk;
+use crate::reading::lane::Lane;
+use crate::reading::{from_disk, history};
 use crate::replica::Replica;
 
 /// Maximum number of messages in one query response; the same as in RocketMQ.
@@ -62,34 +65,24 @@ pub async fn query_message(replica: Arc<Replica>, request: RemotingCommand, resp
     let host = shown_host(&replica, &request).await;
     replica.catch_up().await;
     responder.connection().room().await;
-    let turn = QUERIES.acquire().await.expect("the semaphore is never closed");
-    let searching = from_disk("a query by key", move || {
-        // Read the last store time and the log's end before the search, so that the search covers
-        // at least the index state that the response reports.
-        let (last_store_ms, end) = (replica.tables().last_store_ms(), replica.tables().applied().end());
-        let header = QueryMessageResponse {
-            index_last_update_timestamp_ms: last_store_ms as i64,
-            index_last_update_physical_offset: end.0 as i64,
-        };
-        (header, find(&replica, &query, host))
-    });
-    match searching.await {
-        Ok((header, found)) => answer(responder, &header, found),
-        Err(refusal) => responder.refuse(refusal),
-    }
-    drop(turn);
+    // Read the last store time and the log's end before the search, so that the search covers at
+    // least the index state that the response reports.
+    let header = QueryMessageResponse {
+        index_last_update_timestamp_ms: replica.tables().last_store_ms() as i64,
+        index_last_update_physical_offset: replica.tables().applied().end().0 as i64,
+    };
+    let search = Search { replica, query, host, found: Matches::default() };
+    answer(responder, &header, search.run().await);
 }
 
 fn answer(responder: Responder, header: &QueryMessageResponse, found: Result<Matches, Refusal>) {
     let refusal = match found {
-        Ok(Matches { records, cut }) if !records.is_empty() => {
+        Ok(Matches { records, omission, .. }) if !records.is_empty() => {
             let mut answer = responder.command(ResponseCode::SUCCESS).with_header(header);
-            if cut {
-                answer.remark =
-                    Some(format!("more messages match than fit into {BYTES_MAX} bytes: query a shorter time range"));
-            }
+            answer.remark = omission;
             return responder.send_slices(answer, records);
         }
+        Ok(Matches { omission: Some(omission), .. }) => Refusal::new(ResponseCode::QUERY_NOT_FOUND, omission),
         Ok(_) => Refusal::new(
             ResponseCode::QUERY_NOT_FOUND,
             "no message with this key was found; check topic, key and time range",
@@ -147,41 +140,87 @@ impl Query {
 #[derive(Default)]
 struct Matches {
     records: Vec<Bytes>,
-    /// Whether further matching messages were left out because of the response's size limit.
-    cut: bool,
+    bytes: usize,
+    /// Number of examined records that are trimmed or have another key.
+    strangers: usize,
+    /// Why further matching messages may be missing.
+    omission: Option<String>,
 }
 
-fn find(replica: &Replica, query: &Query, host: Option<SocketAddr>) -> Result<Matches, Refusal> {
-    let mut found = Matches::default();
-    let Some(topic) = replica.tables().topic(&query.topic) else { return Ok(found) };
-    let (mut bytes, mut strangers, mut failed) = (0, 0, None);
-    let searched =
-        replica.applied.keys.search(topic.key(), &query.key, &(query.begin_ms..=query.end_ms), &mut |position| {
-            let record = match record_at(replica, position) {
-                Ok(Some(record)) => record,
-                // Retention has deleted this record, and therefore all older ones.
-                Ok(None) => return ControlFlow::Break(()),
-                Err(refusal) => {
-                    failed = Some(refusal);
-                    return ControlFlow::Break(());
+/// A query in progress.
+struct Search {
+    replica: Arc<Replica>,
+    query: Query,
+    host: Option<SocketAddr>,
+    found: Matches,
+}
+
+impl Search {
+    async fn run(mut self) -> Result<Matches, Refusal> {
+        let turn = QUERIES.acquire().await.expect("the semaphore is never closed");
+        let (rest, mut search) = from_disk("a query by key", move || (self.in_log(), self)).await?;
+        // A slow store must not delay the queries in other topics.
+        drop(turn);
+        let Some((history, end_pos)) = rest? else { return Ok(search.found) };
+        Lane::History.read("a query by key", move || search.in_history(history, end_pos).map(|()| search.found)).await?
+    }
+
+    /// Searches the log. If the search must go on in a history, returns the history's id and the
+    /// log position from which on all messages are examined.
+    fn in_log(&mut self) -> Result<Option<(u64, u64)>, Refusal> {
+        let (replica, key) = (Arc::clone(&self.replica), self.query.key.clone());
+        let Some(topic) = replica.tables().topic(&self.query.topic) else { return Ok(None) };
+        let (mut end_pos, mut failed) = (u64::MAX, None);
+        let stored_ms = self.query.begin_ms..=self.query.end_ms;
+        let searched = replica.applied.keys.search(topic.key(), &key, &stored_ms, &mut |position| {
+            match record_at(&replica, position) {
+                Ok(Some(record)) => {
+                    end_pos = position;
+                    return self.examine(record);
                 }
-            };
-            if !RecordRef::decode(&record).is_ok_and(|record| query.wants(&record) && !is_trimmed(replica, &record)) {
-                strangers += 1;
-                return if strangers < COLLISIONS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
+                // Retention has deleted this record, and therefore all older ones.
+                Ok(None) => {}
+                Err(refusal) => failed = Some(refusal),
             }
-            if bytes + record.len() > BYTES_MAX && !found.records.is_empty() {
-                found.cut = true;
-                return ControlFlow::Break(());
-            }
-            bytes += record.len();
-            found.records.push(with_host(record, host));
-            if found.records.len() < query.messages_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            ControlFlow::Break(())
         });
-    match (searched, failed) {
-        (Err(error), _) => Err(unreadable(&error)),
-        (Ok(()), Some(refusal)) => Err(refusal),
-        (Ok(()), None) => Ok(found),
+        searched.map_err(|error| unreadable(&error))?;
+        failed.map_or(Ok(()), Err)?;
+        // The copies of a repeated send lie close together, and are not worth a search in the store.
+        let is_done = self.is_full() || self.query.unique && !self.found.records.is_empty();
+        let history = replica.tables().history(topic.key()).filter(|_| !is_done && topic.remote_messages() > 0);
+        Ok(history.map(|history| (history.id, end_pos.min(replica.tables().kept().pos))))
+    }
+
+    fn in_history(&mut self, history: u64, end_pos: u64) -> Result<(), Refusal> {
+        let (replica, key) = (Arc::clone(&self.replica), self.query.key.clone());
+        let query = KeyQuery { history, key: &key, stored_ms: self.query.begin_ms..=self.query.end_ms, end_pos };
+        if let Some(end_ms) = history::look_up(&replica, |it| it.with_key(&query, &mut |record| self.examine(record)))?
+        {
+            self.found.omission = Some(format!(
+                "the history was searched only back to the time {end_ms}: query again with that end time"
+            ));
+        }
+        Ok(())
+    }
+
+    fn examine(&mut self, record: Bytes) -> ControlFlow<()> {
+        let found = &mut self.found;
+        if !RecordRef::decode(&record).is_ok_and(|it| self.query.wants(&it) && !is_trimmed(&self.replica, &it)) {
+            found.strangers += 1;
+        } else if found.bytes + record.len() > BYTES_MAX && !found.records.is_empty() {
+            found.omission =
+                Some(format!("more messages match than fit into {BYTES_MAX} bytes: query a shorter time range"));
+        } else {
+            found.bytes += record.len();
+            found.records.push(with_host(record, self.host));
+        }
+        if self.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    fn is_full(&self) -> bool {
+        let Matches { records, strangers, omission, .. } = &self.found;
+        records.len() >= self.query.messages_max || *strangers >= COLLISIONS_MAX || omission.is_some()
     }
 }
 

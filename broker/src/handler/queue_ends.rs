@@ -12,7 +12,6 @@ use ledgermq_protocol::remoting::headers::offset::{
 };
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_state::apply::{self, Unit};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Topic;
 
@@ -20,7 +19,7 @@ use super::answer::{Handled, answer_from_disk, confirm_leader, success};
 use super::parse::header;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
-use crate::reading::queue::record_at;
+use crate::reading::time::{Precision, first_offset_since, store_time};
 use crate::replica::Replica;
 
 /// The store time that is reported for a queue without messages.
@@ -55,11 +54,7 @@ fn answer_from_state(replica: &Replica, request: &RemotingCommand) -> Handled {
         _ => {
             let asked: SearchOffset = header(request)?;
             let (topic, queue) = queue_of(replica, &asked.topic, asked.queue_id)?;
-            let boundary = match asked.boundary {
-                Boundary::Lower => apply::Boundary::Lower,
-                Boundary::Upper => apply::Boundary::Upper,
-            };
-            offset_at(replica, &topic, queue, asked.timestamp_ms, boundary)?
+            offset_at(replica, &topic, queue, asked.timestamp_ms, asked.boundary)?
         }
     };
     Ok(success().with_header(&OffsetResponse { offset: offset as i64 }))
@@ -73,16 +68,23 @@ fn queue_of(replica: &Replica, topic: &str, queue_id: i32) -> Result<(Arc<Topic>
     Ok((found, queue))
 }
 
-/// Finds the offset in a queue that corresponds to a store time, given in ms since 1970.
+/// Finds the offset in a queue that corresponds to a store time, given in ms since 1970. The upper
+/// boundary is the last message stored at or before that time, or 0 if all are newer.
 pub(super) fn offset_at(
     replica: &Replica,
     topic: &Topic,
     queue: u32,
     timestamp_ms: i64,
-    boundary: apply::Boundary,
+    boundary: Boundary,
 ) -> Result<u64, Refusal> {
-    let store_ms = |unit: &Unit| record_at(replica, unit, |record| record.store_timestamp_ms());
-    replica.applied.queues.offset_by_time(topic, queue, timestamp_ms, boundary, store_ms)
+    let since = |time_ms: i64| first_offset_since(replica, (topic, queue), time_ms.max(0) as u64, Precision::Exact);
+    match boundary {
+        Boundary::Lower => since(timestamp_ms),
+        Boundary::Upper => {
+            let later = since(timestamp_ms.saturating_add(1))?;
+            Ok(if later > topic.min_offset(queue) { later - 1 } else { 0 })
+        }
+    }
 }
 
 /// Returns the store time of a queue's first message in ms since 1970, or `None` if the queue is
@@ -99,20 +101,4 @@ pub(super) fn first_store_time(replica: &Replica, topic: &Topic, queue: u32) -> 
         }
         first = now;
     }
-}
-
-/// Returns the store time of the message at a queue offset in ms since 1970, or `None` if there is
-/// no such message.
-pub(super) fn store_time(
-    replica: &Replica,
-    topic: &Topic,
-    queue: u32,
-    queue_offset: u64,
-) -> Result<Option<i64>, Refusal> {
-    if !(topic.min_offset(queue)..topic.next_offset(queue)).contains(&queue_offset) {
-        return Ok(None);
-    }
-    let units = replica.applied.queues.read(topic, queue, queue_offset, 1)?;
-    let stored = units.first().map(|unit| record_at(replica, unit, |record| record.store_timestamp_ms()));
-    Ok(stored.transpose()?.flatten())
 }

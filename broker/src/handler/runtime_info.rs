@@ -12,6 +12,7 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::retention::FOREVER_MS;
 use ledgermq_state::retention::shortened_topics;
 use ledgermq_state::stats::Rates;
 
@@ -129,6 +130,7 @@ fn table(replica: &Replica) -> BTreeMap<String, String> {
         replica.catalogue.problems.lock().clone(),
         paused_retention(replica).unwrap_or_default(),
         shortened_retentions(replica),
+        replica.history.problems(replica.tables(), PROBLEMS_MAX),
         Vec::from_iter(super::link::problem(replica)),
     ];
     for (number, problem) in problems.into_iter().flatten().enumerate() {
@@ -150,7 +152,11 @@ fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
     let (rules, now_ms) = (replica.config().rules(), replica.log.time_ms());
     let left_min = rules.paused_until_ms.checked_sub(now_ms)? / 60_000;
     let age_ms = now_ms.saturating_sub(first_store_ms(replica)?.unsigned_abs());
-    let expiring = replica.tables().topics_with_retention().into_iter().filter(|(_, ms)| age_ms > *ms);
+    let expiring = replica
+        .tables()
+        .topics_with_retention()
+        .into_iter()
+        .filter(|(topic, ms)| age_ms > *ms || *ms != FOREVER_MS && topic.remote_messages() > 0);
     let of_topics = expiring.take(PROBLEMS_MAX).map(|(topic, _)| {
         format!(
             "the restored messages of topic {0} that are older than its retention will be deleted in {left_min} min: \
@@ -172,6 +178,9 @@ fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
 
 /// Describes the topics that lose their messages before their own retention ends.
 fn shortened_retentions(replica: &Replica) -> Vec<String> {
+    if replica.store.is_some() {
+        return Vec::new();
+    }
     let retention = replica.config().rules().retention;
     let problem = |topic: &String| {
         format!(

@@ -108,17 +108,18 @@ fn prepare(replica: &Replica, wanted: CreateTopic) -> Result<PutTopic, Refusal> 
     }
     if let Some(value) = put.settings.attributes.get(RETENTION_MS).filter(|it| before.get(RETENTION_MS) != Some(it)) {
         check_level(replica.tables(), TRIM_LEVEL)?;
-        check_retention(&put.topic, value, replica.config().rules().retention)?;
+        check_retention(replica, &put.topic, value, replica.config().rules().retention)?;
     }
     Ok(put)
 }
 
 /// Refuses a value of `retention.ms` that a Raft group with the settings `of_group` cannot keep.
-pub(super) fn check_retention(topic: &str, value: &str, of_group: Retention) -> Result<(), Refusal> {
-    if parse_retention_ms(value).is_some_and(|ms| of_group.deletes_before(ms)) {
+/// A store keeps any retention.
+pub(super) fn check_retention(replica: &Replica, topic: &str, value: &str, of_group: Retention) -> Result<(), Refusal> {
+    if replica.store.is_none() && parse_retention_ms(value).is_some_and(|ms| of_group.deletes_before(ms)) {
         let remark = format!(
             "topic {topic} cannot have {RETENTION_MS}={value}, because its Raft group deletes all messages after {} \
-             ms: first raise retention_ms with `ledgermq admin config`",
+             ms: first give the nodes a [store], or raise retention_ms with `ledgermq admin config`",
             of_group.ms
         );
         return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));

@@ -14,9 +14,9 @@ use ledgermq_state::stamp::Refusal;
 
 use super::answer::{Handled, answer_from_disk, confirm_leader, success};
 use super::parse::header;
-use super::queue_ends::store_time;
 use crate::connection::responder::Responder;
 use crate::reading::checks::topic_named;
+use crate::reading::time::store_time;
 use crate::replica::Replica;
 
 /// Responds with the statistics of a topic.

@@ -20,6 +20,7 @@ use super::parse::header;
 use super::permission::{real_topic, require_for_message};
 use super::shown_host::{shown_host, with_host};
 use crate::connection::responder::Responder;
+use crate::reading::history;
 use crate::reading::lane::Lane;
 use crate::replica::Replica;
 
@@ -64,7 +65,9 @@ pub(super) async fn read(replica: &Arc<Replica>, physical_offset: i64) -> Result
     let lane = Lane::of_message(replica, position);
     let reader = Arc::clone(replica);
     let read = lane.read("a read of a message", move || record_with_index(&reader, LogPos(position))).await?;
-    let Some((bytes, index)) = read.map_err(|error| unreadable(&error))? else { return Ok(None) };
+    let Some((bytes, index)) = read.map_err(|error| unreadable(&error))? else {
+        return history::record_at(replica, position).await;
+    };
     // Rights go by names. A topic that was created after the record may belong to another tenant.
     let topic = replica.tables().topic(real_topic(&RecordRef::decode(&bytes).map_err(|error| unreadable(&error))?));
     Ok(topic.is_some_and(|topic| topic.incarnation() <= index).then_some(bytes))

@@ -74,7 +74,8 @@ pub(crate) fn is_gone(replica: &Replica, topic: &Topic) -> bool {
 /// instead checks whether the first message is still in memory.
 const RECENT_MESSAGES: u64 = 1 << 20;
 
-/// Whether a queue still has its first message and is shorter than `RECENT_MESSAGES`.
+/// Whether the log still has a queue's first message, and the queue is shorter than
+/// `RECENT_MESSAGES`. The history does not count, or a new consumer would replay it by accident.
 pub(crate) fn is_young(topic: &Topic, queue: u32) -> bool {
-    topic.min_offset(queue) == 0 && topic.next_offset(queue) < RECENT_MESSAGES
+    topic.local_offsets(queue).start == 0 && topic.next_offset(queue) < RECENT_MESSAGES
 }

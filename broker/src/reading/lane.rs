@@ -1,4 +1,4 @@
-//! Limits concurrent disk reads in three separate classes (lanes), so that a short read never waits
+//! Limits concurrent disk reads in separate classes (lanes), so that a short read never waits
 //! behind consumers that read a backlog.
 
 use std::num::NonZero;
@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use ledgermq_dledger::log::view::WARM_WINDOW;
 use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::Topic;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 use super::from_disk;
@@ -18,7 +19,7 @@ const READS: RangeInclusive<usize> = 2..=8;
 
 /// One semaphore per class of disk reads, each with half as many permits as there are CPUs. More
 /// concurrent readers of old messages added no throughput and doubled the latency of sends.
-static TURNS: LazyLock<[Semaphore; 3]> = LazyLock::new(|| {
+static TURNS: LazyLock<[Semaphore; 4]> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     std::array::from_fn(|_| Semaphore::new((processors / 2).clamp(*READS.start(), *READS.end())))
 });
@@ -42,6 +43,8 @@ pub enum Lane {
     LookUp,
     /// Reads for lookups near the end of the log, which is in memory.
     Recent,
+    /// Lookups that may wait for the store.
+    History,
 }
 
 impl Lane {
@@ -49,6 +52,11 @@ impl Lane {
     pub(crate) fn of_message(replica: &Replica, position: u64) -> Self {
         let age_bytes = replica.log.handle.reader().published().0.saturating_sub(position);
         if age_bytes <= WARM_WINDOW { Lane::Recent } else { Lane::LookUp }
+    }
+
+    /// Returns the class of a lookup anywhere in a queue.
+    pub(crate) fn of_queue(topic: &Topic, queue: u32) -> Self {
+        if topic.remote_offsets(queue).is_empty() { Lane::LookUp } else { Lane::History }
     }
 
     /// Waits for a permit for a disk read of this class.

@@ -1,10 +1,11 @@
-//! Reads the messages of one queue directly from the CommitLog. Shared by pulls and pops.
+//! Reads the messages of one queue from the CommitLog or the history. Shared by pulls and pops.
 //!
 //! ```text
 //! ConsumeQueue units from an offset (tag filter) --> log slices (SQL92 filter on properties)
 //! ```
 
 use bytes::Bytes;
+use ledgermq_archive::history::Reach;
 use ledgermq_dledger::LogPos;
 use ledgermq_dledger::log::view::{ViewError, WARM_WINDOW};
 use ledgermq_protocol::message::record::RecordRef;
@@ -14,7 +15,7 @@ use ledgermq_state::filter::Filter;
 use ledgermq_state::stamp::{Refusal, unreadable};
 use ledgermq_state::tables::Topic;
 
-use super::repair;
+use super::{history, repair};
 use crate::replica::Replica;
 
 /// Size limit of a pull response if the client sets none; the same as in RocketMQ. A single message
@@ -58,6 +59,8 @@ pub(crate) enum Read {
     Messages(Messages),
     /// The messages may have to be read from disk, which the caller did not allow.
     Cold,
+    /// Only the store has the first requested message. [`history::fetch`] makes it readable.
+    Remote,
     /// Retention deleted the first requested message while the queue was being read.
     GivenUp,
 }
@@ -83,6 +86,50 @@ pub(crate) enum ReadScope {
 /// # Errors
 /// Fails if the log or the queue cannot be read.
 pub(crate) fn read(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
+    let is_remote = || wanted.topic.remote_offsets(wanted.queue).contains(&wanted.from);
+    // The log may lose the message during the read, so the history is asked afterwards.
+    match read_log(replica, wanted, reads)? {
+        Read::Messages(messages) if messages.next_offset > wanted.from => Ok(Read::Messages(messages)),
+        _ if is_remote() => read_history(replica, wanted, reads),
+        read => Ok(read),
+    }
+}
+
+/// Reads matching messages as far as the cache has the history.
+fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
+    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max } = *wanted;
+    let (reader, queue) = (replica.history.reader()?, history::queue_of(replica, topic, queue)?);
+    let (mut messages, mut bytes, mut work) = (Messages { slices: Vec::new(), next_offset: from }, 0, 0);
+    while let Some(block) = reader.cached(queue, messages.next_offset) {
+        // The copies need room in the budget for responses, like records from the disk.
+        if reads == ReadScope::WarmOnly {
+            return Ok(Read::Cold);
+        }
+        for (offset, record) in block.records_from(messages.next_offset) {
+            let is_full = messages.slices.len() == messages_max || bytes + record.len() > bytes_max;
+            if is_full && !messages.slices.is_empty() || work >= SQL_WORK_MAX {
+                return Ok(Read::Messages(messages));
+            }
+            messages.next_offset = offset + 1;
+            if !filter.passes_all() {
+                let properties = RecordRef::decode(record).map_err(|error| unreadable(&error))?.properties();
+                work += SQL_WORK_OF_MESSAGE + filter.sql().map_or(properties.len(), |sql| sql.work(properties.len()));
+                if !filter.matches(properties) {
+                    continue;
+                }
+            }
+            bytes += record.len();
+            messages.slices.push(Bytes::copy_from_slice(record));
+        }
+        // A pop reads its redeliveries one by one, and may need the block again at once.
+        if messages_max > 1 {
+            reader.passed(queue, &block);
+        }
+    }
+    Ok(if messages.next_offset == from { Read::Remote } else { Read::Messages(messages) })
+}
+
+fn read_log(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
     let warm_from = replica.log.handle.reader().published().0.saturating_sub(WARM_WINDOW);
     let ReadRequest { topic, queue, filter, from, messages_max, bytes_max } = *wanted;
     let mut messages = Messages { slices: Vec::new(), next_offset: from };
@@ -148,8 +195,8 @@ pub(crate) fn read(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope
     Ok(Read::Messages(messages))
 }
 
-/// Reads one message, and may block on the disk. Returns `None` if retention has deleted the
-/// message.
+/// Reads one message, and may block on the disk and on the store. Returns `None` if retention has
+/// deleted the message.
 ///
 /// # Errors
 /// Fails if the log or the queue cannot be read.
@@ -159,14 +206,27 @@ pub(crate) fn record_at_offset(
     queue: u32,
     offset: u64,
 ) -> Result<Option<Bytes>, Refusal> {
-    if offset < topic.min_offset(queue) {
-        return Ok(None);
+    let local = local_record(replica, topic, queue, offset)?;
+    if local.is_some() || !topic.remote_offsets(queue).contains(&offset) {
+        return Ok(local);
     }
+    let queue = history::queue_of(replica, topic, queue)?;
+    let block = history::look_up(replica, |reader| reader.block(queue, offset, Reach::OneBlock))?;
+    Ok(block.records_from(offset).next().map(|(_, record)| Bytes::copy_from_slice(record)))
+}
+
+/// Like [`record_at_offset`], but returns `None` for a message that only the history has.
+pub(super) fn local_record(
+    replica: &Replica,
+    topic: &Topic,
+    queue: u32,
+    offset: u64,
+) -> Result<Option<Bytes>, Refusal> {
     let filter = &Filter::Tags(TagFilter::All);
     let wanted = ReadRequest { topic, queue, filter, from: offset, messages_max: 1, bytes_max: 1 };
-    Ok(match read(replica, &wanted, ReadScope::All)? {
+    Ok(match read_log(replica, &wanted, ReadScope::All)? {
         Read::Messages(messages) => messages.slices.into_iter().next(),
-        Read::Cold | Read::GivenUp => None,
+        Read::Cold | Read::Remote | Read::GivenUp => None,
     })
 }
 
@@ -182,7 +242,7 @@ enum Record {
 fn record_of(replica: &Replica, wanted: &ReadRequest<'_>, offset: u64, unit: &Unit) -> Result<Record, Refusal> {
     match replica.log.handle.reader().read(LogPos(unit.physical_offset), unit.size as usize) {
         Ok(record) if unit.leads_to(&record, wanted.queue, offset) => Ok(Record::Here(record)),
-        _ if offset < wanted.topic.min_offset(wanted.queue) => Ok(Record::Gone),
+        _ if offset < wanted.topic.local_offsets(wanted.queue).start => Ok(Record::Gone),
         // The record is missing because the log was truncated to make space for a snapshot that is
         // not installed yet. So do not treat the ConsumeQueue entry as damaged.
         Err(error @ ViewError::Gone { .. })
@@ -211,26 +271,4 @@ impl Record {
             Record::Elsewhere => repair::repair_unit(replica, wanted.topic, wanted.queue, offset).map(Some),
         }
     }
-}
-
-/// Reads the record that a ConsumeQueue entry points to. Returns `None` if retention has deleted it
-/// since the entry was read.
-fn record_bytes(replica: &Replica, unit: Unit) -> Result<Option<Bytes>, Refusal> {
-    let position = LogPos(unit.physical_offset);
-    match replica.log.handle.reader().read(position, unit.size as usize) {
-        Err(ViewError::Gone { .. }) => Ok(None),
-        read => read.map(Some).map_err(|error| unreadable(&error)),
-    }
-}
-
-/// Reads the record that a ConsumeQueue entry points to, and applies `take` to it. Returns `None`
-/// if retention has deleted the record.
-pub(crate) fn record_at<T>(
-    replica: &Replica,
-    unit: &Unit,
-    take: impl FnOnce(RecordRef<'_>) -> T,
-) -> Result<Option<T>, Refusal> {
-    let bytes = record_bytes(replica, *unit)?;
-    let taken = bytes.map(|bytes| RecordRef::decode(&bytes).map(take));
-    taken.transpose().map_err(|error| unreadable(&error))
 }

@@ -74,7 +74,7 @@ pub(super) fn repair_unit(replica: &Replica, topic: &Topic, queue: u32, offset: 
 /// hold messages of the topic.
 fn search_from(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> Result<u64, Refusal> {
     let log = replica.log.handle.reader();
-    let min = topic.min_offset(queue);
+    let min = topic.local_offsets(queue).start;
     for before in (min.max(offset.saturating_sub(NEIGHBOURS_MAX))..offset).rev() {
         let units = replica.applied.queues.read(topic, queue, before, 1).map_err(|error| unreadable(&error))?;
         let Some(unit) = units.first() else { break };

@@ -13,6 +13,7 @@ mod effects;
 mod flush;
 mod group_use;
 mod halves;
+mod history;
 mod index_writer;
 mod key_index;
 mod level;
@@ -21,6 +22,7 @@ mod live;
 mod machine;
 mod member_filters;
 mod open_files;
+mod pack_rows;
 mod pops;
 mod queue_tails;
 mod recovery;
@@ -36,9 +38,10 @@ pub mod harness;
 #[cfg(test)]
 mod tests;
 
-pub use consume_queue::{Boundary, ConsumeQueues, QueueError, UNIT_LEN, UNITS_PER_READ_MAX, Unit};
+pub use consume_queue::{ConsumeQueues, QueueError, UNIT_LEN, UNITS_PER_READ_MAX, Unit};
 pub use key_index::KeyIndex;
-pub use machine::{BrokerMachine, MachineConfig};
+pub use machine::{BrokerMachine, MachineConfig, indexed_keys};
+pub use pack_rows::{DeadPack, HistoryQueue, ListedSection, PackRows};
 pub use recovery::OpenError;
 pub use round::{ApplyObserver, QueueAdvance, Round};
 pub use snapshot::Reopen;

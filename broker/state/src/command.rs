@@ -21,6 +21,7 @@ mod error;
 mod group_use;
 mod grpc;
 mod halves;
+mod history;
 mod level;
 mod link;
 mod locks;
@@ -51,6 +52,9 @@ use error::{at_most, well_formed};
 pub use group_use::{GROUP_USE_LEVEL, GROUPS_PER_COMMAND_MAX, MarkGroups, PruneGroups};
 pub use grpc::{GRPC_KEY_BYTES, GRPC_LEVEL, GrpcMember, SetGrpc};
 pub use halves::{CHECKS_PER_COMMAND_MAX, CheckHalves, HalfCheck};
+pub use history::{
+    AddPack, ChangeHistory, HISTORY_LEVEL, HistoryStep, Pack, PackContents, PackId, PackedTopic, Section,
+};
 pub use level::{FIRST_LEVEL, RaiseLevel};
 pub use link::{LINK_LEVEL, LinkRow, QueueStart, SetLink};
 pub use locks::{LEASE_MS_MAX, LOCK_CLIENT_LEN_MAX, LOCKS_PER_COMMAND_MAX, LockQueues, QueueOfTopic, UnlockQueues};
@@ -158,6 +162,14 @@ pub enum Command {
     SetLink(Box<SetLink>),
     /// Deletes the first messages of a topic's queues.
     TrimQueues(TrimQueues),
+    /// Makes one step in the books of the topics' history.
+    ChangeHistory(Box<ChangeHistory>),
+}
+
+impl From<HistoryStep> for Command {
+    fn from(step: HistoryStep) -> Command {
+        Command::ChangeHistory(Box::new(ChangeHistory { step: Some(step) }))
+    }
 }
 
 /// The first command of a replica group: its permanent constants, and its initial topics and
@@ -320,6 +332,7 @@ impl Command {
             Command::NotedChange(_) => 39,
             Command::SetLink(_) => 43,
             Command::TrimQueues(_) => 44,
+            Command::ChangeHistory(_) => 45,
         }
     }
 
@@ -365,6 +378,7 @@ impl Command {
             Command::NotedChange(body) => self.encode_body(body),
             Command::SetLink(body) => self.encode_body(body),
             Command::TrimQueues(body) => self.encode_body(body),
+            Command::ChangeHistory(body) => self.encode_body(body),
         }
     }
 
@@ -401,6 +415,7 @@ impl Command {
                 Command::NotedChange(body) => body.encoded_len(),
                 Command::SetLink(body) => body.encoded_len(),
                 Command::TrimQueues(body) => body.encoded_len(),
+                Command::ChangeHistory(body) => body.encoded_len(),
             }
     }
 
@@ -464,6 +479,7 @@ impl Command {
             39 => NotedChange::decode(body).map(Command::NotedChange),
             43 => Message::decode(body).map(Command::SetLink),
             44 => TrimQueues::decode(body).map(Command::TrimQueues),
+            45 => Message::decode(body).map(Command::ChangeHistory),
             _ => return Err(unknown),
         };
         let command = command.map_err(|error| malformed(format!("command of kind {kind}: {error}")))?;
@@ -506,6 +522,7 @@ impl Command {
             Command::NotedChange(noted) => noted.check(),
             Command::SetLink(set) => set.check(),
             Command::TrimQueues(trim) => trim.check(),
+            Command::ChangeHistory(change) => change.check(),
         }
     }
 

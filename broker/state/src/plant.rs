@@ -69,6 +69,12 @@ ledgermq_dledger::planted_bugs! {
     /// Planted bug: a command that needs a new data format level is written before the group's
     /// level is raised.
     LevelIgnored = "level-ignored",
+    /// Planted bug: retention deletes log with messages that the history has not packed yet.
+    MarksIgnored = "marks-ignored",
+    /// Planted bug: a leader deletes the unlisted packs of its own term, which it may still list.
+    OwnTermSwept = "own-term-swept",
+    /// Planted bug: a reader of the history continues behind a pack that it cannot read.
+    FailedReadSkipped = "failed-read-skipped",
 }
 
 /// The names of all planted bugs: those of the log, then those of the broker.

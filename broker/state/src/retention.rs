@@ -239,7 +239,7 @@ impl Planner {
         let (log, retention) = (&self.waiting.log, conditions.retention);
         let end = self.waiting.tables.applied().end().0;
         let missing_bytes = if retention.forced { conditions.disk_start.saturating_sub(log.first().1.0) } else { 0 };
-        let (mut starts, spared) = (log.segment_starts(), log.spared());
+        let (mut starts, spared) = (log.segment_starts(), log.spared().min(self.waiting.tables.lowest_mark()));
         starts.retain(|start| start.index <= spared && start.pos.0 <= end);
         // If nothing was written since retention last copied pending (delayed or half) messages to
         // the log's end, those copies are all still pending. Leave their segments alone, because

@@ -12,6 +12,7 @@
 mod catalogue;
 mod dedup;
 mod group_use;
+mod history;
 mod link;
 mod locks;
 mod member_filters;
@@ -37,6 +38,7 @@ use tokio::sync::watch;
 
 pub use catalogue::{Catalogue, CatalogueChange, CatalogueRow, RowVersion, TOMBSTONES_MAX};
 pub use dedup::{CopyId, DedupWindow, FirstCopy};
+pub use history::History;
 pub use locks::{GroupQueue, QueueLock};
 pub use offsets::{CommittedOffset, GroupOffset};
 pub use pops::HandedOutMessage;
@@ -44,6 +46,7 @@ pub use request_mode::{GroupMode, GroupTopic};
 pub use timer::{Half, TimerPlace, WaitingCounts};
 pub use topic::{Topic, TopicKey};
 
+pub(crate) use history::lowest_mark;
 pub(crate) use locks::Locks;
 pub(crate) use offsets::Offsets;
 pub use pops::{PopChange, Pops, QueuePops};
@@ -81,6 +84,7 @@ pub struct Tables {
     link: RwLock<Option<Arc<LinkRow>>>,
     /// Follows from `link`, and spares each pull that lock.
     is_mirror: AtomicBool,
+    histories: RwLock<BTreeMap<TopicKey, Arc<History>>>,
     kept: RwLock<FirstKeptFrame>,
     applied: RwLock<FramePos>,
     applied_index: AtomicU64,
@@ -115,6 +119,8 @@ pub enum Effect {
     TopicPut(Arc<Topic>),
     /// Deletes a topic.
     TopicDropped(Arc<Topic>),
+    /// Replaces the state of a topic's history; `None` ends the history.
+    HistorySet(TopicKey, Option<Arc<History>>),
     /// Creates or changes a consumer group.
     GroupPut {
         /// The consumer group.
@@ -553,6 +559,7 @@ impl Tables {
                     self.modes.write().remove(key);
                 }
                 Effect::MemberFiltersSet { key, set } => self.set_member_filters(key, set.as_ref()),
+                Effect::HistorySet(topic, history) => self.set_history(topic, history.as_ref()),
                 Effect::Truncated(kept) => *self.kept.write() = *kept,
                 // The in-memory deduplication window was already dropped with the topic or its old
                 // settings.
@@ -592,6 +599,7 @@ impl Tables {
         *self.catalogue.write() = std::mem::take(&mut *other.catalogue.write());
         self.catalogue_head.send_replace(other.catalogue_head.send_replace(None));
         self.set_link(other.link());
+        *self.histories.write() = std::mem::take(&mut *other.histories.write());
         *self.kept.write() = other.kept();
         self.topics_version.store(other.topics_version(), Ordering::Release);
         self.groups_version.store(other.groups_version(), Ordering::Release);

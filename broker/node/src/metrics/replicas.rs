@@ -63,6 +63,18 @@ const GAUGES: &[Figure] = &[
         replica.tables().applied().end().0.saturating_sub(replica.tables().kept().pos)
     }),
     (
+        "ledgermq_history_held_bytes",
+        "Bytes of full segments that the log must keep, because the store lacks messages of a topic's history.",
+        |replica| {
+            let (log, mark) = (replica.log.handle.reader(), replica.tables().lowest_mark());
+            log.segment_starts().iter().filter(|start| start.index > mark).count() as u64 * log.layout().segment_size
+        },
+    ),
+    ("ledgermq_history_messages", "Number of messages that the topics keep only in the store.", |replica| {
+        let topics = replica.tables().histories().into_iter().filter_map(|(key, _)| replica.tables().topic(&key.name));
+        topics.map(|topic| topic.remote_messages()).sum()
+    }),
+    (
         "ledgermq_level",
         "Format level at which the group operates. Every member must run a release that supports this level.",
         |replica| u64::from(replica.tables().level()),

@@ -121,7 +121,7 @@ async fn started_during_an_outage(start: impl AsyncFnOnce(&Spread)) -> Spread {
     start(&spread).await;
     spread.restart_last("broker-c").await;
     spread.store(("broker-c", 0), "new", 1).await;
-    spread.leader("broker-c").tables().topic("T").unwrap().set_min_offset(0, 1);
+    spread.leader("broker-c").tables().topic("T").unwrap().set_first_offsets(0, 1, 1);
     await_route(&mut spread.grpc(2).await, |queues| queues.len() == 2 * BROKERS.len()).await;
     spread
 }

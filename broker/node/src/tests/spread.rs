@@ -114,7 +114,7 @@ impl Spread {
     /// past one of them, as after retention. Real retention would need a full segment.
     pub(super) async fn age(&self, (broker, queue): (&str, i32)) {
         self.store((broker, queue), "old", 2).await;
-        self.leader(broker).tables().topic("T").unwrap().set_min_offset(queue.unsigned_abs(), 1);
+        self.leader(broker).tables().topic("T").unwrap().set_first_offsets(queue.unsigned_abs(), 1, 1);
     }
 
     /// Returns the number of replicas that have a consumer group.

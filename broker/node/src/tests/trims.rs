@@ -13,7 +13,7 @@ use ledgermq_state::command::Command;
 use super::fixture::*;
 use super::*;
 
-fn request(code: i32, fields: &[(&str, &str)]) -> RemotingCommand {
+pub(super) fn request(code: i32, fields: &[(&str, &str)]) -> RemotingCommand {
     fields.iter().fold(RemotingCommand::request(code, 0), |request, (name, value)| request.with_ext(name, value))
 }
 
@@ -21,7 +21,7 @@ fn with_body(code: i32, body: &impl Body) -> RemotingCommand {
     RemotingCommand::request(code, 0).with_body(body.to_json())
 }
 
-fn put_topic(topic: &str, attributes: &str) -> RemotingCommand {
+pub(super) fn put_topic(topic: &str, attributes: &str) -> RemotingCommand {
     let queues = [("readQueueNums", "2"), ("writeQueueNums", "2"), ("perm", "6")];
     request(RequestCode::UPDATE_AND_CREATE_TOPIC, &queues).with_ext("topic", topic).with_ext("attributes", attributes)
 }
@@ -30,17 +30,17 @@ fn count_request(topic: &str, cutoff: Cutoff) -> RemotingCommand {
     with_body(code::LEDGER_OLD_MESSAGES, &OldMessagesQuery { topic: topic.to_owned(), cutoff })
 }
 
-async fn old_messages(client: &mut Client, cutoff: Cutoff) -> OldMessages {
+pub(super) async fn old_messages(client: &mut Client, cutoff: Cutoff) -> OldMessages {
     let answer = client.ask(count_request("T", cutoff)).await;
     assert_eq!(answer.code, 0, "{answer:?}");
     OldMessages::from_json(&answer.body).unwrap()
 }
 
-async fn purge(client: &mut Client, purge: &Purge) -> i32 {
+pub(super) async fn purge(client: &mut Client, purge: &Purge) -> i32 {
     client.ask(with_body(code::LEDGER_PURGE_TOPIC, purge)).await.code
 }
 
-async fn pull(client: &mut Client, topic: &str, offset: i64) -> RemotingCommand {
+pub(super) async fn pull(client: &mut Client, topic: &str, offset: i64) -> RemotingCommand {
     client.ask(pull_request(&pull_header("g", topic, 0, offset, FLAG_SUBSCRIPTION))).await
 }
 

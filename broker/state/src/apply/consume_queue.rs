@@ -105,15 +105,6 @@ impl QueueError {
     }
 }
 
-/// Which message a search by timestamp returns.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Boundary {
-    /// A search by timestamp returns the first message stored at or after that time.
-    Lower,
-    /// A search by timestamp returns the last message stored at or before that time.
-    Upper,
-}
-
 /// All ConsumeQueues of a Raft group. Clones share the open files.
 #[derive(Clone)]
 pub struct ConsumeQueues {
@@ -168,20 +159,20 @@ impl ConsumeQueues {
     }
 
     /// Reads a queue's entries from offset `from` up to the last applied message, at most `max` and
-    /// at most [`UNITS_PER_READ_MAX`]. Returns none if `from` is below the queue's minimum offset,
+    /// at most [`UNITS_PER_READ_MAX`]. Returns none if `from` is below the first local offset,
     /// even if retention raised that during the read.
     ///
     /// # Errors
     /// [`QueueError`] when the disk fails, or the file is missing or shorter than the applied state
     /// says.
     pub fn read(&self, topic: &Topic, queue: u32, from: u64, max: usize) -> Result<Vec<Unit>, QueueError> {
-        if from < topic.min_offset(queue) {
+        if from < topic.local_offsets(queue).start {
             return Ok(Vec::new());
         }
         let count = topic.next_offset(queue).saturating_sub(from).min(max.min(UNITS_PER_READ_MAX) as u64) as usize;
         let mut bytes = vec![0; count * UNIT_LEN];
         self.read_bytes(topic.key(), queue, from, &mut bytes)?;
-        if from < topic.min_offset(queue) {
+        if from < topic.local_offsets(queue).start {
             // Retention raised the queue's minimum offset during the read and may have freed this
             // part of the file, so the bytes read cannot be trusted.
             return Ok(Vec::new());
@@ -190,45 +181,6 @@ impl ConsumeQueues {
             .chunks_exact(UNIT_LEN)
             .map(|unit| Unit::decode(unit.try_into().expect("each chunk has UNIT_LEN bytes")))
             .collect())
-    }
-
-    /// Finds the queue offset for a timestamp. [`Boundary::Lower`] gives the first message stored
-    /// at or after `timestamp_ms`, or the queue's next offset if all are older. [`Boundary::Upper`]
-    /// gives the last message stored at or before it, or 0 if all are newer. `store_ms` reads the
-    /// store time of a ConsumeQueue entry's record, and returns `None` if the record was deleted
-    /// meanwhile.
-    ///
-    /// # Errors
-    /// Any error of `store_ms`, or [`QueueError`].
-    pub fn offset_by_time<E: From<QueueError>>(
-        &self,
-        topic: &Topic,
-        queue: u32,
-        timestamp_ms: i64,
-        boundary: Boundary,
-        mut store_ms: impl FnMut(&Unit) -> Result<Option<i64>, E>,
-    ) -> Result<u64, E> {
-        let first = topic.min_offset(queue);
-        // Store times never decrease within a queue, so a binary search works.
-        let (mut low, mut high) = (first, topic.next_offset(queue));
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let unit = self.read(topic, queue, middle, 1)?;
-            let stored = unit.first().map(&mut store_ms).transpose()?.flatten();
-            let Some(stored) = stored else {
-                // Retention deleted the probed message during the binary search. Continue with the
-                // newer messages.
-                low = middle + 1;
-                continue;
-            };
-            let in_tail = if boundary == Boundary::Lower { stored >= timestamp_ms } else { stored > timestamp_ms };
-            if in_tail { high = middle } else { low = middle + 1 }
-        }
-        Ok(match boundary {
-            Boundary::Lower => low,
-            Boundary::Upper if low == first => 0,
-            Boundary::Upper => low - 1,
-        })
     }
 
     /// Adds encoded ConsumeQueue entries to the end of a queue, which is the offset `first`.

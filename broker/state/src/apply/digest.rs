@@ -4,7 +4,7 @@
 //! The digest covers logical content in a fixed order, not file bytes. ConsumeQueue entries are
 //! read as a pull reads them, so a wrongly rebuilt file changes the digest.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use crc_fast::{CrcAlgorithm, Digest};
 use ledgermq_dledger::ApplyError;
@@ -13,8 +13,8 @@ use prost::Message;
 use super::consume_queue::{QueueError, UNIT_LEN, UNITS_PER_READ_MAX};
 use super::machine::{BrokerMachine, queue_failed};
 use crate::command::{FIRST_LEVEL, TimerRef};
-use crate::store::KvError;
 use crate::store::rows::{self, MembershipRow};
+use crate::store::{Family, KvError, scan_prefix};
 use crate::tables::{CommittedOffset, Half, TimerPlace, Topic, WaitingCounts};
 
 /// Computes a CRC-64/NVME over the whole state, with each part prefixed by its length.
@@ -126,6 +126,13 @@ pub(super) fn digest(machine: &BrokerMachine) -> Result<u64, ApplyError> {
         catalogue.stored().for_each(|(key, row)| parts.named(key, row));
     });
     tables.with_notes(|notes| notes.iter().for_each(|(key, note)| parts.named(key, note)));
+    tables.histories().iter().for_each(|(topic, history)| parts.named(&topic.name, &**history));
+    let packs = scan_prefix(&*machine.kv, Family::Meta, rows::meta::PACKS_PREFIX, |key, value| {
+        parts.bytes(key);
+        parts.bytes(value);
+        ControlFlow::Continue(())
+    });
+    packs.map_err(|error| machine.store_failed(at, &error))?;
     Ok(parts.0.finalize())
 }
 
@@ -177,7 +184,7 @@ impl Parts {
     }
 
     fn queue(&mut self, machine: &BrokerMachine, topic: &Topic, queue: u32) -> Result<(), QueueError> {
-        let (min, next) = (topic.min_offset(queue), topic.next_offset(queue));
+        let Range { start: min, end: next } = topic.local_offsets(queue);
         self.number(min);
         self.number(next);
         let mut units = vec![0; UNIT_LEN * (next - min).min(UNITS_PER_READ_MAX as u64) as usize];

@@ -34,6 +34,9 @@ pub(super) fn put(batch: &mut WriteBatch, effect: &Effect, before: &[Effect], ta
             batch.put(Family::Topics, topic.name().as_bytes(), &row.encode_to_vec());
         }
         Effect::TopicDropped(topic) => drop_topic(batch, topic, before, tables),
+        Effect::HistorySet(topic, history) => {
+            put_named(batch, rows::meta::HISTORY_PREFIX, &topic.name, history.as_deref())
+        }
         Effect::GroupPut { group, settings } => {
             batch.put(Family::Groups, group.as_bytes(), &settings.encode_to_vec());
         }

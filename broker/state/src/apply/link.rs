@@ -39,7 +39,8 @@ impl BrokerMachine {
             let reason = format!("queue {queue} of topic {} is missing or has started already", start.topic);
             return Err(ApplyError::Malformed { index, reason });
         };
-        (live.min[queue], live.next[queue]) = (start.offset, start.offset);
+        (live.local[queue], live.next[queue]) = (start.offset, start.offset);
+        self.live.effects.extend(live.change_history(|history| history.raise_first(start.queue, start.offset)));
         self.raised.push((live.topic.key().clone(), start.queue));
         Ok(())
     }

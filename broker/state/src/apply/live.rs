@@ -19,8 +19,8 @@ use crate::command::{
 use crate::plant::{self, Bug};
 use crate::stamp::incarnation_of;
 use crate::tables::{
-    Catalogue, CommittedOffset, DedupWindow, Effect, FirstKeptFrame, GroupMode, GroupQueue, GroupTopic, Locks, Pops,
-    QueueLock, Tables, Topic, TopicKey, reset_keeps_pops,
+    Catalogue, CommittedOffset, DedupWindow, Effect, FirstKeptFrame, GroupMode, GroupQueue, GroupTopic, History, Locks,
+    Pops, QueueLock, Tables, Topic, TopicKey, reset_keeps_pops,
 };
 
 /// Number of extra expired locks that each lock command removes, so that the locks of departed
@@ -69,11 +69,12 @@ pub(super) struct LiveState {
 pub(super) struct LiveTopic {
     pub(super) topic: Arc<Topic>,
     pub(super) next: Vec<u64>,
-    /// Minimum retained offset of each queue.
-    pub(super) min: Vec<u64>,
-    /// For each queue, a log position that none of its retained messages precedes; 0 if unknown.
+    /// Offset of each queue's first message in the log.
+    pub(super) local: Vec<u64>,
+    pub(super) history: Option<Arc<History>>,
+    /// For each queue, a log position that none of its local messages precedes; 0 if unknown.
     /// Saves one read per queue each time retention deletes old messages.
-    pub(super) min_pos: Vec<u64>,
+    pub(super) local_pos: Vec<u64>,
     /// Log position of each queue's last message; `u64::MAX` until a message arrives after startup.
     /// With it, retention can tell without a disk read that a queue loses all its messages.
     pub(super) last_pos: Vec<u64>,
@@ -89,10 +90,10 @@ pub(super) const UNTOUCHED: usize = usize::MAX;
 impl LiveTopic {
     pub(super) fn new(topic: Arc<Topic>) -> Self {
         let next: Vec<u64> = (0..topic.queue_count()).map(|queue| topic.next_offset(queue)).collect();
-        let min: Vec<u64> = (0..topic.queue_count()).map(|queue| topic.min_offset(queue)).collect();
-        let (min_pos, touched) = (vec![0; next.len()], vec![UNTOUCHED; next.len()]);
+        let local: Vec<u64> = (0..topic.queue_count()).map(|queue| topic.local_offsets(queue).start).collect();
+        let (local_pos, touched) = (vec![0; next.len()], vec![UNTOUCHED; next.len()]);
         let last_pos = vec![u64::MAX; next.len()];
-        LiveTopic { topic, next, min, min_pos, last_pos, touched }
+        LiveTopic { topic, next, local, history: None, local_pos, last_pos, touched }
     }
 }
 
@@ -143,6 +144,7 @@ impl LiveState {
             }
             Command::TruncatePrefix(_)
             | Command::TrimQueues(_)
+            | Command::ChangeHistory(_)
             | Command::MoveTimers(_)
             | Command::CheckHalves(_)
             | Command::SetLink(_) => {
@@ -198,8 +200,8 @@ impl LiveState {
                 }
                 let queues = live.topic.queue_count() as usize;
                 live.next.resize(queues, 0);
-                live.min.resize(queues, 0);
-                live.min_pos.resize(queues, 0);
+                live.local.resize(queues, 0);
+                live.local_pos.resize(queues, 0);
                 live.last_pos.resize(queues, u64::MAX);
                 live.touched.resize(queues, UNTOUCHED);
                 live.topic.clone()
@@ -232,6 +234,7 @@ impl LiveState {
         self.forget_starts(|of| goes(&of.topic));
         for live in topics {
             self.effects.extend(live.topic.dedup().map(|window| Effect::DedupEnded(window.since())));
+            self.effects.extend(live.history.map(|_| Effect::HistorySet(live.topic.key().clone(), None)));
             self.effects.push(Effect::TopicDropped(live.topic));
         }
     }

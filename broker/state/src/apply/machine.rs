@@ -21,6 +21,7 @@ use super::flush::RunningFlush;
 use super::index_writer::{IndexWriter, KEYS_PER_MESSAGE_MAX, RUN_BYTES, RUN_KEYS};
 use super::key_index::KeyIndex;
 use super::live::{LiveState, UNTOUCHED};
+use super::pack_rows::PackRows;
 use super::recovery::replay_from;
 use super::round::{ApplyObserver, QueueAdvance, Round};
 use super::snapshot::Reopen;
@@ -158,6 +159,11 @@ impl BrokerMachine {
         self.timers.clone()
     }
 
+    /// Returns a reader for the list of the history's packs.
+    pub fn packs(&self) -> PackRows {
+        PackRows(self.timers())
+    }
+
     /// Registers `observer` to be notified after every batch of applied entries.
     pub fn observe(&mut self, observer: Box<dyn ApplyObserver>) {
         self.observer = Some(observer);
@@ -237,8 +243,11 @@ impl BrokerMachine {
             );
             *next += 1;
             live.last_pos[queue as usize] = physical_offset;
-            if live.min[queue as usize] == queue_offset {
-                live.min_pos[queue as usize] = physical_offset;
+            if live.local[queue as usize] == queue_offset {
+                live.local_pos[queue as usize] = physical_offset;
+            }
+            if live.history.as_ref().is_some_and(|history| history.mark.is_none()) {
+                self.live.effects.extend(live.change_history(|history| history.mark = Some(index)));
             }
             let last = self.live.last_store_ms;
             assert!(store_ms >= last, "entry {index}: store time {store_ms} is before {last}");
@@ -295,7 +304,7 @@ impl BrokerMachine {
         for (queue, key) in std::mem::take(&mut self.stale_rows) {
             let live = self.live.topics.get(&key.name);
             let Some(live) = live.filter(|live| *live.topic.key() == key) else { continue };
-            let ends = rows::queue_ends(live.min[queue as usize], live.next[queue as usize]);
+            let ends = rows::queue_ends(live.local[queue as usize], live.next[queue as usize]);
             self.batch.put(Family::Queues, &rows::queue_key(&key, queue), &ends);
         }
         if plant::on(Bug::AppliedApart) {
@@ -328,7 +337,7 @@ impl BrokerMachine {
             if let Some(live) = self.live.topics.get(&key.name).filter(|live| *live.topic.key() == key) {
                 // The start of a copied queue raises both of its ends.
                 live.topic.set_next_offset(queue, live.next[queue as usize]);
-                live.topic.set_min_offset(queue, live.min[queue as usize]);
+                live.topic.set_first_offsets(queue, live.first(queue), live.local[queue as usize]);
                 self.unpunched.insert((key, queue));
             }
         }
@@ -368,6 +377,7 @@ impl BrokerMachine {
                 | Effect::AccessSet(_)
                 | Effect::GrpcSet(_)
                 | Effect::LinkSet(_)
+                | Effect::HistorySet(..)
                 | Effect::CatalogueChanged(_)
                 | Effect::Noted(..)
                 | Effect::GroupMarked { .. }
@@ -542,6 +552,11 @@ impl BrokerMachine {
                 self.trim(&trim);
                 Ok(())
             }
+            Command::ChangeHistory(change) => {
+                let step = change.step.expect("a decoded command is checked");
+                self.live.change_history(&frame.at, step, &mut self.batch);
+                Ok(())
+            }
             Command::MoveTimers(timers) => self.move_timers(index, &timers),
             Command::CheckHalves(checks) => self.check_halves(index, &checks),
             Command::SetLink(set) => self.set_link(index, *set),
@@ -579,9 +594,14 @@ impl<'a> Properties<'a> {
     }
 
     /// Returns the message keys to put into the key index.
-    fn keys(&self) -> impl Iterator<Item = &'a str> {
+    fn keys(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         self.unique_key.into_iter().chain(properties::keys(self.words)).take(KEYS_PER_MESSAGE_MAX)
     }
+}
+
+/// Returns the keys by which a query finds a record.
+pub fn indexed_keys<'a>(record: &RecordRef<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
+    Properties::of(record).keys()
 }
 
 pub(super) fn queue_failed(index: u64, error: &QueueError) -> ApplyError {

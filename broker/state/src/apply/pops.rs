@@ -58,7 +58,7 @@ impl LiveState {
         key: &GroupQueue,
         goes_on: bool,
     ) -> Vec<PopChange> {
-        let first = self.topics[&key.topic.name].min[of.queue as usize];
+        let first = self.topics[&key.topic.name].first(of.queue);
         let held = self.pops.queue(key);
         let fresh = of.fresh.iter().filter(|_| goes_on).map(|offset| (*offset, true));
         let wanted = of.again.iter().map(|offset| (*offset, false)).chain(fresh);
@@ -181,7 +181,7 @@ impl LiveState {
     pub(super) fn forget_deleted_pops(&mut self, is_selected: impl Fn(&TopicKey) -> bool) {
         let mut gone = Vec::new();
         for (key, held) in self.pops.iter().filter(|(key, _)| is_selected(&key.topic)) {
-            let first = self.topics[&key.topic.name].min[key.queue as usize];
+            let first = self.topics[&key.topic.name].first(key.queue);
             let before: Vec<PopChange> =
                 held.iter().take_while(|(offset, _)| *offset < first).map(|(offset, _)| (offset, None)).collect();
             gone.push((key.clone(), before));

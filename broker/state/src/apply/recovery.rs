@@ -90,7 +90,7 @@ impl BrokerMachine {
         let mut unpunched = BTreeSet::new();
         for live in live.topics.values() {
             let emptied =
-                (0..).zip(live.min.iter().zip(&live.next)).filter(|(_, (min, next))| **min > 0 && min == next);
+                (0..).zip(live.local.iter().zip(&live.next)).filter(|(_, (min, next))| **min > 0 && min == next);
             unpunched.extend(emptied.map(|(queue, _)| (live.topic.key().clone(), queue)));
         }
         let mut machine = BrokerMachine {
@@ -164,6 +164,15 @@ fn load(kv: &dyn Kv, tables: &Tables, applied: &AppliedRow) -> Result<LiveState,
         effects.push(Effect::TopicPut(topic.clone()));
         live.topics.insert(topic.name().clone(), LiveTopic::new(topic));
     }
+    each_row_under(kv, Family::Meta, meta::HISTORY_PREFIX, |key, value| {
+        let live = live.topics.get_mut(std::str::from_utf8(key.strip_prefix(meta::HISTORY_PREFIX)?).ok()?)?;
+        live.history = Some(Arc::new(rows::decode(value.to_vec())?));
+        (0..)
+            .zip(&live.local)
+            .for_each(|(queue, local)| live.topic.set_first_offsets(queue, live.first(queue), *local));
+        effects.push(Effect::HistorySet(live.topic.key().clone(), live.history.clone()));
+        Some(())
+    })?;
     each_row(kv, Family::Groups, |key, value| {
         let group: Arc<str> = std::str::from_utf8(key).ok()?.into();
         let settings = Arc::new(rows::decode::<GroupSettings>(value.to_vec())?);
@@ -264,7 +273,7 @@ fn load_topics(kv: &dyn Kv) -> Result<Vec<Arc<Topic>>, OpenError> {
         let (topic, queue) = rows::parse_queue_key(key)?;
         let (min, next) = rows::parse_queue_ends(value)?;
         let topic = by_key.get(&topic).filter(|topic| queue < topic.queue_count() && min <= next)?;
-        topic.set_min_offset(queue, min);
+        topic.set_first_offsets(queue, min, min);
         topic.set_next_offset(queue, next);
         Some(())
     })?;

@@ -4,7 +4,8 @@
 //! The retention command names a log position. The new minimum offsets are found in the
 //! ConsumeQueues, or in the log where their entries are damaged, so all replicas get the same
 //! result. Disk space is freed by the next flush, after which no crash can restore the old offsets.
-//! A trim names the offsets of one topic itself, and frees no space.
+//! A trim names the offsets of one topic itself, and frees no space. A topic with a history loses
+//! messages only by a trim: the retention command raises just its first local offsets.
 //!
 //! ```text
 //! command --> minimum offsets (round) --> flush: rows durable --> holes in queue files, runs dropped --> keep_from
@@ -21,7 +22,7 @@ use super::consume_queue::{QueueError, UNIT_LEN, Unit};
 use super::live::UNTOUCHED;
 use super::machine::{BrokerMachine, queue_failed};
 use crate::command::TrimQueues;
-use crate::tables::{Effect, FirstKeptFrame, TopicKey};
+use crate::tables::{Effect, FirstKeptFrame, TopicKey, lowest_mark};
 
 /// Maximum number of queues per retention command whose new minimum offset is verified by reading
 /// the log. These reads are mostly uncached and delay new messages. For further queues, only the
@@ -46,6 +47,11 @@ impl BrokerMachine {
             );
             return Ok(());
         }
+        let mark = lowest_mark(self.live.topics.values().filter_map(|live| live.history.as_ref()));
+        if mark < kept.index {
+            tracing::error!(index, mark, "log truncation skipped: the history lacks messages that would be deleted");
+            return Ok(());
+        }
         // If the log starts later than this state expects, it belongs to a snapshot that is about
         // to be installed, and cannot be used to verify the queue files.
         let log = self.log.clone().filter(|log| log.first().1.0 <= self.live.kept.pos);
@@ -54,10 +60,10 @@ impl BrokerMachine {
         let keys: Vec<TopicKey> = self.live.topics.values().map(|live| live.topic.key().clone()).collect();
         let (mut checked, mut by_log) = (0, None);
         for key in keys {
-            for queue in 0..self.live.topics[&key.name].min.len() as u32 {
+            for queue in 0..self.live.topics[&key.name].local.len() as u32 {
                 let at = queue as usize;
                 let live = &self.live.topics[&key.name];
-                if live.min[at] == live.next[at] || live.min_pos[at] >= kept.pos {
+                if live.local[at] == live.next[at] || live.local_pos[at] >= kept.pos {
                     continue;
                 }
                 let goes_whole = live.last_pos[at] < kept.pos;
@@ -77,9 +83,9 @@ impl BrokerMachine {
                     }
                 }
                 let live = self.live.topics.get_mut(&key.name).expect("the topic was looked up above");
-                live.min_pos[at] = pos;
-                if first > live.min[at] {
-                    live.min[at] = first;
+                live.local_pos[at] = pos;
+                if first > live.local[at] {
+                    live.local[at] = first;
                     self.raised.push((key.clone(), queue));
                 }
             }
@@ -93,12 +99,16 @@ impl BrokerMachine {
         let live = self.live.topics.get_mut(trim.topic.as_str());
         let Some(live) = live.filter(|live| live.topic.incarnation() == trim.incarnation) else { return };
         let key = live.topic.key().clone();
-        for (queue, &first) in trim.first_offsets.iter().enumerate().take(live.next.len()) {
-            if live.min[queue] < first && first <= live.next[queue] {
-                live.min[queue] = first;
-                self.raised.push((key.clone(), queue as u32));
-            }
+        let firsts = (0..).zip(trim.first_offsets.iter().copied()).take(live.next.len());
+        let firsts: Vec<(u32, u64)> =
+            firsts.filter(|&(queue, first)| live.first(queue) < first && first <= live.next[queue as usize]).collect();
+        for &(queue, first) in &firsts {
+            live.local[queue as usize] = live.local[queue as usize].max(first);
+            self.raised.push((key.clone(), queue));
         }
+        self.live.effects.extend(live.change_history(|history| {
+            firsts.into_iter().for_each(|(queue, first)| history.raise_first(queue, first));
+        }));
         self.live.forget_deleted_pops(|topic| *topic == key);
     }
 
@@ -106,7 +116,7 @@ impl BrokerMachine {
     /// its offset and position. Returns the queue's next offset and 0 if there is none.
     fn first_from(&self, key: &TopicKey, queue: u32, pos: u64) -> Result<(u64, u64), QueueError> {
         let live = &self.live.topics[&key.name];
-        let (mut low, mut high) = (live.min[queue as usize], live.next[queue as usize]);
+        let (mut low, mut high) = (live.local[queue as usize], live.next[queue as usize]);
         // Probe the queue's first entry first: usually no message of the queue precedes `pos`, and
         // one read shows that.
         let (mut middle, mut first_pos) = (low, 0);
@@ -134,7 +144,7 @@ impl BrokerMachine {
         with_records: bool,
     ) -> Result<bool, QueueError> {
         let live = &self.live.topics[&key.name];
-        let (min, next) = (live.min[queue as usize], live.next[queue as usize]);
+        let (min, next) = (live.local[queue as usize], live.next[queue as usize]);
         // Log position at which the previous record ends.
         let mut end = log.first().1.0;
         for offset in first.saturating_sub(2).max(min)..(first + 2).min(next) {
@@ -210,7 +220,7 @@ impl BrokerMachine {
         let raised = std::mem::take(&mut self.unpunched);
         let start = |(key, queue): (TopicKey, u32)| {
             let live = self.live.topics.get(&key.name).filter(|live| *live.topic.key() == key)?;
-            Some((key, queue, live.min[queue as usize]))
+            Some((key, queue, live.local[queue as usize]))
         };
         raised.into_iter().filter_map(start).collect()
     }

@@ -43,8 +43,8 @@ impl BrokerMachine {
         let in_kv = |(name, size)| CheckpointFile { name: format!("{KV_DIR}/{name}"), from: 0, size };
         let mut files: Vec<CheckpointFile> = names.into_iter().map(in_kv).collect();
         let to = dir.join(QUEUES_DIR);
-        let ends = |live: &LiveTopic| (live.topic.key().clone(), live.min.clone(), live.next.clone());
-        let mut topics: Vec<_> = self.live.topics.values().filter(|live| live.min != live.next).map(ends).collect();
+        let ends = |live: &LiveTopic| (live.topic.key().clone(), live.local.clone(), live.next.clone());
+        let mut topics: Vec<_> = self.live.topics.values().filter(|live| live.local != live.next).map(ends).collect();
         let (queues, linking) = (self.queues.clone(), Arc::clone(&self.linking));
         Ok(Box::new(move || {
             topics.sort_unstable();

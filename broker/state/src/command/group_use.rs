@@ -69,6 +69,7 @@ impl Command {
             | Command::DeleteTopic(_)
             | Command::TruncatePrefix(_)
             | Command::TrimQueues(_)
+            | Command::ChangeHistory(_)
             | Command::MoveTimers(_)
             | Command::PutHalfTopic(_)
             | Command::CheckHalves(_)

@@ -63,6 +63,7 @@ impl Command {
             Command::SetCatalogue(_) | Command::NotedChange(_) => super::CATALOGUE_LEVEL,
             Command::SetLink(_) => super::LINK_LEVEL,
             Command::TrimQueues(_) => super::TRIM_LEVEL,
+            Command::ChangeHistory(_) => super::HISTORY_LEVEL,
             Command::SetAccess(_) => ACCESS_LEVEL,
             Command::SetGrpc(_) => GRPC_LEVEL,
             Command::RenewPops(_) => super::pop::RENEWAL_LEVEL,

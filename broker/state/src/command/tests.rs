@@ -132,6 +132,40 @@ fn golden_bytes_of_a_trim() {
     assert_eq!(Command::decode(1, trim.encode()).unwrap(), trim);
 }
 
+/// The encoding of `ChangeHistory` must never change, because old logs must stay readable.
+#[test]
+fn golden_bytes_of_the_history() {
+    let id = PackId { group: b"0123456789abcdef".to_vec(), term: 1, number: 2, first_pos: 3 };
+    let id_bytes = &b"\x0a\x100123456789abcdef\x10\x01\x18\x02\x20\x03"[..];
+    let sections = vec![Section { queue: 1, first: 2, end: 3, first_ms: 4, last_ms: 5 }];
+    let topics = vec![PackedTopic { topic: "T".into(), history: 6, mark: 7, sections }];
+    let topic_bytes = b"\x0a\x01T\x10\x06\x18\x07\x22\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05";
+    let pack = Pack {
+        id: id.clone(),
+        last_pos: 1,
+        first_ms: 2,
+        last_ms: 3,
+        bytes: 5,
+        footer_at: 4,
+        footer_crc: 7,
+        histories: vec![6],
+    };
+    let pack_bytes = b"\x10\x01\x18\x02\x20\x03\x28\x05\x30\x04\x3d\x07\0\0\0\x42\x01\x06";
+    let add = AddPack { pack: Some(pack), end_index: 8, topics: topics.clone() };
+    let steps: [(HistoryStep, &[&[u8]]); 5] = [
+        (HistoryStep::Begin("T".into()), &[b"\x0a\x01T"]),
+        (HistoryStep::End("T".into()), &[b"\x12\x01T"]),
+        (HistoryStep::Add(add), &[b"\x1a\x45\x0a\x2c\x0a\x18", id_bytes, pack_bytes, b"\x10\x08\x1a\x13", topic_bytes]),
+        (HistoryStep::Forget(id.clone()), &[b"\x2a\x18", id_bytes]),
+        (HistoryStep::Retire(PackContents { id, topics }), &[b"\x22\x2f\x0a\x18", id_bytes, b"\x12\x13", topic_bytes]),
+    ];
+    for (step, body) in steps {
+        let command = Command::from(step);
+        assert_eq!(command.encode(), [&b"\x2d\0\x01\0"[..], &body.concat()].concat());
+        assert_eq!(Command::decode(1, command.encode()).unwrap(), command);
+    }
+}
+
 /// The encoding of `SetLink` must never change, because old logs must stay readable.
 #[test]
 fn golden_bytes_of_a_link() {

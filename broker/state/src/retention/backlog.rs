@@ -3,7 +3,7 @@
 //! A message is consumed once every consumer group with an offset in its topic has passed it, and
 //! none holds it popped without an acknowledgement. A topic without stored offsets is unconsumed.
 //! Retry and dead-letter topics follow the same rule. Pending delayed and half messages do not
-//! count, because retention copies them forward.
+//! count, because retention copies them forward. Neither do topics with a history.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -52,7 +52,9 @@ impl Backlog {
         groups_of: impl Fn(&TopicKey) -> Vec<Arc<str>>,
     ) -> Backlog {
         let mut queues = Vec::new();
-        for topic in tables.topics().into_iter().filter(|topic| !names::is_waiting_topic(topic.name())) {
+        let goes_with_log =
+            |topic: &Arc<Topic>| !names::is_waiting_topic(topic.name()) && tables.history(topic.key()).is_none();
+        for topic in tables.topics().into_iter().filter(goes_with_log) {
             let groups = groups_of(topic.key());
             for queue in 0..topic.queue_count() {
                 let passed = groups.iter().map(|group| tables.offset(group, topic.key(), queue).unwrap_or(0)).min();

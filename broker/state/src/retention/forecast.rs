@@ -21,8 +21,12 @@ pub fn forecast_start(log: &LogView, tables: &Tables, retention: Retention, now_
     look.uncounted().map_or(0, |goal| goal.first.pos.0)
 }
 
-/// Returns the topics whose own retention is longer than the limit of age in `retention`.
+/// Returns the topics without a history whose own retention is longer than the limit of age in
+/// `retention`.
 pub fn shortened_topics(tables: &Tables, retention: Retention) -> Vec<String> {
-    let shortened = tables.topics_with_retention().into_iter().filter(|(_, ms)| retention.deletes_before(*ms));
+    let shortened = tables
+        .topics_with_retention()
+        .into_iter()
+        .filter(|(topic, ms)| retention.deletes_before(*ms) && tables.history(topic.key()).is_none());
     shortened.map(|(topic, _)| topic.name().to_string()).collect()
 }

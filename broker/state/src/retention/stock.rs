@@ -31,7 +31,8 @@ impl Stock {
         let WaitingMessages { log, tables, .. } = &self.waiting;
         let applied = kept..=tables.applied().end().0;
         let mut starts: Vec<FirstFrame> = log.segment_starts();
-        starts.retain(|start| applied.contains(&start.pos.0));
+        let mark = tables.lowest_mark();
+        starts.retain(|start| applied.contains(&start.pos.0) && start.index <= mark);
         let mut borders: Vec<u64> = starts.iter().map(|start| start.pos.0).collect();
         let blocks = blocks(&borders, &self.waiting.bytes_before(&borders)?, bytes);
         // Segments may have gone since the caller measured the disk, and their space counts.

@@ -36,6 +36,8 @@ pub(super) struct Projection {
     pub(super) last_store_ms: u64,
     /// Log position before which messages are deleted.
     pub(super) kept_pos: u64,
+    /// Raft index of this leader's last entry that begins a topic's history, or 0.
+    pub(super) last_history_index: u64,
     /// No operator has changed an item of the catalogue in this group after this Raft index.
     pub(super) last_asked_index: u64,
     /// Delayed and half messages that an uncommitted or recent log entry delivers or drops. They

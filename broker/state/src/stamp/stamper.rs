@@ -20,8 +20,8 @@ use super::refusal::Refusal;
 use super::send::{admit_send, create_waiting_topic, precede_send, write_send};
 use super::timers::admit_timers;
 use crate::command::{
-    CheckHalves, Command, CommitOffsets, Genesis, HalfCheck, LockQueues, MarkGroups, NotedChange, OffsetCommit,
-    QueueOfTopic, RaiseLevel, TruncatePrefix,
+    CheckHalves, Command, CommitOffsets, Genesis, HalfCheck, HistoryStep, LockQueues, MarkGroups, NotedChange,
+    OffsetCommit, QueueOfTopic, RaiseLevel, TruncatePrefix,
 };
 use crate::plant::{self, Bug};
 use crate::tables::{GroupQueue, Tables, TopicKey};
@@ -84,7 +84,7 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
     }
 
     fn makes_room(&self, item: &Item) -> bool {
-        matches!(item, Item::Command(Command::TruncatePrefix(_)))
+        matches!(item, Item::Command(Command::TruncatePrefix(_) | Command::ChangeHistory(_)))
     }
 
     fn admit(&mut self, item: &mut Item, index: u64, now_ms: u64) -> Verdict<Answer> {
@@ -111,7 +111,8 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
                         stamp_renewal(projection, renewal, now_ms);
                         Ok(())
                     }
-                    Command::TruncatePrefix(truncate) => check_truncation(projection, self.log.as_ref(), truncate),
+                    Command::TruncatePrefix(truncate) => check_truncation(projection, self.log.as_ref(), truncate)
+                        .and_then(|()| check_marks(projection, &self.tables, truncate)),
                     Command::CheckHalves(checks) => retain_due(checks, now_ms),
                     Command::MarkGroups(MarkGroups { unused_since_ms: Some(since_ms), .. }) => {
                         // Never use a time before the log's last timestamp: a slow clock must not
@@ -304,6 +305,12 @@ fn admit_command(
         Command::SetMemberFilters(_) | Command::SetStart(_) | Command::TrimQueues(_) => {}
         Command::UnlockQueues(unlock) => unlock.queues.retain(|queue| is_alive(projection, queue)),
         Command::TruncatePrefix(truncate) => projection.kept_pos = truncate.pos,
+        // Applying a step checks it against the books.
+        Command::ChangeHistory(change) => {
+            if matches!(change.step, Some(HistoryStep::Begin(_))) {
+                projection.last_history_index = index;
+            }
+        }
         // Transaction checks need no validation here: applying the command skips half messages that
         // have changed in the meantime.
         Command::CheckHalves(_) => {}
@@ -475,6 +482,18 @@ fn check_truncation(projection: &Projection, log: Option<&LogView>, truncate: &T
         ));
     }
     Ok(())
+}
+
+/// Refuses to delete log that may hold a message which a history has not packed yet.
+fn check_marks(projection: &Projection, tables: &Tables, truncate: &TruncatePrefix) -> Result<(), Refusal> {
+    let applied = tables.applied_index();
+    // An entry that is not applied yet can set a mark too.
+    let mark = if tables.has_histories() { tables.lowest_mark().min(applied + 1) } else { u64::MAX };
+    if projection.last_history_index <= applied && truncate.index <= mark {
+        return Ok(());
+    }
+    let remark = "cannot delete old log segments: the store may lack messages of a topic's history";
+    Err(Refusal::new(ResponseCode::SYSTEM_BUSY, remark))
 }
 
 pub(super) fn check(command: &Command) -> Result<(), Refusal> {

@@ -80,6 +80,12 @@ pub(crate) mod meta {
     /// Key prefix, followed by a consumer group and a topic as in the family `modes`. The value is
     /// the `u64` time of the group's start, ms since 1970. Exists from data format level 3 on.
     pub(crate) const START_PREFIX: &[u8] = b"start\0";
+    /// Key prefix, followed by a topic's name. The value is its `History`. Exists from data format
+    /// level 3 on.
+    pub(crate) const HISTORY_PREFIX: &[u8] = b"history\0";
+    /// Key prefix of the rows that list the packs of the history. Exists from data format level 3
+    /// on.
+    pub(crate) const PACKS_PREFIX: &[u8] = b"packs\0";
     /// Key prefix, followed by the `u64` log position at which a run (sorted batch) of the key
     /// index starts. The value is a [`super::RunRow`].
     pub(crate) const RUN_PREFIX: &[u8] = b"run\0";

@@ -1,6 +1,7 @@
 //! A topic from its creation to its deletion, with the minimum and next offset of each queue.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -37,10 +38,11 @@ pub struct Topic {
     applied_bytes: Arc<AtomicU64>,
 }
 
-/// A queue's minimum and next offset. Only the apply thread writes them.
+/// A queue's minimum, first local and next offset. Only the apply thread writes them.
 #[derive(Debug, Default)]
 struct QueueEnds {
     min: AtomicU64,
+    local: AtomicU64,
     next: AtomicU64,
 }
 
@@ -126,14 +128,32 @@ impl Topic {
         self.queues.get(queue as usize).map_or(0, |ends| ends.min.load(Ordering::Acquire))
     }
 
+    /// Returns the offsets of the queue's messages that the log has.
+    pub fn local_offsets(&self, queue: u32) -> Range<u64> {
+        self.queues.get(queue as usize).map_or(0, |ends| ends.local.load(Ordering::Acquire))..self.next_offset(queue)
+    }
+
+    /// Returns the offsets of the queue's messages that only the history has.
+    pub fn remote_offsets(&self, queue: u32) -> Range<u64> {
+        // Apply raises the minimum first. In this order, no deleted message looks like history.
+        let local = self.local_offsets(queue).start;
+        self.min_offset(queue)..local
+    }
+
+    /// Returns the number of messages that only the history has.
+    pub fn remote_messages(&self) -> u64 {
+        (0..self.queue_count()).map(|queue| self.remote_offsets(queue)).map(|it| it.end.saturating_sub(it.start)).sum()
+    }
+
     /// Sets a queue's next offset. Apply calls this after writing the ConsumeQueue entries.
     pub(crate) fn set_next_offset(&self, queue: u32, next: u64) {
         self.queues[queue as usize].next.store(next, Ordering::Release);
     }
 
-    /// Sets a queue's minimum offset. Only the apply thread calls this.
-    pub fn set_min_offset(&self, queue: u32, min: u64) {
+    /// Sets a queue's minimum offset and its first local offset. Only the apply thread calls this.
+    pub fn set_first_offsets(&self, queue: u32, min: u64, local: u64) {
         self.queues[queue as usize].min.store(min, Ordering::Release);
+        self.queues[queue as usize].local.store(local, Ordering::Release);
     }
 }
 

@@ -33,7 +33,8 @@ impl FromStr for Retention {
             "forever" => Ok(Retention::Forever),
             _ => {
                 let ms = moment::ago_ms(text).map(i64::unsigned_abs).filter(|ms| *ms >= RETENTION_MS_MIN);
-                ms.map(Retention::Ms).ok_or("expected a time from 1s up, such as 90s, 10m, 2h or 3d, or `default`")
+                ms.map(Retention::Ms)
+                    .ok_or("expected a time from 1s up, such as 90s, 10m, 2h or 3d, `forever` or `default`")
             }
         }
     }

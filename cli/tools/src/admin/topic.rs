@@ -70,8 +70,8 @@ pub(super) struct CreateArgs {
     /// names
     #[arg(long, value_parser = namespace)]
     namespace: Option<String>,
-    /// Delete messages that are older than this, such as 10m, 2h or 3d. The time may not exceed the
-    /// setting retention_ms. With `default`, only that setting applies
+    /// Keep messages for this time, such as 10m, 3d or `forever`. A time above the setting
+    /// retention_ms needs a store. With `default`, only that setting applies
     #[arg(long, value_name = "TIME")]
     retention: Option<Retention>,
     /// Store each message only once, even if the producer sends it repeatedly. Such a topic exists

@@ -7,9 +7,8 @@ use ledgermq_dledger::StateMachine;
 use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_protocol::message::record::{PHYSICAL_OFFSET_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, TOTAL_SIZE_AT};
 
-use super::super::consume_queue::QueueError;
 use super::super::harness::*;
-use super::super::{Boundary, UNIT_LEN, Unit};
+use super::super::{UNIT_LEN, Unit};
 use crate::stamp::AutoCreate;
 use crate::store::{Kv, SimKv};
 
@@ -145,36 +144,6 @@ fn reads_are_clipped() {
     let read = |from, max| machine.queues().read(&topic, 0, from, max).unwrap().len();
     assert_eq!((read(0, 10), read(45, 10), read(50, 10), read(u64::MAX, 10), read(0, usize::MAX)), (10, 5, 0, 0, 50));
     assert_eq!(machine.queues().read(&topic, 99, 0, 10).unwrap(), []);
-}
-
-/// Search by time is exact to the ms, also among equal times and at both ends.
-#[test]
-fn offset_by_time() {
-    let mut machine = new_machine();
-    let mut log = Log::born(&mut machine);
-    for ms in [1000, 1010, 1010, 1020] {
-        log.now_ms = ms;
-        log.propose(vec![send("A", 0, &["x"], "", from_template(1))]);
-    }
-    log.apply_all(&mut machine);
-    let topic = machine.tables().topic("A").unwrap();
-    let by_time = |ms: i64, boundary| {
-        let stored = |unit: &Unit| -> Result<Option<i64>, QueueError> {
-            let record = log.records().find(|record| record.physical_offset() as u64 == unit.physical_offset);
-            Ok(Some(record.unwrap().store_timestamp_ms()))
-        };
-        machine.queues().offset_by_time(&topic, 0, ms, boundary, stored).unwrap()
-    };
-    let lower = [0, 1000, 1001, 1010, 1011, 1020, 1021].map(|ms| by_time(ms, Boundary::Lower));
-    assert_eq!(lower, [0, 0, 1, 1, 3, 3, 4]);
-    let upper = [0, 1000, 1009, 1010, 1019, 1020, 9999].map(|ms| by_time(ms, Boundary::Upper));
-    assert_eq!(upper, [0, 0, 0, 2, 2, 3, 3]);
-    // Messages that are deleted during the search count as older than all others.
-    let gone = |unit: &Unit| -> Result<Option<i64>, QueueError> {
-        let record = log.records().find(|record| record.physical_offset() as u64 == unit.physical_offset);
-        Ok(record.map(|record| record.store_timestamp_ms()).filter(|ms| *ms > 1000))
-    };
-    assert_eq!(machine.queues().offset_by_time(&topic, 0, 0, Boundary::Lower, gone).unwrap(), 1);
 }
 
 /// One flipped bit in a ConsumeQueue file must change the state digest. Otherwise replicas could

@@ -1,0 +1,37 @@
+//! The history of topics: messages that outlive the log, in *packs* in the store
+//! (docs/internals/history.md).
+//!
+//! ```text
+//! leader:       log --> Packer --> pack in the store --> step `Add` in the log
+//!               dead and unlisted packs --> Sweeper --> steps `Retire` and `Forget`
+//! any replica:  list of packs in the state --> Reader --> ranged reads --> Cache
+//! ```
+//! All calls block. None reads a clock or proposes anything itself, so the node and the simulator
+//! run the same code.
+
+mod block;
+mod bucket;
+mod builder;
+mod cache;
+mod choice;
+mod error;
+mod footer;
+mod name;
+mod packer;
+mod reader;
+mod search;
+mod sweeper;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::block::Block;
+pub use self::bucket::{BlockingStore, Bucket, Part};
+pub use self::cache::Cache;
+pub use self::choice::{beginnings, endings};
+pub use self::error::HistoryError;
+pub use self::name::group_of;
+pub use self::packer::{PackLimits, Packer};
+pub use self::reader::{Reach, Reader};
+pub use self::search::KeyQuery;
+pub use self::sweeper::{Sweeper, unsound_packs};

@@ -1,0 +1,56 @@
+//! A verified block of a pack, in memory.
+
+use std::ops::Range;
+
+use ledgermq_protocol::message::record::{RecordRef, TOTAL_SIZE_AT};
+
+use super::footer::BlockEntry;
+
+/// Consecutive records of one queue.
+#[derive(Debug)]
+pub struct Block {
+    first: u64,
+    bytes: Vec<u8>,
+    /// The start of each record in `bytes`, and then the end of the last.
+    borders: Vec<u32>,
+}
+
+impl Block {
+    /// Takes a block out of `read`, which begins at the pack's byte `from`. Returns `None` if the
+    /// block is damaged.
+    pub(super) fn decode(entry: &BlockEntry, read: &[u8], from: u64) -> Option<Block> {
+        let (stored, len) = (entry.extent.within(read, from)?, entry.records_len as usize);
+        // A slice would keep the whole response in memory, which the cache does not count.
+        let bytes = if stored.len() == len { stored.to_vec() } else { lz4_flex::decompress(stored, len).ok()? };
+        let (mut borders, mut rest) = (vec![0], &bytes[..]);
+        while !rest.is_empty() {
+            let size = u32::from_be_bytes(*rest.get(TOTAL_SIZE_AT..)?.first_chunk()?);
+            rest = rest.get(size as usize..).filter(|_| size > 0)?;
+            borders.push((bytes.len() - rest.len()) as u32);
+        }
+        Some(Block { first: entry.end.checked_sub(borders.len() as u64 - 1)?, bytes, borders })
+    }
+
+    /// Returns the queue offsets of the records.
+    pub fn offsets(&self) -> Range<u64> {
+        self.first..self.first + self.borders.len() as u64 - 1
+    }
+
+    /// Returns the records from the queue offset `from` on, each with its offset.
+    pub fn records_from(&self, from: u64) -> impl Iterator<Item = (u64, &[u8])> {
+        (from.max(self.first)..self.offsets().end).map(|offset| {
+            let at = (offset - self.first) as usize;
+            (offset, &self.bytes[self.borders[at] as usize..self.borders[at + 1] as usize])
+        })
+    }
+
+    /// Returns all records, each with its bytes. The packer has decoded the same bytes before.
+    pub(super) fn decoded(&self) -> impl Iterator<Item = (RecordRef<'_>, &[u8])> {
+        self.records_from(0).filter_map(|(_, bytes)| Some((RecordRef::decode(bytes).ok()?, bytes)))
+    }
+
+    /// Returns the memory that the block takes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + self.borders.capacity() * size_of::<u32>()
+    }
+}

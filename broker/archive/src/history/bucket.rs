@@ -1,0 +1,77 @@
+//! The store as the history sees it. The simulator supplies a store that loses and delays requests.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use tokio::runtime::Handle;
+
+use crate::store::{Object, Store, StoreError};
+
+/// A range of bytes in an object.
+#[derive(Debug, Clone)]
+pub struct Part {
+    /// Name of the object.
+    pub name: String,
+    /// The range.
+    pub bytes: Range<u64>,
+}
+
+/// The blocking form of the calls of [`Store`]. A failed put may still take effect, even later.
+pub trait Bucket: Send + Sync {
+    /// Stores the concatenated `parts` durably.
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError>;
+    /// Reads all `parts` at the same time. A result is shorter if its object is.
+    fn read(&self, parts: &[Part]) -> Result<Vec<Bytes>, StoreError>;
+    /// Lists the objects below a folder.
+    fn list(&self, folder: &str) -> Result<Vec<Object>, StoreError>;
+    /// Deletes an object, if it exists.
+    fn delete(&self, name: &str) -> Result<(), StoreError>;
+}
+
+/// The real store, for threads that may block.
+pub struct BlockingStore {
+    store: Store,
+    runtime: Handle,
+}
+
+impl BlockingStore {
+    /// Wraps a store. Must be called within a tokio runtime.
+    pub fn new(store: Store) -> BlockingStore {
+        BlockingStore { store, runtime: Handle::current() }
+    }
+
+    /// Runs a request as a task. The runtime's end cancels the task, so a hanging store cannot
+    /// delay the stop of a node.
+    fn wait<T: Send + 'static, F>(&self, name: &str, request: impl FnOnce(Store, String) -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        let task = self.runtime.spawn(request(self.store.clone(), name.to_owned()));
+        self.runtime
+            .block_on(task)
+            .map_err(|error| StoreError::Failed { name: name.to_owned(), reason: error.to_string() })?
+    }
+}
+
+impl Bucket for BlockingStore {
+    fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+        self.wait(name, |store, name| async move { store.put(&name, parts).await })
+    }
+
+    fn read(&self, parts: &[Part]) -> Result<Vec<Bytes>, StoreError> {
+        let Some(first) = parts.first() else { return Ok(Vec::new()) };
+        let parts = parts.to_vec();
+        self.wait(&first.name, |store, _| async move {
+            try_join_all(parts.iter().map(|part| store.get_range(&part.name, part.bytes.clone()))).await
+        })
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<Object>, StoreError> {
+        self.wait(folder, |store, folder| async move { store.list(&folder).await })
+    }
+
+    fn delete(&self, name: &str) -> Result<(), StoreError> {
+        self.wait(name, |store, name| async move { store.delete(&name).await })
+    }
+}

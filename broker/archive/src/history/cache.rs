@@ -1,0 +1,158 @@
+//! The blocks and footers that a node keeps in memory, for all its Raft groups.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use ledgermq_dledger::GroupId;
+use ledgermq_state::apply::HistoryQueue;
+use ledgermq_state::command::PackId;
+use parking_lot::Mutex;
+
+use super::block::Block;
+use super::footer::Footer;
+
+/// Size of a node's cache of blocks. The footers take an eighth as much on top.
+const BYTES_DEFAULT: usize = 64 << 20;
+
+/// Most bytes of records that one request fetches for a consumer.
+const AHEAD_BYTES_MAX: usize = 4 << 20;
+
+/// Number of the latest fetches whose queues count as being read.
+const RECENT_FETCHES: usize = 256;
+
+/// Memory that an entry takes besides its value.
+const ENTRY_BYTES: usize = 256;
+
+pub(super) type QueueKey = (GroupId, HistoryQueue);
+
+/// The cache. It takes no memory until a history is read.
+pub struct Cache {
+    /// The key has the offset after the block's last record.
+    blocks: Mutex<Lru<(QueueKey, u64), Arc<Block>>>,
+    footers: Mutex<Lru<PackId, Arc<Footer>>>,
+    recent: Mutex<VecDeque<QueueKey>>,
+}
+
+impl Default for Cache {
+    fn default() -> Self {
+        Cache::new(BYTES_DEFAULT)
+    }
+}
+
+impl Cache {
+    /// Creates a cache for this many bytes of blocks.
+    pub fn new(bytes: usize) -> Cache {
+        Cache {
+            blocks: Mutex::new(Lru::new(bytes)),
+            footers: Mutex::new(Lru::new(bytes / 8)),
+            recent: Mutex::default(),
+        }
+    }
+
+    /// Returns the block with the message at `offset`.
+    pub(super) fn block(&self, queue: QueueKey, offset: u64) -> Option<Arc<Block>> {
+        let mut blocks = self.blocks.lock();
+        let (key, entry) = blocks.entries.range((queue, offset.checked_add(1)?)..=(queue, u64::MAX)).next()?;
+        let key = entry.value.offsets().contains(&offset).then_some(*key)?;
+        blocks.rank(&key, Rank::Needed)
+    }
+
+    pub(super) fn keep_block(&self, queue: QueueKey, block: &Arc<Block>) {
+        self.blocks.lock().insert((queue, block.offsets().end), Arc::clone(block), block.memory_bytes());
+    }
+
+    /// Lets a block that a consumer has finished go before those that are not read yet.
+    pub(super) fn pass_block(&self, queue: QueueKey, block: &Block) {
+        self.blocks.lock().rank(&(queue, block.offsets().end), Rank::Passed);
+    }
+
+    pub(super) fn footer(&self, pack: &PackId) -> Option<Arc<Footer>> {
+        self.footers.lock().rank(pack, Rank::Needed)
+    }
+
+    pub(super) fn keep_footer(&self, pack: &PackId, footer: &Arc<Footer>) {
+        self.footers.lock().insert(pack.clone(), Arc::clone(footer), footer.memory_bytes());
+    }
+
+    /// Returns how many bytes to fetch for a queue. The queues that are being read share half of
+    /// the cache. Otherwise they would displace each other's blocks before those are read.
+    pub(super) fn ahead_bytes(&self, queue: QueueKey) -> usize {
+        let bytes_max = self.blocks.lock().bytes_max;
+        let mut recent = self.recent.lock();
+        recent.truncate(RECENT_FETCHES - 1);
+        recent.push_front(queue);
+        (bytes_max / 2 / BTreeSet::from_iter(&*recent).len()).min(AHEAD_BYTES_MAX)
+    }
+}
+
+/// Entries go by ascending rank, and within a rank by the time of their last use.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Passed,
+    Needed,
+}
+
+/// An ordered map that drops entries above a number of bytes.
+struct Lru<K, V> {
+    entries: BTreeMap<K, Entry<V>>,
+    order: BTreeMap<(Rank, u64), K>,
+    uses: u64,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+struct Entry<V> {
+    value: V,
+    bytes: usize,
+    place: (Rank, u64),
+}
+
+impl<K: Ord + Clone, V: Clone> Lru<K, V> {
+    fn new(bytes_max: usize) -> Self {
+        Lru { entries: BTreeMap::new(), order: BTreeMap::new(), uses: 0, bytes: 0, bytes_max }
+    }
+
+    /// Returns an entry, and makes it the newest of `rank`.
+    fn rank(&mut self, key: &K, rank: Rank) -> Option<V> {
+        let entry = self.entries.get_mut(key)?;
+        let key = self.order.remove(&entry.place).expect("each entry has its place");
+        self.uses += 1;
+        entry.place = (rank, self.uses);
+        self.order.insert(entry.place, key);
+        Some(entry.value.clone())
+    }
+
+    fn insert(&mut self, key: K, value: V, bytes: usize) {
+        if self.rank(&key, Rank::Needed).is_some() {
+            return;
+        }
+        self.uses += 1;
+        let entry = Entry { value, bytes: bytes + ENTRY_BYTES, place: (Rank::Needed, self.uses) };
+        self.bytes += entry.bytes;
+        while self.bytes > self.bytes_max
+            && let Some((_, oldest)) = self.order.pop_first()
+        {
+            self.bytes -= self.entries.remove(&oldest).expect("each place has its entry").bytes;
+        }
+        self.order.insert(entry.place, key.clone());
+        self.entries.insert(key, entry);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A fast consumer must not displace the blocks that were fetched ahead for a slow one.
+    #[test]
+    fn passed_entries_go_first() {
+        let mut lru = Lru::new(3 * ENTRY_BYTES);
+        (1..=3).for_each(|key| lru.insert(key, (), 0));
+        lru.rank(&3, Rank::Passed);
+        lru.insert(4, (), 0);
+        assert!(lru.entries.keys().eq(&[1, 2, 4]));
+        lru.rank(&1, Rank::Needed);
+        lru.insert(5, (), 0);
+        assert!(lru.entries.keys().eq(&[1, 4, 5]));
+    }
+}

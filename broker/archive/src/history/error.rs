@@ -1,0 +1,29 @@
+//! The failures of packing and of reading a history. The same call may succeed later.
+
+use ledgermq_dledger::log::ViewError;
+use ledgermq_state::store::KvError;
+
+use crate::store::StoreError;
+
+/// Why a history cannot be written or read now.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// The store is unreachable, or lacks a pack.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A pack has other bytes than were uploaded.
+    #[error("the object {0} is damaged: restore it from a copy of the store, or purge the topic up to a later time")]
+    Damaged(String),
+    /// The message was deleted during the read.
+    #[error("no pack holds the message at offset {0} any more: try again")]
+    Unlisted(u64),
+    /// The replica's list of packs cannot be read.
+    #[error("the list of packs cannot be read: {0}")]
+    Rows(#[from] KvError),
+    /// The replica's log cannot be read.
+    #[error(transparent)]
+    Log(#[from] ViewError),
+    /// A log entry with a valid checksum does not continue a queue.
+    #[error("log entry {0} does not continue the packed messages: replace this replica")]
+    Gap(u64),
+}

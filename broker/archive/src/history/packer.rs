@@ -1,0 +1,161 @@
+//! Uploads the messages that the histories lack, as soon as their segment is full.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ledgermq_dledger::log::LogView;
+use ledgermq_dledger::{Frame, GroupId};
+use ledgermq_protocol::message::record::RecordRef;
+use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
+use ledgermq_state::apply::HistoryQueue;
+use ledgermq_state::command::{AddPack, HistoryStep, PackId, PackedTopic};
+use ledgermq_state::tables::{History, Tables};
+
+use super::bucket::Bucket;
+use super::builder::PackBuilder;
+use super::error::HistoryError;
+use super::name::name_of;
+
+/// Most bytes of log between the first and the last record of a pack. A look-up by position relies
+/// on this limit, so it must never shrink.
+pub(super) const SPAN_BYTES_MAX: u64 = 1 << 30;
+
+/// Most bytes that a section takes in a command. A topic takes as many besides its name.
+const ITEM_BYTES_MAX: usize = 48;
+
+/// Most bytes that the topics take in a command, and about as many for its sections.
+const LIST_BYTES_MAX: usize = 256 << 10;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// The sizes of a pack. Readers do not depend on them.
+#[derive(Debug, Clone, Copy)]
+pub struct PackLimits {
+    /// Bytes of records after which a pack ends. The pack is built in memory.
+    pub pack_bytes: usize,
+    /// Most bytes of a block with several records. A block is the least that a reader fetches.
+    pub block_bytes: usize,
+}
+
+impl Default for PackLimits {
+    fn default() -> Self {
+        PackLimits { pack_bytes: 64 << 20, block_bytes: 256 << 10 }
+    }
+}
+
+/// Writes the packs of one leadership. A term must have only one packer, or names would repeat.
+pub struct Packer {
+    bucket: Arc<dyn Bucket>,
+    tables: Arc<Tables>,
+    log: LogView,
+    limits: PackLimits,
+    last_id: PackId,
+    /// The name of a pack whose upload has failed, and which may exist nonetheless.
+    failed: Option<String>,
+}
+
+/// The histories that share the next pack, by topic name. Each has its mark.
+type Chosen = BTreeMap<Arc<str>, (u64, Arc<History>)>;
+
+impl Packer {
+    /// Creates the packer of the leader of `group` in `term`.
+    pub fn new(
+        bucket: Arc<dyn Bucket>,
+        (group, term): (GroupId, u64),
+        tables: Arc<Tables>,
+        log: LogView,
+        limits: PackLimits,
+    ) -> Packer {
+        let last_id = PackId { group: group.0.as_bytes().to_vec(), term, number: 0, first_pos: 0 };
+        Packer { bucket, tables, log, limits, last_id, failed: None }
+    }
+
+    /// Returns the Raft index after the last full and applied segment. This call does not block.
+    pub fn end_index(&self) -> u64 {
+        let base = self.log.layout().base_of(self.tables.applied().pos);
+        self.log.segment_start(base).map_or(0, |first| first.index)
+    }
+
+    /// Uploads the next pack with messages before the applied entry `end_index`. Returns the step
+    /// that lists the pack, or `None` if nothing is left to pack.
+    ///
+    /// # Errors
+    /// The log cannot be read, or the store has not confirmed the upload.
+    pub fn pack(&mut self, end_index: u64) -> Result<Option<HistoryStep>, HistoryError> {
+        // This request also spares the log a read for each try while the store is down.
+        if let Some(name) = &self.failed {
+            self.bucket.delete(name)?;
+            self.failed = None;
+        }
+        // The last frame's sections come on top of both lists. Each is shorter than its record.
+        let list_bytes_max = LIST_BYTES_MAX.min(self.log.layout().max_payload_len() / 8);
+        let chosen = self.choose(end_index, list_bytes_max);
+        let Some(mut index) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
+        self.last_id.number += 1;
+        let (mut builder, mut from_pos) = (PackBuilder::new(self.last_id.clone(), self.limits.block_bytes), None);
+        for frame in self.log.iter(index).take((end_index - index) as usize) {
+            let frame = frame?;
+            if frame.at.end().0 - *from_pos.get_or_insert(frame.at.pos.0) > SPAN_BYTES_MAX
+                || builder.records_bytes() >= self.limits.pack_bytes
+                || builder.section_count() * ITEM_BYTES_MAX >= list_bytes_max
+            {
+                break;
+            }
+            add_records(&frame, &chosen, &mut builder).ok_or(HistoryError::Gap(index))?;
+            index += 1;
+        }
+        let moved = chosen.into_iter().filter(|(_, (mark, _))| *mark < index).map(|(topic, (mark, history))| {
+            PackedTopic { topic: topic.to_string(), history: history.id, mark, sections: builder.sections(history.id) }
+        });
+        let mut add = AddPack { topics: moved.collect(), pack: None, end_index: index };
+        if let Some((pack, parts)) = builder.finish() {
+            let name = name_of(&pack.id);
+            self.bucket.put(&name, parts).inspect_err(|_| self.failed = Some(name))?;
+            add.pack = Some(pack);
+        }
+        Ok(Some(HistoryStep::Add(add)))
+    }
+
+    /// Chooses the history that is furthest behind, and the others of its retention class.
+    fn choose(&self, end_index: u64, list_bytes_max: usize) -> Chosen {
+        let marked = self.tables.histories().into_iter().filter_map(|(key, it)| Some((key.name, (it.mark?, it))));
+        let mut behind: Vec<_> = marked.filter(|(_, (mark, _))| *mark < end_index).collect();
+        behind.sort_by_key(|(_, (mark, _))| *mark);
+        let (mut chosen, mut first_class, mut bytes) = (Chosen::new(), None, 0);
+        for (topic, history) in behind {
+            let class = self.retention_class(&topic);
+            if *first_class.get_or_insert(class) == class && bytes < list_bytes_max {
+                bytes += topic.len() + ITEM_BYTES_MAX;
+                chosen.insert(topic, history);
+            }
+        }
+        chosen
+    }
+
+    /// Returns a topic's retention in days, rounded up to a power of two. A pack lives as long as
+    /// its last message, so only topics of about the same retention share one.
+    fn retention_class(&self, topic: &str) -> u64 {
+        let own_ms = self.tables.topic(topic).and_then(|topic| topic_retention_ms(&topic.settings().attributes));
+        own_ms.unwrap_or(FOREVER_MS).div_ceil(DAY_MS).next_power_of_two()
+    }
+}
+
+/// Adds the frame's unpacked records of the chosen topics. Returns `None` at a gap.
+fn add_records(frame: &Frame, chosen: &Chosen, builder: &mut PackBuilder) -> Option<()> {
+    let mut rest = &frame.payload[frame.records_at()..];
+    for _ in 0..frame.records {
+        let (record, bytes);
+        record = RecordRef::decode(rest).ok()?;
+        (bytes, rest) = rest.split_at(record.len());
+        // A record before the mark may belong to a deleted topic of the same name.
+        let Some((_, history)) = chosen.get(record.topic()).filter(|(mark, _)| *mark <= frame.at.index) else {
+            continue;
+        };
+        let queue = HistoryQueue { history: history.id, queue: record.queue_id() as u32 };
+        let packed = history.packed(queue.queue);
+        if record.queue_offset() as u64 >= packed && !builder.push(queue, packed, &record, bytes) {
+            return None;
+        }
+    }
+    Some(())
+}

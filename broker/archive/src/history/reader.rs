@@ -1,0 +1,131 @@
+//! Reads a history by offset and by time. A read gives the wanted message or an error, and never
+//! another message (H3).
+
+use std::sync::Arc;
+
+use ledgermq_dledger::GroupId;
+use ledgermq_state::apply::{HistoryQueue, ListedSection, PackRows};
+use ledgermq_state::command::Pack;
+use ledgermq_state::plant::{self, Bug};
+
+use super::block::Block;
+use super::bucket::{Bucket, Part};
+use super::cache::Cache;
+use super::error::HistoryError;
+use super::footer::{BlockEntry, Footer};
+use super::name::name_of;
+
+/// How much a read fetches from the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// The read fetches only the block of its message.
+    OneBlock,
+    /// The read also fetches the next blocks into the cache, for a consumer.
+    Ahead,
+}
+
+/// One replica's access to the packs of its Raft group.
+pub struct Reader {
+    /// The Raft group's present id, which keeps its blocks apart in the cache.
+    pub group: GroupId,
+    /// The store.
+    pub bucket: Arc<dyn Bucket>,
+    /// The list of packs.
+    pub rows: PackRows,
+    /// The node's cache.
+    pub cache: Arc<Cache>,
+}
+
+impl Reader {
+    /// Returns the block with the message at `offset`, if it is in memory. Does not block.
+    pub fn cached(&self, queue: HistoryQueue, offset: u64) -> Option<Arc<Block>> {
+        self.cache.block((self.group, queue), offset)
+    }
+
+    /// Notes that a consumer has read a block to its end.
+    pub fn passed(&self, queue: HistoryQueue, block: &Block) {
+        self.cache.pass_block((self.group, queue), block);
+    }
+
+    /// Returns the block with the message at `offset`.
+    ///
+    /// # Errors
+    /// The message is deleted, or its pack cannot be read.
+    pub fn block(&self, queue: HistoryQueue, offset: u64, reach: Reach) -> Result<Arc<Block>, HistoryError> {
+        if let Some(block) = self.cached(queue, offset) {
+            return Ok(block);
+        }
+        let listed = self.rows.section(queue, offset)?.ok_or(HistoryError::Unlisted(offset))?;
+        let ahead_bytes = if reach == Reach::Ahead { self.cache.ahead_bytes((self.group, queue)) } else { 0 };
+        let (pack, footer) = self.open(&listed)?;
+        match self.fetch(&pack, footer.blocks_from(queue, offset), ahead_bytes) {
+            Err(_) if plant::on(Bug::FailedReadSkipped) => self.block(queue, listed.section.end, reach),
+            fetched => fetched,
+        }
+    }
+
+    /// Returns the offset of a section's first message that was stored at or after `time_ms`, or
+    /// the section's end.
+    ///
+    /// # Errors
+    /// The section's pack cannot be read.
+    pub fn first_since(&self, queue: HistoryQueue, listed: &ListedSection, time_ms: u64) -> Result<u64, HistoryError> {
+        let (pack, footer) = self.open(listed)?;
+        let entry = footer.blocks_from(queue, 0).iter().find(|entry| entry.last_ms >= time_ms);
+        let Some(entry) = entry else { return Ok(listed.section.end) };
+        let block = self.block_of(&pack, entry)?;
+        let older = block.decoded().take_while(|(record, _)| (record.store_timestamp_ms() as u64) < time_ms);
+        Ok(block.offsets().start + older.count() as u64)
+    }
+
+    fn open(&self, listed: &ListedSection) -> Result<(Pack, Arc<Footer>), HistoryError> {
+        let pack = self.rows.pack_of(listed)?.ok_or(HistoryError::Unlisted(listed.section.first))?;
+        let footer = self.footers(std::slice::from_ref(&pack))?.remove(0);
+        Ok((pack, footer))
+    }
+
+    /// Returns the footer of each pack.
+    pub(super) fn footers(&self, packs: &[Pack]) -> Result<Vec<Arc<Footer>>, HistoryError> {
+        let cached: Vec<_> = packs.iter().map(|pack| (pack, self.cache.footer(&pack.id))).collect();
+        let missing = cached.iter().filter(|(_, footer)| footer.is_none());
+        let parts = missing.map(|(pack, _)| Part { name: name_of(&pack.id), bytes: pack.footer_at..pack.bytes });
+        let mut read = self.bucket.read(&Vec::from_iter(parts))?.into_iter();
+        let mut decode = |pack: &Pack| {
+            let footer = Arc::new(Footer::from_bytes(&read.next()?, pack.footer_crc)?);
+            self.cache.keep_footer(&pack.id, &footer);
+            Some(footer)
+        };
+        cached.into_iter().map(|(pack, footer)| footer.or_else(|| decode(pack)).ok_or_else(|| damaged(pack))).collect()
+    }
+
+    pub(super) fn block_of(&self, pack: &Pack, entry: &BlockEntry) -> Result<Arc<Block>, HistoryError> {
+        self.cached(entry.history_queue(), entry.end - 1).map_or_else(|| self.fetch(pack, &[*entry], 0), Ok)
+    }
+
+    /// Returns the first of a queue's consecutive blocks. The same request fetches further blocks
+    /// into the cache, up to `ahead_bytes` in all.
+    fn fetch(&self, pack: &Pack, entries: &[BlockEntry], ahead_bytes: usize) -> Result<Arc<Block>, HistoryError> {
+        let (first, ahead) = entries.split_first().ok_or_else(|| damaged(pack))?;
+        let mut bytes = first.records_len as usize;
+        let fits = |entry: &&BlockEntry| {
+            bytes += entry.records_len as usize;
+            bytes <= ahead_bytes
+        };
+        let ahead = &ahead[..ahead.iter().take_while(fits).count()];
+        let bytes = first.extent.at..ahead.last().unwrap_or(first).extent.range().end;
+        let read = self.bucket.read(&[Part { name: name_of(&pack.id), bytes }])?.remove(0);
+        let keep = |entry: &BlockEntry| {
+            let block = Arc::new(Block::decode(entry, &read, first.extent.at)?);
+            self.cache.keep_block((self.group, entry.history_queue()), &block);
+            Some(block)
+        };
+        // The blocks that are needed soonest enter last, and so stay longest. Damage in a later
+        // block is reported when a reader gets there.
+        ahead.iter().rev().for_each(|entry| drop(keep(entry)));
+        keep(first).ok_or_else(|| damaged(pack))
+    }
+}
+
+pub(super) fn damaged(pack: &Pack) -> HistoryError {
+    HistoryError::Damaged(name_of(&pack.id))
+}

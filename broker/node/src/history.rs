@@ -1,0 +1,182 @@
+//! The leader's work for the history of topics: it chooses the topics, uploads packs, and deletes
+//! the packs that neither a topic nor a backup needs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ledgermq_archive::backup::oldest_restorable_index;
+use ledgermq_archive::history::{HistoryError, PackLimits, Packer, Reader, Sweeper, beginnings, endings, group_of};
+use ledgermq_archive::store::Store;
+use ledgermq_broker::replica::Replica;
+use ledgermq_dledger::Outcome;
+use ledgermq_net::beat;
+use ledgermq_state::apply::DeadPack;
+use ledgermq_state::command::{HISTORY_LEVEL, HistoryStep};
+use ledgermq_state::retention::LOOK_INTERVAL;
+use ledgermq_state::stamp::Answer;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+/// Pause after a failed upload or proposal.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Longest pause between two searches for packs to delete.
+const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Limits the packs that the process holds in memory.
+static UPLOADS: Semaphore = Semaphore::const_new(2);
+
+/// Begins and ends the histories, before each retention pass.
+#[derive(Default)]
+pub(super) struct Choice {
+    /// The version of the topics and the `retention_ms` for which no history is lacking.
+    complete: Option<(u64, u64)>,
+}
+
+impl Choice {
+    /// Returns false while a topic lacks the history that a log of `log_ms` calls for. The log must
+    /// lose nothing meanwhile.
+    pub(super) async fn settle(&mut self, replica: &Replica, log_ms: u64) -> bool {
+        let tables = replica.tables();
+        let now = Some((tables.topics_version(), log_ms));
+        let mut steps = endings(tables, log_ms);
+        if self.complete != now && replica.store.is_some() && tables.level() >= HISTORY_LEVEL {
+            steps.extend(beginnings(tables, log_ms));
+        }
+        // The next call checks what the steps have achieved.
+        self.complete = now.filter(|_| steps.is_empty());
+        for step in steps {
+            if !propose(replica, step).await {
+                break;
+            }
+        }
+        self.complete.is_some()
+    }
+}
+
+/// Uploads and deletes packs whenever the replica leads. Runs until the task is aborted.
+pub(super) async fn keep(replica: Arc<Replica>) {
+    let (Some(store), Ok(reader)) = (&replica.store, replica.history.reader()) else { return };
+    let mut roles = replica.log.handle.watch_role();
+    while let Ok(term) = roles.wait_for(|role| role.serves()).await.map(|role| role.term) {
+        // A rehearsal reads the packs of the living cluster, and must not touch them.
+        if replica.log.handle.lineage().origin().is_some_and(|origin| origin.is_copy) {
+            return;
+        }
+        tokio::select! {
+            () = upload(&replica, reader, term) => {}
+            () = sweep(&replica, reader, store) => {}
+            // The packer lives for its whole term, so that it uses no name twice.
+            _ = roles.wait_for(|role| role.term != term) => {}
+        }
+        *replica.history.failure.lock() = None;
+    }
+}
+
+async fn upload(replica: &Replica, reader: &Reader, term: u64) {
+    let (tables, log) = (Arc::clone(&replica.applied.tables), replica.log.handle.reader().clone());
+    let packer = Packer::new(Arc::clone(&reader.bucket), (reader.group, term), tables, log, PackLimits::default());
+    let packer = Arc::new(Mutex::new(packer));
+    loop {
+        let end_index = packer.lock().end_index();
+        if replica.tables().lowest_mark() >= end_index || !replica.serves() {
+            *replica.history.failure.lock() = None;
+            beat::pause(LOOK_INTERVAL).await;
+            continue;
+        }
+        let turn = UPLOADS.acquire().await;
+        let packed = on_thread(&packer, move |packer| {
+            let _turn = turn;
+            packer.pack(end_index)
+        })
+        .await;
+        let earlier =
+            std::mem::replace(&mut *replica.history.failure.lock(), packed.as_ref().err().map(ToString::to_string));
+        match packed {
+            Ok(None) => {}
+            // A second upload would leave an orphan, so the step is repeated until the term ends.
+            Ok(Some(step)) => {
+                while !propose(replica, step.clone()).await {
+                    beat::pause(RETRY_PAUSE).await;
+                }
+            }
+            Err(error) => {
+                if earlier.is_none() {
+                    let broker_name = &replica.identity().broker_name;
+                    tracing::warn!(%broker_name, %error, "the history cannot be uploaded: the log keeps its messages");
+                }
+                beat::pause(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn sweep(replica: &Replica, reader: &Reader, store: &Store) {
+    let sweeper = Sweeper::new(Arc::clone(&reader.bucket), Arc::clone(&replica.applied.tables), reader.rows.clone());
+    let (sweeper, group) = (Arc::new(Mutex::new(sweeper)), reader.group);
+    // Dead packs become free as checkpoints expire.
+    let interval_ms = replica.config().now().store.map_or(u64::MAX, |store| store.checkpoint_interval_ms);
+    let mut has_orphans = true;
+    loop {
+        beat::pause(SWEEP_INTERVAL_MAX.min(Duration::from_millis(interval_ms))).await;
+        if !replica.serves() {
+            continue;
+        }
+        let mut swept = delete_dead(replica, &sweeper, store).await;
+        if has_orphans && swept.is_ok() {
+            swept = on_thread(&sweeper, move |sweeper| sweeper.delete_orphans(group)).await.map(drop);
+            has_orphans = swept.is_err();
+        }
+        if let Err(error) = swept {
+            tracing::warn!(broker_name = replica.identity().broker_name, %error, "unused packs stay for now");
+        }
+    }
+}
+
+/// Retires the packs without messages, and deletes the dead packs that no backup lists.
+async fn delete_dead(replica: &Replica, sweeper: &Arc<Mutex<Sweeper>>, store: &Store) -> Result<(), HistoryError> {
+    for step in on_thread(sweeper, Sweeper::retirements).await? {
+        propose(replica, step).await;
+    }
+    let mut groups = on_thread(sweeper, |sweeper| sweeper.groups_with_dead()).await?;
+    if groups.is_empty() {
+        return Ok(());
+    }
+    let own = replica.log.handle.group();
+    // The first checkpoint may be on its way, and may list any pack.
+    let Some(oldest_index) = oldest_restorable_index(store, own).await? else { return Ok(()) };
+    // A backup under an earlier id of the group can list every pack from before the recovery.
+    groups.extend(replica.log.handle.lineage().origin().iter().flat_map(|origin| &origin.replaces));
+    groups.remove(&own);
+    let mut has_earlier_backup = false;
+    for earlier in groups {
+        has_earlier_backup |= oldest_restorable_index(store, earlier).await?.is_some();
+    }
+    let may_go =
+        move |dead: &DeadPack| dead.since_index <= oldest_index && (group_of(&dead.id) == own || !has_earlier_backup);
+    for step in on_thread(sweeper, move |sweeper| sweeper.delete_dead(may_go)).await? {
+        propose(replica, step).await;
+    }
+    Ok(())
+}
+
+/// Proposes a step, and returns whether this replica has applied it.
+async fn propose(replica: &Replica, step: HistoryStep) -> bool {
+    let Outcome::Answered(Answer::Done { index }) = replica.log.call(step.into()).await else { return false };
+    replica.applied.reach(index).await;
+    replica.tables().applied_index() >= index
+}
+
+/// Calls the packer or the sweeper on a thread that may block.
+async fn on_thread<W: Send + 'static, T: Send + 'static>(
+    worker: &Arc<Mutex<W>>,
+    call: impl FnOnce(&mut W) -> T + Send + 'static,
+) -> T {
+    let worker = Arc::clone(worker);
+    match tokio::task::spawn_blocking(move || call(&mut worker.lock())).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and is about to drop this task.
+        Err(_) => std::future::pending().await,
+    }
+}

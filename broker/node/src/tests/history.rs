@@ -1,0 +1,232 @@
+//! The history of a topic as clients see it, in a folder that is the cluster's store.
+
+use std::path::PathBuf;
+
+use ledgermq_archive::store::group_folder;
+use ledgermq_bootstrap::config::StoreConfig;
+use ledgermq_protocol::message::id::parse_offset_id;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, PullMessage};
+use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::Cutoff;
+use ledgermq_state::tables::Topic;
+use tempfile::TempDir;
+
+use super::fixture::*;
+use super::trims::{old_messages, pull, purge, put_topic, request};
+use super::*;
+
+/// A cluster whose topic T has the messages "0" to "5" only in the store, in two packs.
+struct Scene {
+    cluster: Cluster,
+    client: Client,
+    leader: Arc<Replica>,
+    /// The log position of each message, and a time between it and its predecessor.
+    sent: Vec<(String, u64)>,
+    folder: TempDir,
+}
+
+impl Scene {
+    async fn start(members: usize, backup_keep_ms: u64) -> Scene {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("store")).unwrap();
+        let store = StoreConfig::new(folder.path().join("store").to_str().unwrap());
+        let cluster = Cluster::start_with(members, |config| {
+            (config.retention_ms, config.retention_bytes) = (3_600_000, SMALL_SEGMENT_BYTES);
+            config.store = Some(StoreConfig { backup_keep_ms, checkpoint_interval_ms: 1_000, ..store.clone() });
+        })
+        .await;
+        let (client, leader) =
+            (cluster.leader_client().await, Arc::clone(&cluster.nodes[cluster.leader().await].replicas[0]));
+        let mut scene = Scene { cluster, client, leader, sent: Vec::new(), folder };
+        assert_eq!(scene.client.ask(put_topic("T", "+retention.ms=-1")).await.code, 0);
+        for end in [3, 6] {
+            for _ in 0..3 {
+                scene.send().await;
+            }
+            scene.fill_segments().await;
+            await_that("the log loses the messages", || scene.topic().remote_offsets(0) == (0..end)).await;
+        }
+        scene.cluster.await_applied().await;
+        scene
+    }
+
+    async fn send(&mut self) {
+        let (number, time_ms) = (self.sent.len(), self.leader.log.time_ms() + 5);
+        await_that("the message gets a later time", || self.leader.log.time_ms() > time_ms + 5).await;
+        let properties = format!("KEYS\u{1}all k{number}\u{2}TAGS\u{1}t{}\u{2}", number % 2);
+        let answer = self.client.ask(send_request("T", 0, number.to_string().as_bytes(), &properties)).await;
+        self.sent.push((parse_offset_id(answer.ext.get("msgId").unwrap()).unwrap().1.to_string(), time_ms));
+    }
+
+    async fn fill_segments(&mut self) {
+        for _ in 0..20 {
+            self.client.produce("Filler", 0, &"x".repeat(SMALL_SEGMENT_BYTES as usize / 8), "").await;
+        }
+    }
+
+    fn topic(&self) -> Arc<Topic> {
+        self.leader.tables().topic("T").unwrap()
+    }
+
+    /// Returns the files of the packs, oldest first.
+    fn packs(&self) -> Vec<PathBuf> {
+        let folder = self.folder.path().join("store").join(group_folder(self.leader.log.handle.group())).join("packs");
+        let mut packs: Vec<_> = std::fs::read_dir(folder).into_iter().flatten().map(|it| it.unwrap().path()).collect();
+        packs.sort();
+        packs
+    }
+
+    fn move_store(&self, from: &str, to: &str) {
+        std::fs::rename(self.folder.path().join(from), self.folder.path().join(to)).unwrap();
+    }
+
+    /// Lets time pass in which the leader makes checkpoints and sweeps.
+    async fn tick(&mut self) {
+        self.client.produce("Filler", 0, "x", "").await;
+        let until_ms = self.leader.log.time_ms() + 250;
+        await_that("time passes", || self.leader.log.time_ms() > until_ms).await;
+    }
+
+    async fn stop(self) {
+        drop(self.leader);
+        self.cluster.stop().await;
+    }
+}
+
+async fn read_all(client: &mut Client, tags: &str) -> String {
+    let (mut read, mut offset) = (String::new(), 0);
+    loop {
+        let header =
+            PullMessage { subscription: Some(tags.into()), ..pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION) };
+        let answer = client.ask(pull_request(&header)).await;
+        if answer.code == ResponseCode::PULL_NOT_FOUND {
+            return read;
+        }
+        read.extend(bodies(&answer));
+        offset = field(&answer, "nextBeginOffset");
+    }
+}
+
+fn query(key: &str) -> RemotingCommand {
+    let fields =
+        [("topic", "T"), ("key", key), ("beginTimestamp", "0"), ("endTimestamp", "9000000000000"), ("maxNum", "9")];
+    request(RequestCode::QUERY_MESSAGE, &fields)
+}
+
+fn view(position: &str) -> RemotingCommand {
+    request(RequestCode::VIEW_MESSAGE_BY_ID, &[("offset", position)])
+}
+
+fn search(time_ms: u64) -> RemotingCommand {
+    request(
+        RequestCode::SEARCH_OFFSET_BY_TIMESTAMP,
+        &[("topic", "T"), ("queueId", "0"), ("timestamp", &time_ms.to_string())],
+    )
+}
+
+fn pop(invisible_ms: i64) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::POP_MESSAGE, 0).with_header(&pop_header(2, invisible_ms, 0))
+}
+
+#[tokio::test]
+async fn every_replica_reads_the_history_by_offset_time_id_and_key() {
+    let mut scene = Scene::start(3, 3_600_000).await;
+    scene.send().await;
+    scene.cluster.await_applied().await;
+    for node in 0..3 {
+        let mut client = scene.cluster.client(node).await;
+        assert_eq!([read_all(&mut client, "*").await, read_all(&mut client, "t1").await], ["0123456", "135"]);
+        assert_eq!(bodies(&client.ask(query("all")).await).concat(), "6543210");
+        for (number, (position, time_ms)) in scene.sent.iter().enumerate() {
+            assert_eq!(bodies(&client.ask(view(position)).await), [number.to_string()]);
+            assert_eq!(bodies(&client.ask(query(&format!("k{number}"))).await), [number.to_string()]);
+            assert_eq!(field(&client.ask(search(*time_ms)).await, "offset"), number as i64);
+        }
+    }
+    // A new consumer group must not replay the history by accident.
+    assert_eq!(scene.client.offset("new", "T", 0).await.code, ResponseCode::QUERY_NOT_FOUND);
+    let send_back = [("group", "g"), ("delayLevel", "-1"), ("offset", &scene.sent[1].0), ("unitMode", "false")];
+    assert_eq!(scene.client.ask(request(RequestCode::CONSUMER_SEND_MSG_BACK, &send_back)).await.code, 0);
+    assert!(crate::holds(&scene.leader).contains(&"7 messages in the history of topic T".to_owned()));
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_missing_or_damaged_pack_moves_no_consumer() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    let pack = scene.packs().remove(0);
+    let intact = std::fs::read(&pack).unwrap();
+    for content in [None, Some([&[!intact[0]], &intact[1..]].concat())] {
+        content.map_or_else(|| std::fs::remove_file(&pack), |content| std::fs::write(&pack, content)).unwrap();
+        let pulled = pull(&mut scene.client, "T", 0).await;
+        assert_eq!((pulled.code, pulled.ext.get("nextBeginOffset")), (ResponseCode::SYSTEM_ERROR, None));
+        for asked in [pop(600_000), search(scene.sent[1].1), view(&scene.sent[1].0), query("k1")] {
+            assert!(scene.client.ask(asked).await.remark.unwrap().contains("/packs/"));
+        }
+        assert_eq!(bodies(&pull(&mut scene.client, "T", 3).await).concat(), "345");
+    }
+    std::fs::write(&pack, intact).unwrap();
+    for (invisible_ms, expected) in [(0, "01"), (600_000, "01"), (600_000, "23")] {
+        assert_eq!(bodies(&scene.client.ask(pop(invisible_ms)).await).concat(), expected);
+        scene.tick().await;
+    }
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn an_absent_store_holds_the_log_back_only_for_unpacked_messages() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    scene.move_store("store", "away");
+    let end = scene.leader.tables().applied().pos.0;
+    scene.fill_segments().await;
+    await_that("the log loses segments", || scene.leader.tables().kept().pos > end).await;
+    assert_eq!(scene.client.ask(request(RequestCode::GET_TOPIC_STATS_INFO, &[("topic", "T")])).await.code, 0);
+    scene.send().await;
+    scene.fill_segments().await;
+    await_that("the upload fails", || scene.leader.history.failure.lock().is_some()).await;
+    for _ in 0..4 {
+        scene.tick().await;
+    }
+    assert_eq!(scene.topic().local_offsets(0), 6..7);
+    scene.move_store("away", "store");
+    await_that("the log loses the message", || scene.topic().remote_offsets(0) == (0..7)).await;
+    assert_eq!(read_all(&mut scene.client, "*").await, "0123456");
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_purge_deletes_the_packs_without_messages() {
+    let mut scene = Scene::start(1, 1_000).await;
+    // Taking the retention back asks no question, so it must delete nothing.
+    assert_eq!(scene.client.ask(put_topic("T", "-retention.ms")).await.code, 0);
+    let (old, packs) = (old_messages(&mut scene.client, Cutoff::BeforeMs(scene.sent[4].1)).await, scene.packs());
+    assert_eq!((old.messages, purge(&mut scene.client, &old.purge).await), (4, 0));
+    for _ in 0..400 {
+        if scene.packs() == packs {
+            scene.tick().await;
+        }
+    }
+    assert_eq!(scene.packs(), packs[1..]);
+    assert_eq!(read_all(&mut scene.client, "*").await, "45");
+    assert_eq!(bodies(&scene.client.ask(query("all")).await).concat(), "54");
+    assert_eq!(scene.client.ask(put_topic("T", "+retention.ms=1000")).await.code, 0);
+    await_that("the history expires and ends", || !scene.leader.tables().has_histories()).await;
+    scene.stop().await;
+}
+
+/// A restore to the time before the deletion needs the packs. The name's next owner must not see
+/// their messages.
+#[tokio::test]
+async fn the_packs_of_a_deleted_topic_stay_only_for_the_backup() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    assert_eq!(scene.client.ask(request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")])).await.code, 0);
+    assert_eq!(scene.client.ask(put_topic("T", "+retention.ms=-1")).await.code, 0);
+    for _ in 0..16 {
+        assert_eq!(scene.client.ask(view(&scene.sent[0].0)).await.code, ResponseCode::SYSTEM_ERROR);
+        scene.tick().await;
+    }
+    assert_eq!(scene.packs().len(), 2);
+    scene.stop().await;
+}

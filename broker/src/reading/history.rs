@@ -1,0 +1,104 @@
+//! Reads the messages that only a topic's history has.
+//!
+//! A consumer's read only looks into the node's cache. If the cache lacks the message, the consumer
+//! waits in [`fetch`], and reads again. It holds no turn for the disk or for response memory
+//! meanwhile, so a slow store delays no reader of the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ledgermq_archive::history::{Block, HistoryError, Reach, Reader};
+use ledgermq_net::log_gate::LogGate;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::apply::HistoryQueue;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::Topic;
+use tokio::sync::Semaphore;
+
+use super::from_disk;
+use super::lane::Lane;
+use crate::replica::Replica;
+
+/// Limits the consumers' concurrent requests to the store. Each takes up to 4 MiB.
+static FETCHES: Semaphore = Semaphore::const_new(8);
+
+/// Longest wait for one of those requests to end. A pull's client gives up after 30 s.
+const TURN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Limits the other threads that wait for the store. Retention and the timers need the same pool.
+static LOOK_UPS: Semaphore = Semaphore::const_new(64);
+
+/// Names a queue in its topic's history.
+pub(super) fn queue_of(replica: &Replica, topic: &Topic, queue: u32) -> Result<HistoryQueue, Refusal> {
+    let history = replica.tables().history(topic.key()).ok_or_else(|| {
+        Refusal::new(
+            ResponseCode::SYSTEM_ERROR,
+            format!("topic {} has changed during the read: try again", topic.name()),
+        )
+    })?;
+    Ok(HistoryQueue { history: history.id, queue })
+}
+
+/// Brings the message at `offset` into the cache.
+pub(crate) async fn fetch(
+    replica: &Arc<Replica>,
+    topic: &Topic,
+    (queue, offset): (u32, u64),
+    reach: Reach,
+) -> Result<(), Refusal> {
+    let (queue, replica) = (queue_of(replica, topic, queue)?, Arc::clone(replica));
+    let turn = tokio::time::timeout(TURN_TIMEOUT, FETCHES.acquire()).await.map_err(|_| busy())?;
+    let reading = move || {
+        // The turn must last as long as the request, also if the consumer leaves.
+        let _turn = turn;
+        replica.history.reader()?.block(queue, offset, reach).map(drop).map_err(|error| failed(&replica, error))
+    };
+    from_disk("a read of the history", reading).await?
+}
+
+/// Runs a look-up that waits for the store. The caller's thread must be allowed to block.
+pub(crate) fn look_up<T>(
+    replica: &Replica,
+    read: impl FnOnce(&Reader) -> Result<T, HistoryError>,
+) -> Result<T, Refusal> {
+    let _turn = LOOK_UPS.try_acquire().map_err(|_| busy())?;
+    read(replica.history.reader()?).map_err(|error| failed(replica, error))
+}
+
+/// Returns the block with the message at `offset`, if the cache has it.
+pub(super) fn cached(replica: &Replica, queue: HistoryQueue, offset: u64) -> Option<Arc<Block>> {
+    replica.history.reader().ok()?.cached(queue, offset)
+}
+
+/// Returns the record that began at a deleted position of the log, if its topic's history has it.
+pub(crate) async fn record_at(replica: &Arc<Replica>, position: u64) -> Result<Option<Bytes>, Refusal> {
+    let tables = replica.tables();
+    if position >= tables.kept().pos || !tables.has_histories() {
+        return Ok(None);
+    }
+    // Rights go by names, so a deleted topic's record must not pass for one of its successor.
+    let living: Vec<u64> = tables.histories().iter().map(|(_, history)| history.id).collect();
+    let replica = Arc::clone(replica);
+    let reading = move || look_up(&replica, |reader| reader.at_position(&living, position));
+    Lane::History.read("a read of the history", reading).await?
+}
+
+/// The refusal of a read that may succeed once fewer others read the history.
+pub(crate) fn busy() -> Refusal {
+    let remark = "[TIMEOUT_CLEAN_QUEUE] too many reads of the history are waiting on this broker, try again later";
+    Refusal::new(ResponseCode::SYSTEM_BUSY, remark)
+}
+
+/// Logs a failed read. Clients repeat a request with this code at the same offset.
+pub(super) fn failed(replica: &Replica, error: impl Into<HistoryError>) -> Refusal {
+    static GATE: LogGate = LogGate::new();
+    let error = error.into();
+    if let HistoryError::Rows(error) = &error {
+        replica.end_if_damaged(error);
+    }
+    if let Some(suppressed) = GATE.pass() {
+        tracing::warn!(broker_name = replica.identity().broker_name, %error, suppressed, "the history cannot be read");
+    }
+    Refusal::new(ResponseCode::SYSTEM_ERROR, format!("the history cannot be read now: {error}"))
+}

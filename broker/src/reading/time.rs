@@ -1,0 +1,110 @@
+//! Converts between store times and queue offsets, in the log and in the history. All calls block.
+//! Times are in ms since 1970, and never decrease within a queue.
+
+use std::ops::Range;
+
+use ledgermq_protocol::message::record::RecordRef;
+use ledgermq_state::stamp::{Refusal, unreadable};
+use ledgermq_state::tables::Topic;
+
+use super::history::{busy, cached, failed, look_up, queue_of};
+use super::queue::local_record;
+use crate::replica::Replica;
+
+/// Most searches for one time. A search is repeated if the log loses its result meanwhile.
+const SEARCHES_MAX: usize = 8;
+
+/// What a search by time does if it needs the store, and the store fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precision {
+    /// The search fails.
+    Exact,
+    /// The search returns the first offset of the pack that has the time.
+    ExactOrEarlier,
+}
+
+/// Returns the offset of a queue's first message that was stored at or after `time_ms`. That is the
+/// queue's end if all are older.
+pub(crate) fn first_offset_since(
+    replica: &Replica,
+    (topic, queue): (&Topic, u32),
+    time_ms: u64,
+    precision: Precision,
+) -> Result<u64, Refusal> {
+    for _ in 0..SEARCHES_MAX {
+        let local = topic.local_offsets(queue);
+        let found = search_log(replica, (topic, queue), local.clone(), time_ms)?;
+        let remote = topic.remote_offsets(queue);
+        if remote.is_empty() || found > remote.end {
+            return Ok(found);
+        }
+        if remote.end == local.start {
+            return search_history(replica, (topic, queue), remote, time_ms, precision);
+        }
+    }
+    Err(busy())
+}
+
+/// Takes a message that the log has lost for old. Each probe verifies that its record has the
+/// probed offset, so a damaged ConsumeQueue unit cannot make a young message look old.
+fn search_log(
+    replica: &Replica,
+    (topic, queue): (&Topic, u32),
+    mut offsets: Range<u64>,
+    time_ms: u64,
+) -> Result<u64, Refusal> {
+    // The first message is often young, and one read shows that.
+    let mut middle = offsets.start;
+    while !offsets.is_empty() {
+        match local_record(replica, topic, queue, middle)? {
+            Some(record) if store_ms(&record)?.unsigned_abs() >= time_ms => offsets.end = middle,
+            _ => offsets.start = middle + 1,
+        }
+        middle = offsets.start.midpoint(offsets.end);
+    }
+    Ok(offsets.start)
+}
+
+fn search_history(
+    replica: &Replica,
+    (topic, queue): (&Topic, u32),
+    offsets: Range<u64>,
+    time_ms: u64,
+    precision: Precision,
+) -> Result<u64, Refusal> {
+    let queue = queue_of(replica, topic, queue)?;
+    let listed = replica.history.rows.section_since(queue, offsets.clone(), time_ms);
+    let found = match listed.map_err(|error| failed(replica, error))? {
+        None => offsets.end,
+        Some(listed) if listed.section.first_ms >= time_ms => listed.section.first,
+        Some(listed) => match look_up(replica, |reader| reader.first_since(queue, &listed, time_ms)) {
+            Err(_) if precision == Precision::ExactOrEarlier => listed.section.first,
+            found => found?,
+        },
+    };
+    Ok(found.clamp(offsets.start, offsets.end))
+}
+
+/// Returns the store time of the message at `offset`, or `None` if there is no such message.
+///
+/// Statistics must work while the store is down, so this function never asks it. An uncached
+/// message in the middle of a pack gets the time of its queue's first message in that pack.
+pub(crate) fn store_time(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> Result<Option<i64>, Refusal> {
+    if let Some(record) = local_record(replica, topic, queue, offset)? {
+        return store_ms(&record).map(Some);
+    }
+    if !topic.remote_offsets(queue).contains(&offset) {
+        return Ok(None);
+    }
+    let queue = queue_of(replica, topic, queue)?;
+    if let Some(block) = cached(replica, queue, offset) {
+        return block.records_from(offset).next().map(|(_, record)| store_ms(record)).transpose();
+    }
+    let section =
+        replica.history.rows.section(queue, offset).map_err(|error| failed(replica, error))?.map(|it| it.section);
+    Ok(section.map(|section| if offset + 1 == section.end { section.last_ms } else { section.first_ms } as i64))
+}
+
+fn store_ms(record: &[u8]) -> Result<i64, Refusal> {
+    Ok(RecordRef::decode(record).map_err(|error| unreadable(&error))?.store_timestamp_ms())
+}

@@ -1,0 +1,59 @@
+//! The part of a replica that reads the history of its topics, and knows why packing fails.
+
+use std::sync::Arc;
+
+use ledgermq_archive::history::{BlockingStore, Cache, Reader};
+use ledgermq_archive::store::Store;
+use ledgermq_dledger::GroupId;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::topic_retention_ms;
+use ledgermq_state::apply::PackRows;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::Tables;
+use parking_lot::Mutex;
+
+const NO_STORE: &str = "a topic has a history, but this node has no store: add the [store] table to its config";
+
+/// A replica's access to the history.
+pub struct HistoryAccess {
+    /// The list of packs, which a node without a store has too.
+    pub rows: PackRows,
+    reader: Option<Reader>,
+    /// Why this replica's last pack as leader has failed.
+    pub failure: Mutex<Option<String>>,
+}
+
+impl HistoryAccess {
+    /// Connects a replica of `group` to its node's store and cache.
+    pub fn new(group: GroupId, rows: PackRows, store: Option<Store>, cache: &Arc<Cache>) -> HistoryAccess {
+        let bucket = store.map(|store| Arc::new(BlockingStore::new(store)));
+        let reader = bucket.map(|bucket| Reader { group, bucket, rows: rows.clone(), cache: Arc::clone(cache) });
+        HistoryAccess { rows, reader, failure: Mutex::default() }
+    }
+
+    /// Returns the reader of the packs.
+    ///
+    /// # Errors
+    /// The node has no store.
+    pub fn reader(&self) -> Result<&Reader, Refusal> {
+        self.reader.as_ref().ok_or_else(|| Refusal::new(ResponseCode::SYSTEM_ERROR, NO_STORE))
+    }
+
+    /// Describes at most `max` problems, for `admin health`.
+    pub(crate) fn problems(&self, tables: &Tables, max: usize) -> Vec<String> {
+        let no_store = (self.reader.is_none() && tables.has_histories()).then(|| NO_STORE.to_owned());
+        let failure = self.failure.lock().clone();
+        let failure = failure.map(|why| format!("the history cannot be uploaded, so the log keeps growing: {why}"));
+        let topics = tables.histories().into_iter().filter_map(|(key, _)| tables.topic(&key.name));
+        let endless =
+            topics.filter(|it| topic_retention_ms(&it.settings().attributes).is_none() && it.remote_messages() > 0);
+        let endless = endless.map(|topic| {
+            format!(
+                "topic {0} has a history but no retention, so it keeps all its messages: run `ledgermq admin topic \
+                 create {0} --retention` with a time or `forever`, or purge the topic",
+                topic.name()
+            )
+        });
+        no_store.into_iter().chain(failure).chain(endless).take(max).collect()
+    }
+}
