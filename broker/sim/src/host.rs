@@ -5,6 +5,7 @@ mod access;
 mod delays;
 mod grpc;
 mod halves;
+mod history;
 mod member_filters;
 mod once;
 mod pops;
@@ -126,6 +127,8 @@ pub struct BrokerHost {
     grpc_rng: SmallRng,
     /// Random generator for trims, separate from the simulation's own.
     trim_rng: SmallRng,
+    /// The store and its users, if the topics get histories.
+    archive: Option<history::Archive>,
     /// The instant that represents virtual time 0.
     began: Instant,
     counters: BTreeMap<&'static str, u64>,
@@ -171,6 +174,7 @@ impl BrokerHost {
             access_rng: SmallRng::seed_from_u64(seed ^ 0x6163_6365_7373),
             grpc_rng: SmallRng::seed_from_u64(seed ^ 0x6772_7063),
             trim_rng: SmallRng::seed_from_u64(seed ^ 0x7472_696d),
+            archive: None,
             began: Instant::now(),
             counters: BTreeMap::new(),
         }
@@ -442,10 +446,11 @@ fn check_topic(
                 expected.len()
             ));
         }
-        let mut from = topic.first_offset(queue, kept_pos);
+        let from = topic.first_offset(queue, kept_pos);
         if there.min_offset(queue) != from {
             return Err(format!("queue {queue} starts at {}, but the log says {from}", there.min_offset(queue)));
         }
+        let mut from = topic.first_local_offset(queue, kept_pos);
         while from < expected.len() as u64 {
             let units = machine.queues().read(&there, queue, from, 64).map_err(|error| error.to_string())?;
             if units.is_empty() {
@@ -532,6 +537,7 @@ impl Host for BrokerHost {
         self.planners.insert(place.node, Planner::new(waiting.clone()));
         self.stocks.insert(place.node, Stock::new(waiting.clone(), machine.queues()));
         self.waiting.insert(place.node, waiting);
+        self.archive.iter_mut().for_each(|archive| archive.open(&place, &machine));
         let stamper = BrokerStamper::new(tables, operations::genesis(place.meta.format.level), self.payload_max);
         Ok((stamper.with_log(place.view.clone()), machine))
     }
@@ -542,6 +548,7 @@ impl Host for BrokerHost {
         self.waiting.remove(&node);
         self.planners.remove(&node);
         self.stocks.remove(&node);
+        self.archive.iter_mut().for_each(|archive| archive.close(node));
         store.1.crash();
     }
 
@@ -555,6 +562,9 @@ impl Host for BrokerHost {
         {
             return operation;
         }
+        if let Some(operation) = self.keep_history(node) {
+            return operation;
+        }
         let rare = self.transient(node).or_else(|| self.set_access(node)).or_else(|| self.set_grpc());
         if let Some(operation) = rare.or_else(|| self.set_member_filters(node)).or_else(|| self.trim(node)) {
             return operation;
@@ -562,7 +572,10 @@ impl Host for BrokerHost {
         let topic = *TOPICS.choose(rng).expect("not empty");
         match rng.random_range(0..100) {
             0..14 => self.read_operation(),
-            14..18 => self.command(operations::delete(topic), SendReceipt::Other),
+            // A topic must live for several segments, or no message would reach its history.
+            14..18 if self.archive.is_none() || rng.random_ratio(1, 20) => {
+                self.command(operations::delete(topic), SendReceipt::Other)
+            }
             18..21 => {
                 let (queues, replace) = (rng.random_range(1..=4), rng.random_bool(0.3));
                 self.command(operations::put_topic(topic, queues, replace), SendReceipt::Other)
@@ -643,6 +656,7 @@ impl Host for BrokerHost {
             }
             (Answer::Sent(told), SendReceipt::Messages { topic, ids, floor }) => {
                 self.sent_messages((topic, ids, floor), &told)?;
+                self.note_leader(node, told.index);
                 told.index
             }
             (Answer::Sent(told), SendReceipt::Waiting { topic, id, floor }) if told.due_ms.is_some() => {
@@ -725,6 +739,7 @@ impl Host for BrokerHost {
         if is_first {
             let checked = self.oracle.pops.check(machine);
             checked.map_err(|reason| Violation::new("popped-by-one", format!("node {node}: {reason}")))?;
+            self.sample_history(node)?;
         }
         Ok(())
     }
@@ -734,6 +749,7 @@ impl Host for BrokerHost {
             Violation::new("state-follows-log", format!("node {node}, topic {name}: {reason}"))
         };
         self.check_log()?;
+        self.check_history(node)?;
         let oracle = &self.oracle;
         if machine.tables().kept().pos != oracle.kept_pos {
             let (kept, by_log) = (machine.tables().kept(), oracle.kept_pos);

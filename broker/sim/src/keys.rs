@@ -32,7 +32,7 @@ fn find(
 
 /// Returns one of the two keys that [`super::operations::send`] gives a message: the user key for
 /// even ids, the unique key for odd ones.
-fn key_of(id: u64) -> String {
+pub(super) fn key_of(id: u64) -> String {
     if id.is_multiple_of(2) { format!("key{id}") } else { format!("u{id}") }
 }
 

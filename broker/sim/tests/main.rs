@@ -4,5 +4,6 @@
 
 mod planted;
 mod simulation;
+mod simulation_history;
 mod simulation_retention;
 mod simulation_scenarios;

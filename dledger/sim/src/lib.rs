@@ -60,7 +60,19 @@ pub use world::World;
 /// # Errors
 /// [`Failure`]: which check failed, when, and how to replay the run.
 pub fn run<H: Host>(seed: u64, make_host: impl FnOnce(u64, &Plan) -> H, config: &SimConfig) -> Result<Stats, Failure> {
-    let plan = Plan::draw(seed);
+    run_plan(seed, Plan::draw(seed), make_host, config)
+}
+
+/// Like [`run`], with a plan that the caller has chosen.
+///
+/// # Errors
+/// [`Failure`], as for [`run`].
+pub fn run_plan<H: Host>(
+    seed: u64,
+    plan: Plan,
+    make_host: impl FnOnce(u64, &Plan) -> H,
+    config: &SimConfig,
+) -> Result<Stats, Failure> {
     drive(seed, plan, make_host, config, |world| {
         world.run_faults()?;
         world.lose_majorities()?;
