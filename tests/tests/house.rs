@@ -238,10 +238,12 @@ fn missing_tests(tree: &Tree) -> Vec<String> {
     problems
 }
 
-/// Whether a word is the tag of an invariant: B, R or P, and a number below 50. Higher numbers are
-/// percentiles.
+/// Whether a word is the tag of an invariant: B, H, R or P, and a number below 50. Higher numbers
+/// are percentiles.
 fn is_tag(word: &str) -> bool {
-    word.strip_prefix(['B', 'R', 'P']).and_then(|number| number.parse::<u8>().ok()).is_some_and(|number| number < 50)
+    word.strip_prefix(['B', 'H', 'R', 'P'])
+        .and_then(|number| number.parse::<u8>().ok())
+        .is_some_and(|number| number < 50)
 }
 
 /// Compares the invariant tags (such as R4) in Rust comments with those that the invariants page
