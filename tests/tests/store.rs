@@ -3,11 +3,12 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, http_get};
 use ledgermq_tests::load::lone_send;
 use ledgermq_tests::program;
 use ledgermq_tests::store::{SECRET, TestStore};
 use ledgermq_tests::wire::Connection;
+use serde_json::Value;
 
 const ONE_NODE: [&str; 4] = ["--nodes", "1", "--groups", "1"];
 
@@ -109,4 +110,34 @@ fn health_names_a_node_with_another_store() {
     cluster.kill(3).unwrap();
     cluster.configure(3, store.url(), other.url()).unwrap();
     await_health(&cluster, &format!("{} has {}", cluster.restart(3).unwrap().raft, other.url()));
+}
+
+/// Returns the age of the group's backup in seconds, as the alert computes it.
+fn backup_age(cluster: &Cluster) -> f64 {
+    let pages = [1, 2, 3].map(|node| cluster.metrics_page(node).unwrap()).concat();
+    let series = pages.lines().filter(|line| line.starts_with("ledgermq_backup_age_seconds{"));
+    series.map(|line| line.rsplit_once(' ').unwrap().1.parse().unwrap()).min_by(f64::total_cmp).unwrap()
+}
+
+/// An operator must see a failing backup, also under a leader that has just started.
+#[test]
+fn a_failing_backup_shows_until_the_store_returns() {
+    let store = TestStore::folder().unwrap();
+    let cluster = Cluster::start_with(&store.options(&["--groups", "1"])).unwrap();
+    await_that("a backup is made", PATIENCE, || Ok(backup_age(&cluster).is_finite())).unwrap();
+    store.cut_off().unwrap();
+    for node in 1..=3 {
+        cluster.kill(node).and_then(|()| cluster.restart(node)).unwrap();
+    }
+    await_health(&cluster, "mount the folder");
+    assert_eq!(backup_age(&cluster), f64::INFINITY);
+    assert!(cluster.total("ledgermq_archive_failures_total").unwrap() > 0);
+
+    store.bring_back().unwrap();
+    await_that("the backup continues", 2 * PATIENCE, || Ok(backup_age(&cluster).is_finite())).unwrap();
+    await_health(&cluster, "all is well");
+    let file: Value = serde_json::from_slice(&std::fs::read(cluster.dir().join("cluster.json")).unwrap()).unwrap();
+    let console = file["console"].as_str().unwrap().trim_start_matches("http://").trim_end_matches('/');
+    let shows_age = || Ok(http_get(console, "/cluster")?.contains("Age of the backup"));
+    await_that("the console shows the backup", PATIENCE, shows_age).unwrap();
 }
