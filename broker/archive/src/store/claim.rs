@@ -80,8 +80,11 @@ impl Store {
             }
             objects.put(&path, payload).await.map(drop)
         };
-        self.request(Operation::Put, CLAIM, WRITE_TIMEOUT, put).await.map_err(|error| self.unusable(error))?;
-        self.verify_claim(cluster).await
+        // Some servers fail a put that competes with another founder's.
+        match (self.request(Operation::Put, CLAIM, WRITE_TIMEOUT, put).await, self.verify_claim(cluster).await) {
+            (Err(error), Err(ClaimError::Unclaimed { .. })) => Err(self.unusable(error)),
+            (_, verdict) => verdict,
+        }
     }
 
     /// Fails the request for `name` if this store is bound to a cluster that lacks the claim.
