@@ -53,7 +53,8 @@ pub(crate) struct RestoreArgs {
     /// 2026-12-18T16:00:00
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
-    /// Leave out these Raft groups, such as a group that was added after --time
+    /// Leave out these Raft groups, such as a group that was added after --time. A group's id
+    /// leaves out only the backup under that id
     #[arg(long, value_name = "BROKER_NAME", value_delimiter = ',')]
     without: Vec<String>,
     /// With --dry-run: also read every object of the backup, and verify its checksum

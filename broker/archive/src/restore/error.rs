@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use uuid::Uuid;
+
 use crate::backup::BackupError;
 use crate::store::StoreError;
 
@@ -20,6 +22,21 @@ pub enum RestoreError {
     /// The operator has left out a group that does not exist.
     #[error("the backup knows no group {0}: correct --without")]
     GroupUnknown(String),
+    /// Two groups of one name may each have the wanted messages.
+    #[error(
+        "{name} has two backups: {recovered} is of the later recovery, but {longer} has gone on for {lead_min} min \
+         after its end. Pass --without with the id of the wrong one"
+    )]
+    Rivals {
+        /// The broker name.
+        name: String,
+        /// The id from the later recovery.
+        recovered: Uuid,
+        /// The id that has written for longer.
+        longer: Uuid,
+        /// How much longer, in minutes.
+        lead_min: u64,
+    },
     /// The heads name different clusters.
     #[error("the store holds the backups of two clusters: give each cluster a prefix of its own")]
     TwoClusters,

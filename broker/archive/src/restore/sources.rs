@@ -12,6 +12,10 @@ use crate::backup::card::list_heads;
 use crate::backup::{Card, ROUND_INTERVAL};
 use crate::store::{Store, StoreError};
 
+/// Time by which a replaced group may outlive its successor's last head. It covers the pause
+/// between the heads of an idle group.
+const RIVAL_LEAD_MS: u64 = 120_000;
+
 /// The backup from which one group is restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
@@ -28,6 +32,7 @@ pub struct Source {
 }
 
 /// Returns the groups that the cluster had at `time_ms` or at its end, except those in `without`.
+/// An id in `without` leaves out only the backup under that id.
 ///
 /// # Errors
 /// [`RestoreError`] if the store fails, or lacks a group.
@@ -60,13 +65,16 @@ fn choose(mut found: Vec<Source>, time_ms: u64, without: &[String]) -> Result<Ve
     if found.iter().any(|it| it.card.cluster_id != found[0].card.cluster_id) {
         return Err(RestoreError::TwoClusters);
     }
-    let is_known = |name: &String| found.iter().any(|it| it.card.name == *name || it.card.living.contains(name));
+    let is_known = |name: &String| {
+        found.iter().any(|it| it.card.name == *name || it.id.to_string() == *name || it.card.living.contains(name))
+    };
     if let Some(unknown) = without.iter().find(|name| !is_known(name)) {
         return Err(RestoreError::GroupUnknown(unknown.clone()));
     }
-    found.sort_by_key(|it| (it.card.recovered_ms, it.id));
+    found.retain(|it| !without.contains(&it.id.to_string()));
+    found.sort_by_key(|it| (it.card.recovered_ms, it.last_ms, it.id));
     let mut chosen = BTreeMap::<String, Source>::new();
-    for next in found {
+    for next in found.clone() {
         let source = chosen.entry(next.card.name.clone()).or_insert_with(|| next.clone());
         for id in next.card.replaces.iter().chain([&next.id]) {
             if !source.all_ids.contains(id) {
@@ -79,6 +87,8 @@ fn choose(mut found: Vec<Source>, time_ms: u64, without: &[String]) -> Result<Ve
             (source.id, source.card, source.last_ms) = (next.id, next.card, next.last_ms);
         }
     }
+    let mut wanted = chosen.values().filter(|it| !without.contains(&it.card.name));
+    wanted.try_for_each(|source| check_no_rival(source, &found, time_ms))?;
     let newest = chosen.values().max_by_key(|it| it.last_ms).ok_or(RestoreError::Empty)?;
     if let Some(name) = newest.card.living.iter().find(|name| !chosen.contains_key(*name) && !without.contains(name)) {
         return Err(RestoreError::GroupMissing(name.clone()));
@@ -93,6 +103,17 @@ fn choose(mut found: Vec<Source>, time_ms: u64, without: &[String]) -> Result<Ve
     let sources =
         Vec::from_iter(chosen.values().filter(|it| !has_ended(it) && !without.contains(&it.card.name)).cloned());
     if sources.is_empty() { Err(RestoreError::Empty) } else { Ok(sources) }
+}
+
+/// Refuses to guess if another group of the same name has gone on after `source` has ended. Either
+/// old machines have returned, or `source` was only an exercise.
+fn check_no_rival(source: &Source, found: &[Source], time_ms: u64) -> Result<(), RestoreError> {
+    let lead_ms = |other: &Source| other.last_ms.min(time_ms).saturating_sub(source.last_ms);
+    let mut others = found.iter().filter(|it| it.card.name == source.card.name && it.card.recovered_ms <= time_ms);
+    others.find(|other| lead_ms(other) > RIVAL_LEAD_MS).map_or(Ok(()), |rival| {
+        let (name, lead_min) = (source.card.name.clone(), lead_ms(rival) / 60_000);
+        Err(RestoreError::Rivals { name, recovered: source.id, longer: rival.id, lead_min })
+    })
 }
 
 #[cfg(test)]
@@ -115,6 +136,24 @@ mod tests {
         let found = [source("a", 2, (50, 80), "a"), source("a", 1, (0, 90), "a")];
         assert_eq!([ids(&found, 49), ids(&found, 50), ids(&found, u64::MAX)], [[1], [2], [2]]);
         assert_eq!(choose(found.to_vec(), 49, &[]).unwrap()[0].all_ids, [1, 2].map(Uuid::from_u128));
+    }
+
+    /// A restore to an earlier time forgets a later group, whose name is then given out again.
+    #[test]
+    fn a_reused_name_means_its_later_group() {
+        for (abandoned, later) in [(1, 2), (2, 1)] {
+            assert_eq!(
+                ids(&[source("a", abandoned, (0, 50), "a"), source("a", later, (0, 90), "a")], u64::MAX),
+                [later]
+            );
+        }
+    }
+
+    #[test]
+    fn an_exercise_of_a_recovery_does_not_hide_the_living_group() {
+        let found = vec![source("a", 2, (50, 80), "a"), source("a", 1, (0, 9_000_000), "a")];
+        assert!(matches!(choose(found.clone(), u64::MAX, &[]), Err(RestoreError::Rivals { .. })));
+        assert_eq!(choose(found.clone(), u64::MAX, &[found[0].id.to_string()]).unwrap()[0].all_ids, [found[1].id]);
     }
 
     #[test]
