@@ -13,18 +13,25 @@ pub struct BackupProgress(Mutex<Progress>);
 struct Progress {
     reached_ms: Option<u64>,
     failure: Option<String>,
+    upkeep_failure: Option<String>,
 }
 
 impl BackupProgress {
     /// Notes that a restore reaches everything that was acknowledged before `wall_ms`, and clears
     /// the failure. The leader of an idle group must call this too, or its backup seems to age.
     pub fn reached(&self, wall_ms: u64) {
-        *self.0.lock() = Progress { reached_ms: Some(wall_ms), failure: None };
+        let mut progress = self.0.lock();
+        (progress.reached_ms, progress.failure) = (Some(wall_ms), None);
     }
 
     /// Notes why the backup does not advance.
     pub fn failed(&self, reason: String) {
         self.0.lock().failure = Some(reason);
+    }
+
+    /// Notes why checkpoints or expiry fail, or that they work. The backup may advance meanwhile.
+    pub(crate) fn set_upkeep_failure(&self, reason: Option<String>) {
+        self.0.lock().upkeep_failure = reason;
     }
 
     /// Returns the time of the latest [`Self::reached`], in ms since 1970.
@@ -34,6 +41,20 @@ impl BackupProgress {
 
     /// Returns why the latest attempt failed, or `None` if it succeeded.
     pub fn failure(&self) -> Option<String> {
-        self.0.lock().failure.clone()
+        let progress = self.0.lock();
+        progress.failure.clone().or_else(|| progress.upkeep_failure.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_advancing_backup_hides_no_failed_checkpoint() {
+        let progress = BackupProgress::default();
+        progress.set_upkeep_failure(Some("no checkpoint".to_owned()));
+        progress.reached(1);
+        assert_eq!(progress.failure().as_deref(), Some("no checkpoint"));
     }
 }

@@ -20,7 +20,7 @@ use futures_util::TryStreamExt;
 use ledgermq_bootstrap::config::StoreConfig;
 use ledgermq_dledger::GroupId;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -34,8 +34,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time limit of a short put or a delete. Competing puts of one name can take seconds.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time limit of a listing or a whole object, whose size is not known in advance.
+/// Time limit of a listing's page, and of a whole object, whose size is not known in advance.
 const BULK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Time limit of a whole listing. The backup of a log of many months has millions of objects.
+const LIST_TIMEOUT: Duration = Duration::from_secs(4 * 3_600);
 
 /// The slowest transfer that succeeds. A request's time limit grows with its size at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
@@ -128,9 +131,7 @@ impl Store {
     /// Lists all objects below a folder, sorted by name.
     pub async fn list(&self, folder: &str) -> Result<Vec<Object>, StoreError> {
         self.require_claim(folder).await?;
-        let object = |meta: ObjectMeta| Object { name: meta.location.into(), bytes: meta.size };
-        let list = |objects: Objects, path| async move { objects.list(Some(&path)).map_ok(object).try_collect().await };
-        let mut objects: Vec<Object> = self.request(Operation::List, folder, BULK_TIMEOUT, list).await?;
+        let mut objects = self.request(Operation::List, folder, LIST_TIMEOUT, list_whole).await?;
         self.require_claim(folder).await?;
         objects.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         Ok(objects)
@@ -190,6 +191,15 @@ pub fn group_folder(group: GroupId) -> String {
 
 async fn read_whole(objects: Objects, path: Path) -> object_store::Result<Bytes> {
     objects.get(&path).await?.bytes().await
+}
+
+async fn list_whole(objects: Objects, path: Path) -> object_store::Result<Vec<Object>> {
+    let late = |error| object_store::Error::Generic { store: "listing", source: Box::new(error) };
+    let (mut listing, mut all) = (objects.list(Some(&path)), Vec::new());
+    while let Some(meta) = tokio::time::timeout(BULK_TIMEOUT, listing.try_next()).await.map_err(late)?? {
+        all.push(Object { name: meta.location.into(), bytes: meta.size });
+    }
+    Ok(all)
 }
 
 fn transfer_time(bytes: u64) -> Duration {

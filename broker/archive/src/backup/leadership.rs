@@ -110,12 +110,14 @@ impl<S: Stamper> Leadership<'_, S> {
             if is_current && Instant::now() < due {
                 continue;
             }
-            match self.pass(stretch).await {
+            let passed = self.pass(stretch).await;
+            self.progress.set_upkeep_failure(passed.as_ref().err().map(ToString::to_string));
+            match passed {
                 Ok(()) => (due, pause) = (Instant::now() + interval, RETRY_PAUSE),
                 Err(error) => {
                     self.fail(&error);
                     sleep(pause).await;
-                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                    (due, pause) = (Instant::now(), (pause * 2).min(RETRY_PAUSE_MAX));
                 }
             }
         }
