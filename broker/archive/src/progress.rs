@@ -14,6 +14,7 @@ struct Progress {
     reached_ms: Option<u64>,
     failure: Option<String>,
     upkeep_failure: Option<String>,
+    continuing_term: Option<u64>,
 }
 
 impl BackupProgress {
@@ -32,6 +33,17 @@ impl BackupProgress {
     /// Notes why checkpoints or expiry fail, or that they work. The backup may advance meanwhile.
     pub(crate) fn set_upkeep_failure(&self, reason: Option<String>) {
         self.0.lock().upkeep_failure = reason;
+    }
+
+    /// Notes that the log of the leader in `term` continues the log in the store.
+    pub(crate) fn note_continuation(&self, term: u64) {
+        self.0.lock().continuing_term = Some(term);
+    }
+
+    /// Whether the leader in `term` has found that its group has not gone back in time. A group
+    /// that has would take the packs of its lost future for orphans, and use their names again.
+    pub fn continues_in(&self, term: u64) -> bool {
+        self.0.lock().continuing_term == Some(term)
     }
 
     /// Returns the time of the latest [`Self::reached`], in ms since 1970.

@@ -59,18 +59,20 @@ pub(super) async fn keep(replica: Arc<Replica>) {
     let (Some(store), Ok(reader)) = (&replica.store, replica.history.reader()) else { return };
     let mut roles = replica.log.handle.watch_role();
     while let Ok(term) = roles.wait_for(|role| role.serves()).await.map(|role| role.term) {
-        // A rehearsal reads the packs of the living cluster, and must not touch them.
-        if replica.log.handle.lineage().origin().is_some_and(|origin| origin.is_copy) {
-            return;
-        }
         tokio::select! {
             () = upload(&replica, reader, term) => {}
-            () = sweep(&replica, reader, store) => {}
+            () = sweep(&replica, reader, store, term) => {}
             // The packer lives for its whole term, so that it uses no name twice.
             _ = roles.wait_for(|role| role.term != term) => {}
         }
         *replica.history.failure.lock() = None;
     }
+}
+
+/// Whether the leader may change the packs. A rehearsal makes no backup, so it never touches the
+/// packs of the living cluster either.
+fn may_write(replica: &Replica, term: u64) -> bool {
+    replica.serves() && replica.backup.continues_in(term)
 }
 
 async fn upload(replica: &Replica, reader: &Reader, term: u64) {
@@ -79,7 +81,7 @@ async fn upload(replica: &Replica, reader: &Reader, term: u64) {
     let packer = Arc::new(Mutex::new(packer));
     loop {
         let end_index = packer.lock().end_index();
-        if replica.tables().lowest_mark() >= end_index || !replica.serves() {
+        if replica.tables().lowest_mark() >= end_index || !may_write(replica, term) {
             *replica.history.failure.lock() = None;
             beat::pause(LOOK_INTERVAL).await;
             continue;
@@ -111,7 +113,7 @@ async fn upload(replica: &Replica, reader: &Reader, term: u64) {
     }
 }
 
-async fn sweep(replica: &Replica, reader: &Reader, store: &Store) {
+async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {
     let sweeper = Sweeper::new(Arc::clone(&reader.bucket), Arc::clone(&replica.applied.tables), reader.rows.clone());
     let (sweeper, group) = (Arc::new(Mutex::new(sweeper)), reader.group);
     // Dead packs become free as checkpoints expire.
@@ -119,7 +121,7 @@ async fn sweep(replica: &Replica, reader: &Reader, store: &Store) {
     let mut has_orphans = true;
     loop {
         beat::pause(SWEEP_INTERVAL_MAX.min(Duration::from_millis(interval_ms))).await;
-        if !replica.serves() {
+        if !may_write(replica, term) {
             continue;
         }
         let mut swept = delete_dead(replica, &sweeper, store).await;

@@ -28,10 +28,11 @@ pub enum BackupError {
     NoCheckpoint,
     /// The group has gone back in time without a new id.
     #[error(
-        "the backup ends with an entry {0} that this group lacks, as after a start from old copies of the data \
-         folders: set store.url to an empty prefix, or restore the cluster from the backup"
+        "the backup ends with an entry that this group lacks, as after a start from old copies of the data folders: \
+         restore the cluster from the backup. To give the backup up instead, delete everything in groups/{0} except \
+         the folder packs, and then heads/{0}_*"
     )]
-    Diverged(u64),
+    Diverged(uuid::Uuid),
 }
 
 impl BackupError {

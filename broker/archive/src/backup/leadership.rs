@@ -82,6 +82,9 @@ impl<S: Stamper> Leadership<'_, S> {
         loop {
             let due = Instant::now() + ROUND_INTERVAL - TICK_INTERVAL;
             let round = tail.round(self.uploader).await.inspect_err(|error| self.fail(error));
+            if tail.has_begun() {
+                self.progress.note_continuation(self.term);
+            }
             let Ok(Some(stretch)) = round else {
                 sleep(RETRY_PAUSE).await;
                 continue;

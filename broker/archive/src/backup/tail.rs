@@ -11,6 +11,7 @@ use super::error::BackupError;
 use super::names::Head;
 use super::seal;
 use super::uploader::{OBJECT_BYTES, Uploader, blocking};
+use crate::store::{StoreError, group_folder};
 
 /// Longest time between two uploads of a group that changes. Two such times and an election fit
 /// into the 15 s that a restore may lose.
@@ -45,6 +46,11 @@ pub(super) struct Tail {
 impl Tail {
     pub(super) fn new(term: u64) -> Tail {
         Tail { term, ..Tail::default() }
+    }
+
+    /// Whether a round has found where this log continues the backup.
+    pub(super) fn has_begun(&self) -> bool {
+        self.stretch.is_some()
     }
 
     /// Whether to upload before the time is up: a full piece waits, or a full segment, which
@@ -93,10 +99,19 @@ impl Tail {
 /// Returns the entry after which a new leader uploads. `commit` was read after `head`.
 async fn start_of<S: Stamper>(uploader: &Uploader<S>, head: Option<&Head>, commit: u64) -> Result<u64, BackupError> {
     let Some(head) = head else { return Ok(commit) };
-    if head.index > commit || find(uploader, head.index).await?.is_some_and(|own| u64::from(own.chain) != head.chain) {
-        return Err(BackupError::Diverged(head.index));
+    let own = find(uploader, head.index).await?;
+    // A divergence is stored, because retention later deletes the entry that shows it.
+    let marker = format!("{}/diverged-{}-{}", group_folder(head.group), head.index, head.chain);
+    let has_diverged = head.index > commit || own.is_some_and(|own| u64::from(own.chain) != head.chain);
+    if own.is_some() && !has_diverged {
+        return Ok(head.index);
     }
-    Ok(head.index)
+    match uploader.store.get(&marker).await {
+        Err(StoreError::Missing(_)) if has_diverged => seal::put(&uploader.store, &marker, Vec::new()).await?,
+        Err(StoreError::Missing(_)) => return Ok(head.index),
+        marked => drop(marked?),
+    }
+    Err(BackupError::Diverged(head.group.0))
 }
 
 /// Locates a frame, if the local log has it.

@@ -189,8 +189,9 @@ async fn a_group_that_has_gone_back_in_time_uploads_nothing() {
     scene.append(3).await;
     scene.back_up().await;
     let other = Scene::on(scene.store.clone()).await;
-    for _ in ["shorter", "longer"] {
-        other.append(2).await;
+    for count in [2, 2, 12] {
+        other.append(count).await;
+        other.truncate().await;
         assert!(matches!(Tail::new(2).round(&other.uploader).await, Err(BackupError::Diverged(_))));
     }
 }

@@ -230,3 +230,25 @@ async fn the_packs_of_a_deleted_topic_stay_only_for_the_backup() {
     assert_eq!(scene.packs().len(), 2);
     scene.stop().await;
 }
+
+/// A group that starts from old copies of its folders does not know the later packs of its backup.
+#[tokio::test]
+async fn a_group_behind_its_backup_touches_no_pack() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    let (later_pack, group) = (scene.packs()[0].with_file_name("1-99"), scene.leader.log.handle.group());
+    let head = scene.folder.path().join(format!("store/heads/{}_{:020}-1-1-1", group.0, 1_000_000));
+    drop(scene.leader);
+    scene.cluster.nodes.remove(0).stop().await.unwrap();
+    [&later_pack, &head].into_iter().for_each(|file| std::fs::write(file, "x").unwrap());
+    scene.cluster.nodes.push(BrokerNode::start(scene.cluster.configs[0].clone()).await.unwrap());
+    (scene.client, scene.leader) =
+        (scene.cluster.leader_client().await, Arc::clone(&scene.cluster.nodes[0].replicas[0]));
+    assert_eq!(read_all(&mut scene.client, "*").await, "012345");
+    for _ in 0..16 {
+        scene.tick().await;
+    }
+    assert!(later_pack.is_file());
+    std::fs::remove_file(head).unwrap();
+    await_that("the orphan goes", || !later_pack.is_file()).await;
+    scene.stop().await;
+}
