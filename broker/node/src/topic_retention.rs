@@ -28,11 +28,23 @@ const INTERVAL_MAX: Duration = Duration::from_secs(300);
 pub(super) type AgeClock = watch::Receiver<Option<u64>>;
 
 /// Trims the topics while `clock` has a time. Runs until it is dropped.
-pub(super) async fn expire(replica: &Arc<Replica>, mut clock: AgeClock) {
+pub(super) async fn expire(replica: &Arc<Replica>, clock: AgeClock) {
+    if replica.store.is_none() {
+        return expire_some(replica, clock, |_| true).await;
+    }
+    // A search in a history may wait for the store, and must not delay the other topics.
+    tokio::join!(
+        expire_some(replica, clock.clone(), |topic| topic.remote_messages() == 0),
+        expire_some(replica, clock, |topic| topic.remote_messages() > 0),
+    );
+}
+
+async fn expire_some(replica: &Arc<Replica>, mut clock: AgeClock, is_selected: fn(&Topic) -> bool) {
     let mut schedule = Schedule::default();
     while clock.wait_for(Option::is_some).await.is_ok() {
         for (topic, retention_ms) in schedule.due(replica.tables(), Instant::now()) {
-            if let Err(refusal) = expire_topic(replica, &clock, &topic, retention_ms).await
+            if is_selected(&topic)
+                && let Err(refusal) = expire_topic(replica, &clock, &topic, retention_ms).await
                 && replica.serves()
                 && is_in_force(replica, &topic, retention_ms)
             {

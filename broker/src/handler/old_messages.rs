@@ -125,7 +125,7 @@ pub async fn first_offsets_since(
             first_offsets.push(first);
             continue;
         }
-        let (lane, replica, topic) = (Lane::of_queue(topic, queue), Arc::clone(replica), Arc::clone(topic));
+        let (lane, replica, topic) = (Lane::of_offset(topic, queue, first), Arc::clone(replica), Arc::clone(topic));
         let search = move || first_offset_since(&replica, (&topic, queue), time_ms, Precision::Exact);
         first_offsets.push(lane.read("a search for old messages", search).await??);
     }

@@ -19,7 +19,7 @@ use ledgermq_state::tables::{GroupQueue, HandedOutMessage, QueuePops, Tables, To
 use crate::connection::answer_budget::AnswerAccount;
 use crate::consumer::parked::Urgent;
 use crate::reading::filter::has_tag_of;
-use crate::reading::lane::pop_turn;
+use crate::reading::lane::{pop_turn, store_busy};
 use crate::reading::queue::{BYTES_DEFAULT, Read, ReadRequest, ReadScope, read};
 use crate::reading::{from_disk, history};
 use crate::replica::Replica;
@@ -369,7 +369,7 @@ pub(super) async fn look(
             }
         }
     }
-    Err(history::busy())
+    Err(store_busy())
 }
 
 async fn look_cold(

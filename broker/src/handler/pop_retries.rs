@@ -115,7 +115,7 @@ async fn take_in(replica: &Replica, query: &PopQuery, unread: PoppedQueue) -> Re
 /// lacks, and adds these messages to the index.
 async fn index(replica: &Arc<Replica>, topic: &Arc<Topic>, key: &GroupQueue) -> Result<(), Refusal> {
     let Some((covered, missing)) = unindexed(replica, key, READS_MAX) else { return Ok(()) };
-    let lane = Lane::of_queue(topic, key.queue);
+    let lane = Lane::of_offset(topic, key.queue, missing[0]);
     let (reader, topic, queue) = (Arc::clone(replica), Arc::clone(topic), key.queue);
     let reading = move || {
         let named = |offset| first_topic(&reader, &topic, queue, offset).map(|name| (offset, name));

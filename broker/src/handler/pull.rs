@@ -38,7 +38,7 @@ use crate::consumer::long_poll::{Parking, QueueKey};
 use crate::consumer::parked::ParkedPull;
 use crate::members::MemberLinks;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
-use crate::reading::lane::Lane;
+use crate::reading::lane::{Lane, store_busy};
 use crate::reading::queue::{BYTES_DEFAULT, Messages, Read, ReadRequest, ReadScope, read};
 use crate::reading::{filter, from_disk, history};
 use crate::replica::Replica;
@@ -172,7 +172,7 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                     return pull.responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
                 }
                 PullOutcome::Cold => return detach(read_cold(shared(), pull, checked)),
-                PullOutcome::Remote if checked.fetches == FETCHES_MAX => return pull.responder.refuse(history::busy()),
+                PullOutcome::Remote if checked.fetches == FETCHES_MAX => return pull.responder.refuse(store_busy()),
                 PullOutcome::Remote => return detach(fetch_remote(shared(), pull, checked)),
                 PullOutcome::Beyond if replica.serves() => return detach(confirm_beyond(shared(), pull, checked)),
                 PullOutcome::Beyond | PullOutcome::NothingNew => Step::Park(checked),

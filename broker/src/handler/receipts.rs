@@ -202,7 +202,7 @@ async fn move_message(replica: &Arc<Replica>, claims: &Claims, receipt: &PopRece
 
 /// Reads the message of a receipt. Returns `None` if retention has deleted the message.
 async fn record_of(replica: &Arc<Replica>, topic: &Arc<Topic>, receipt: PopReceipt) -> Result<Option<Bytes>, Refusal> {
-    let lane = Lane::of_queue(topic, receipt.queue);
+    let lane = Lane::of_offset(topic, receipt.queue, receipt.offset);
     let (replica, topic) = (Arc::clone(replica), Arc::clone(topic));
     let reading = move || record_at_offset(&replica, &topic, receipt.queue, receipt.offset);
     lane.read("a read of a dead letter", reading).await?

@@ -5,7 +5,6 @@
 //! meanwhile, so a slow store delays no reader of the log.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ledgermq_archive::history::{Block, HistoryError, Reach, Reader};
@@ -17,14 +16,11 @@ use ledgermq_state::tables::Topic;
 use tokio::sync::Semaphore;
 
 use super::from_disk;
-use super::lane::Lane;
+use super::lane::{Lane, STORE_TURN_TIMEOUT, store_busy};
 use crate::replica::Replica;
 
 /// Limits the consumers' concurrent requests to the store. Each takes up to 4 MiB.
 static FETCHES: Semaphore = Semaphore::const_new(8);
-
-/// Longest wait for one of those requests to end. A pull's client gives up after 30 s.
-const TURN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Limits the other threads that wait for the store. Retention and the timers need the same pool.
 static LOOK_UPS: Semaphore = Semaphore::const_new(64);
@@ -48,7 +44,7 @@ pub(crate) async fn fetch(
     reach: Reach,
 ) -> Result<(), Refusal> {
     let (queue, replica) = (queue_of(replica, topic, queue)?, Arc::clone(replica));
-    let turn = tokio::time::timeout(TURN_TIMEOUT, FETCHES.acquire()).await.map_err(|_| busy())?;
+    let turn = tokio::time::timeout(STORE_TURN_TIMEOUT, FETCHES.acquire()).await.map_err(|_| store_busy())?;
     let reading = move || {
         // The turn must last as long as the request, also if the consumer leaves.
         let _turn = turn;
@@ -62,7 +58,7 @@ pub(crate) fn look_up<T>(
     replica: &Replica,
     read: impl FnOnce(&Reader) -> Result<T, HistoryError>,
 ) -> Result<T, Refusal> {
-    let _turn = LOOK_UPS.try_acquire().map_err(|_| busy())?;
+    let _turn = LOOK_UPS.try_acquire().map_err(|_| store_busy())?;
     read(replica.history.reader()?).map_err(|error| failed(replica, error))
 }
 
@@ -82,12 +78,6 @@ pub(crate) async fn record_at(replica: &Arc<Replica>, position: u64) -> Result<O
     let replica = Arc::clone(replica);
     let reading = move || look_up(&replica, |reader| reader.at_position(&living, position));
     Lane::History.read("a read of the history", reading).await?
-}
-
-/// The refusal of a read that may succeed once fewer others read the history.
-pub(crate) fn busy() -> Refusal {
-    let remark = "[TIMEOUT_CLEAN_QUEUE] too many reads of the history are waiting on this broker, try again later";
-    Refusal::new(ResponseCode::SYSTEM_BUSY, remark)
 }
 
 /// Logs a failed read. Clients repeat a request with this code at the same offset.

@@ -4,11 +4,14 @@
 use std::num::NonZero;
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use ledgermq_dledger::log::view::WARM_WINDOW;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Topic;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
 use super::from_disk;
 use crate::replica::Replica;
@@ -27,6 +30,15 @@ static TURNS: LazyLock<[Semaphore; 4]> = LazyLock::new(|| {
 /// Lets only one pop at a time queue for a permit to read old messages, as pulls do. Otherwise each
 /// pull could wait behind many pops.
 static POP_LINE: Mutex<()> = Mutex::const_new(());
+
+/// Longest wait for a turn at the store, which may hang. A pull's client gives up after 30 s.
+pub(super) const STORE_TURN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The refusal of a read that may succeed once fewer others read the history.
+pub(crate) fn store_busy() -> Refusal {
+    let remark = "[TIMEOUT_CLEAN_QUEUE] too many reads of the history are waiting on this broker, try again later";
+    Refusal::new(ResponseCode::SYSTEM_BUSY, remark)
+}
 
 /// Waits for a permit to read old messages ([`Lane::Backlog`]) on behalf of a pop.
 pub(crate) async fn pop_turn() -> SemaphorePermit<'static> {
@@ -54,9 +66,9 @@ impl Lane {
         if age_bytes <= WARM_WINDOW { Lane::Recent } else { Lane::LookUp }
     }
 
-    /// Returns the class of a lookup anywhere in a queue.
-    pub(crate) fn of_queue(topic: &Topic, queue: u32) -> Self {
-        if topic.remote_offsets(queue).is_empty() { Lane::LookUp } else { Lane::History }
+    /// Returns the class of a lookup in a queue from `offset` on.
+    pub(crate) fn of_offset(topic: &Topic, queue: u32, offset: u64) -> Self {
+        if topic.remote_offsets(queue).contains(&offset) { Lane::History } else { Lane::LookUp }
     }
 
     /// Waits for a permit for a disk read of this class.
@@ -71,7 +83,10 @@ impl Lane {
         what: &'static str,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let _turn = self.turn().await;
+        let _turn = match self {
+            Lane::History => timeout(STORE_TURN_TIMEOUT, self.turn()).await.map_err(|_| store_busy())?,
+            Lane::Backlog | Lane::LookUp | Lane::Recent => self.turn().await,
+        };
         from_disk(what, read).await
     }
 
@@ -84,8 +99,6 @@ impl Lane {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// A pull of old messages must wait behind at most one pop, however many pops are waiting.

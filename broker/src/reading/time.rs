@@ -7,7 +7,8 @@ use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_state::stamp::{Refusal, unreadable};
 use ledgermq_state::tables::Topic;
 
-use super::history::{busy, cached, failed, look_up, queue_of};
+use super::history::{cached, failed, look_up, queue_of};
+use super::lane::store_busy;
 use super::queue::local_record;
 use crate::replica::Replica;
 
@@ -42,7 +43,7 @@ pub(crate) fn first_offset_since(
             return search_history(replica, (topic, queue), remote, time_ms, precision);
         }
     }
-    Err(busy())
+    Err(store_busy())
 }
 
 /// Takes a message that the log has lost for old. Each probe verifies that its record has the
