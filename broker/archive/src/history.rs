@@ -34,4 +34,4 @@ pub use self::name::group_of;
 pub use self::packer::{PackLimits, Packer};
 pub use self::reader::{Reach, Reader};
 pub use self::search::KeyQuery;
-pub use self::sweeper::{Sweeper, unsound_packs};
+pub use self::sweeper::{Sweeper, missing_history, unsound_packs};

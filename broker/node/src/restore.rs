@@ -6,6 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ledgermq_archive::history::{BlockingStore, missing_history};
+use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig, NodeIdentity};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::import::IMPORTED_ID;
@@ -48,6 +50,7 @@ impl EmptyFolder {
     }
 
     /// Runs [`salvage::refound`] on the downloaded replica of `group`, and marks it as restored.
+    /// Also returns what `store` lacks of the history.
     ///
     /// # Errors
     /// [`SurvivorError`] if the log cannot be applied, or the disk fails.
@@ -57,17 +60,20 @@ impl EmptyFolder {
         group: &GroupConfig,
         new: &NewGroup,
         own: usize,
-    ) -> Result<(RaftId, FramePos), SurvivorError> {
+        store: &Store,
+    ) -> Result<(RaftId, FramePos, Option<String>), SurvivorError> {
         let config = BrokerConfig { data_dir: self.data_dir.join(UNFINISHED), ..config.clone() };
         let group = GroupConfig { raft_id: IMPORTED_ID, ..group.clone() };
         let (mut setup, parts) = set_up(&config, &group, &RocksBudget::default());
         super::restored::mark(&setup.dir).map_err(self.failed())?;
         let fs: Arc<dyn Fs> = Arc::new(OsFs);
-        Ok(salvage::refound(&fs, &setup.dir, new, own, |meta, view| {
+        let (first_id, last) = salvage::refound(&fs, &setup.dir, new, own, |meta, view| {
             // RocksDB keeps its folder locked while the handles of an earlier opening exist.
             *parts.opened.lock() = None;
             (setup.layer)(meta, view)
-        })?)
+        })?;
+        let state = parts.opened.lock().take().expect("an open log has opened its state");
+        Ok((first_id, last, missing_history(&BlockingStore::new(store.clone()), &state.packs)))
     }
 
     /// Moves the replicas of `identity` into place, and then writes the identity file.

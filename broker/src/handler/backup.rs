@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ledgermq_archive::backup;
-use ledgermq_archive::history::unsound_packs;
+use ledgermq_archive::history::missing_history;
 use ledgermq_protocol::backup::{BackupReport, MAX_PROBLEMS};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -17,9 +17,6 @@ use crate::replica::Replica;
 
 /// The checks that a node runs at a time. Each holds a listing, and up to 32 MiB of objects.
 static CHECKS: Semaphore = Semaphore::const_new(2);
-
-/// Most packs that a report names.
-const NAMED_PACKS_MAX: usize = 10;
 
 /// Responds with the state of the group's backup. A missing backup is a problem in the report.
 pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
@@ -39,25 +36,11 @@ pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     };
     if report.next.is_none() {
         let of_history = move || match later.upgrade() {
-            Some(replica) => history_problems(&replica),
+            Some(replica) => replica.history.reader().ok().and_then(|it| missing_history(&*it.bucket, &it.rows)),
             None => Some("the replica has left its node during the check: try again".to_owned()),
         };
         report.problems.splice(..0, Lane::History.read("a check of the history", of_history).await?);
         report.problems.truncate(MAX_PROBLEMS);
     }
     Ok(success().with_body(report.to_json()))
-}
-
-/// Describes the packs that a restored group would miss. The history may be huge, so only the
-/// sizes of its objects are compared.
-fn history_problems(replica: &Replica) -> Option<String> {
-    let reader = replica.history.reader().ok()?;
-    match unsound_packs(&*reader.bucket, &reader.rows) {
-        Ok(names) if names.is_empty() => None,
-        Ok(names) => {
-            let (count, named) = (names.len(), names[..names.len().min(NAMED_PACKS_MAX)].join(", "));
-            Some(format!("objects of the history are missing or have a wrong size, {count} in all: put back {named}"))
-        }
-        Err(error) => Some(format!("the history cannot be checked: {error}")),
-    }
 }

@@ -158,7 +158,11 @@ impl Seed<'_> {
             .download(group.cut.index, plan.cluster_id, &self.folder.unfinished(&group.name))
             .await
             .map_err(with_advice)?;
-        let (first_id, last) = block_in_place(|| self.folder.refound(&config, &config.groups[0], &new, own))?;
+        let (first_id, last, lack) =
+            block_in_place(|| self.folder.refound(&config, &config.groups[0], &new, own, self.store))?;
+        if let Some(lack) = lack {
+            note(format_args!("warning: in {}, {lack}", group.name));
+        }
         Ok((entry(first_id), (last.index, last.chain)))
     }
 

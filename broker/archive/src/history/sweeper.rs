@@ -23,6 +23,9 @@ const EXAMINED_MAX: usize = 4_096;
 /// Most packs that one call retires or deletes.
 const STEPS_MAX: usize = 256;
 
+/// Most packs that a report names.
+const NAMED_PACKS_MAX: usize = 10;
+
 /// Deletes the packs of one Raft group. Its calls fail if the list or the store cannot be read.
 pub struct Sweeper {
     bucket: Arc<dyn Bucket>,
@@ -95,6 +98,19 @@ impl Sweeper {
         })?;
         orphans.iter().try_for_each(|name| self.bucket.delete(name))?;
         Ok(orphans.len())
+    }
+}
+
+/// Describes the packs that a restored group would miss. The history may be huge, so only the
+/// sizes of its objects are compared.
+pub fn missing_history(bucket: &dyn Bucket, rows: &PackRows) -> Option<String> {
+    match unsound_packs(bucket, rows) {
+        Ok(names) if names.is_empty() => None,
+        Ok(names) => {
+            let (count, named) = (names.len(), names[..names.len().min(NAMED_PACKS_MAX)].join(", "));
+            Some(format!("objects of the history are missing or have a wrong size, {count} in all: put back {named}"))
+        }
+        Err(error) => Some(format!("the history cannot be checked: {error}")),
     }
 }
 
