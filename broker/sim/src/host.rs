@@ -617,6 +617,10 @@ impl Host for BrokerHost {
                 Some(operation) => operation,
                 None => Operation::Propose(self.random_send(rng)),
             },
+            // Only a log that loses segments often needs the history.
+            82..97 if self.archive.is_some() => {
+                self.truncate(node, now_ms, rng).unwrap_or_else(|| Operation::Propose(self.random_send(rng)))
+            }
             97..100 if self.retention => match self.truncate(node, now_ms, rng) {
                 Some(operation) => operation,
                 None => Operation::Propose(self.random_send(rng)),
