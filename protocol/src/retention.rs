@@ -40,6 +40,10 @@ pub fn topic_retention_ms(attributes: &BTreeMap<String, String>) -> Option<u64> 
     Some(own_ms.max(reserved_hours.unwrap_or(0).saturating_mul(HOUR_MS)))
 }
 
+/// Begins the remark of a query by key that has searched only the newer part of a history. The
+/// rest of the remark is a time in ms since 1970.
+pub const UNSEARCHED_REMARK: &str = "the older history was not searched: query again with the end time ";
+
 /// Selects the old messages of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -21,6 +21,7 @@ use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{QueryMessage, QueryMessageResponse, index_type};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::UNSEARCHED_REMARK;
 use ledgermq_state::stamp::{Refusal, unreadable};
 use tokio::sync::Semaphore;
 
@@ -195,11 +196,11 @@ impl Search {
     fn in_history(&mut self, history: u64, end_pos: u64) -> Result<(), Refusal> {
         let (replica, key) = (Arc::clone(&self.replica), self.query.key.clone());
         let query = KeyQuery { history, key: &key, stored_ms: self.query.begin_ms..=self.query.end_ms, end_pos };
-        if let Some(end_ms) = history::look_up(&replica, |it| it.with_key(&query, &mut |record| self.examine(record)))?
-        {
-            self.found.omission = Some(format!(
-                "the history was searched only back to the time {end_ms}: query again with that end time"
-            ));
+        match history::look_up(&replica, |reader| reader.with_key(&query, &mut |record| self.examine(record))) {
+            Ok(None) => {}
+            Ok(Some(end_ms)) => self.found.omission = Some(format!("{UNSEARCHED_REMARK}{end_ms}")),
+            Err(refusal) if self.found.records.is_empty() => return Err(refusal),
+            Err(refusal) => self.found.omission = Some(refusal.remark),
         }
         Ok(())
     }

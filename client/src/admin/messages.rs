@@ -11,11 +11,15 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{QueryMessage, ViewMessage};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::UNSEARCHED_REMARK;
 use serde_json::json;
 
 use super::Admin;
 use crate::error::{CallError, Cause};
 use crate::message::ReceivedMessage;
+
+/// Number of messages after which a search by key in one broker name ends.
+const FOUND_MAX: usize = 64;
 
 /// A message, and the broker name that stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +67,7 @@ impl Admin {
     }
 
     /// Returns a topic's messages with this key that were stored within `stored_ms` (ms since
-    /// 1970), newest first. Each broker name returns at most 64.
+    /// 1970), newest first. A broker name is asked for no more once it has returned 64.
     ///
     /// # Errors
     /// As [`Self::route`], and when a broker name does not answer within the deadline.
@@ -99,22 +103,43 @@ impl Admin {
             index_type: None,
             last_key: None,
         };
-        let request = RemotingCommand::request(RequestCode::QUERY_MESSAGE, 0).with_header(&query);
         let (mut found, mut is_cut) = (Vec::new(), false);
         for name in self.broker_names(topic).await? {
-            match self.query_leader(&name, &request).await {
-                Ok((addr, answer)) => {
-                    is_cut |= answer.remark.as_ref().is_some_and(|remark| !remark.is_empty());
-                    found.extend(messages(&name, addr, &answer)?);
-                }
-                Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => {}
-                Err(error) => return Err(error),
-            }
+            let (of_name, is_name_cut) = self.search_in(&name, query.clone()).await?;
+            found.extend(of_name);
+            is_cut |= is_name_cut;
         }
         found.sort_by_key(|it| Reverse(it.message.store_timestamp_ms()));
         is_cut |= found.len() >= max as usize;
         found.truncate(max as usize);
         Ok((found, is_cut))
+    }
+
+    /// Runs a query on one broker name. A long history takes several requests.
+    async fn search_in(&self, name: &str, mut query: QueryMessage) -> Result<(Vec<FoundMessage>, bool), CallError> {
+        let mut found: Vec<FoundMessage> = Vec::new();
+        loop {
+            let request = RemotingCommand::request(RequestCode::QUERY_MESSAGE, 0).with_header(&query);
+            let (end_ms, is_cut) = match self.query_leader(name, &request).await {
+                Ok((addr, answer)) => {
+                    // Two requests share the messages of one millisecond.
+                    let mut older = messages(name, addr, &answer)?;
+                    older.retain(|message| !found.contains(message));
+                    found.extend(older);
+                    let remark = answer.remark.unwrap_or_default();
+                    (unsearched_ms(&remark), !remark.is_empty())
+                }
+                Err(CallError::Refused { code: ResponseCode::QUERY_NOT_FOUND, remark, .. }) => {
+                    (unsearched_ms(&remark), unsearched_ms(&remark).is_some())
+                }
+                Err(error) => return Err(error),
+            };
+            let has_room = found.len() < FOUND_MAX.min(query.max_num.unsigned_abs() as usize);
+            match end_ms.filter(|end_ms| has_room && *end_ms < query.end_timestamp_ms) {
+                Some(end_ms) => query.end_timestamp_ms = end_ms,
+                None => return Ok((found, is_cut)),
+            }
+        }
     }
 
     /// Returns the broker names that have the topic, sorted.
@@ -138,11 +163,16 @@ impl Admin {
             last_key: None,
         };
         let request = RemotingCommand::request(RequestCode::QUERY_MESSAGE, 0).with_header(&by_key);
-        let mut not_found = None;
+        let (mut not_found, mut unfinished) = (None, Vec::new());
         for name in names {
             match self.query_leader(name, &request).await {
                 Ok((addr, answer)) => return first(name, topic, addr, &answer),
-                Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => not_found = Some(error),
+                Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => {
+                    if let CallError::Refused { remark, .. } = &error {
+                        unfinished.extend(unsearched_ms(remark).map(|end_ms| (name, end_ms)));
+                    }
+                    not_found = Some(error);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -183,9 +213,21 @@ impl Admin {
                 return found;
             }
         }
+        // The old parts of a history come last, because an offset id is in none of them.
+        for (name, end_timestamp_ms) in unfinished {
+            let (found, _) = self.search_in(name, QueryMessage { end_timestamp_ms, ..by_key.clone() }).await?;
+            if let Some(newest) = found.into_iter().next() {
+                return Ok(newest);
+            }
+        }
         let nobody = || self.core.attempts().give_up(Cause::NoAddress { broker_name: format!("a broker of {topic}") });
         Err(not_found.unwrap_or_else(nobody))
     }
+}
+
+/// Returns the end time of the next query, if a broker has stopped within a long history.
+fn unsearched_ms(remark: &str) -> Option<i64> {
+    remark.strip_prefix(UNSEARCHED_REMARK)?.parse().ok()
 }
 
 fn messages(broker_name: &str, addr: String, answer: &RemotingCommand) -> Result<Vec<FoundMessage>, CallError> {

@@ -12,6 +12,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::CreateTopic;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::UNSEARCHED_REMARK;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -282,4 +283,22 @@ async fn an_unconfirmed_change_of_users_is_in_doubt_and_says_why() {
     };
     let error = tokio::join!(admin.delete_user("orders"), deadline_passes).0.unwrap_err();
     assert!(error.outcome_unknown() && error.to_string().contains("no leader orders"), "{error}");
+}
+
+/// A broker searches a long history in parts, which overlap by a millisecond.
+#[tokio::test]
+async fn a_search_goes_on_where_the_broker_has_stopped() {
+    let broker = Fake::start(|request| {
+        let found = answer(ResponseCode::SUCCESS).with_body(crate::transactions::record_with("", 5, 0, b"old"));
+        Reply::Answer(match request.ext.get("endTimestamp") {
+            Some("10") => found,
+            Some("20") => found.with_remark(format!("{UNSEARCHED_REMARK}10")),
+            _ => answer(ResponseCode::QUERY_NOT_FOUND).with_remark(format!("{UNSEARCHED_REMARK}20")),
+        })
+    })
+    .await;
+    let namesrv = namesrv(&Routes::new(&broker.addr, &[], false)).await;
+    let client = client(&[&namesrv]);
+    let (found, is_cut) = client.admin().search_key("TopicTest", "k", 0..=99, 9).await.unwrap();
+    assert_eq!((found, is_cut), (vec![client.admin().message("TopicTest", "id").await.unwrap()], false));
 }

@@ -22,7 +22,7 @@ fn record_of(group: &str, id: &str, sys_flag: i32, body: &[u8]) -> Bytes {
     record_with(&format!("PGROUP\u{1}{group}\u{2}UNIQ_KEY\u{1}{id}\u{2}"), 5, sys_flag, body)
 }
 
-fn record_with(properties: &str, born_timestamp_ms: i64, sys_flag: i32, body: &[u8]) -> Bytes {
+pub(crate) fn record_with(properties: &str, born_timestamp_ms: i64, sys_flag: i32, body: &[u8]) -> Bytes {
     let message = record::Message {
         topic: "TopicTest",
         queue_id: 0,
