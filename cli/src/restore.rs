@@ -20,14 +20,14 @@ use clap::{ArgGroup, Args};
 use ledgermq_admin::backup::BackupQuery;
 use ledgermq_admin::moment;
 use ledgermq_archive::backup::check;
-use ledgermq_archive::restore::find_sources;
+use ledgermq_archive::restore::{Source, find_sources};
 use ledgermq_archive::store::Store;
-use ledgermq_bootstrap::config::{NodeSettings, SeededConfig};
+use ledgermq_bootstrap::config::{BrokerConfig, NodeSettings, SeededConfig};
 use ledgermq_dledger::GroupId;
 use ledgermq_node::restore::EmptyFolder;
 use ledgermq_tools::admin::backup;
 use ledgermq_tools::config::load_settings;
-use ledgermq_tools::terminal::say;
+use ledgermq_tools::terminal::{note, say};
 
 use self::plan::Plan;
 
@@ -81,7 +81,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<()> {
     let result = runtime.block_on(async {
         store.owner().await?;
         match &settings {
-            _ if args.dry_run => Box::pin(dry_run(args, &store, time_ms)).await,
+            _ if args.dry_run => Box::pin(dry_run(args, settings.shared(), &store, time_ms)).await,
             NodeSettings::Seeded(seeded) => Box::pin(restore(args, seeded, &store, time_ms)).await,
             NodeSettings::Listed(_) => bail!("a restore needs a config with `seeds`, which names the new nodes"),
         }
@@ -91,7 +91,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<()> {
     result
 }
 
-async fn dry_run(args: &RestoreArgs, store: &Store, time_ms: Option<u64>) -> Result<()> {
+async fn dry_run(args: &RestoreArgs, config: &BrokerConfig, store: &Store, time_ms: Option<u64>) -> Result<()> {
     let (sources, mut reports) = (find_sources(store, time_ms, &args.without).await?, BTreeMap::new());
     for source in &sources {
         let group = GroupId(source.id);
@@ -104,6 +104,7 @@ async fn dry_run(args: &RestoreArgs, store: &Store, time_ms: Option<u64>) -> Res
             report.problems.retain(|_| args.verify);
             report.problems.extend(plan::cut(store, source, time_ms).await.err().map(|error| error.to_string()));
         }
+        report.problems.extend(unreadable_users(config, source)?.map(str::to_owned));
         reports.insert(source.card.name.clone(), report);
     }
     backup::show(&reports, args.json)
@@ -117,6 +118,10 @@ async fn restore(args: &RestoreArgs, seeded: &SeededConfig, store: &Store, time_
         *cluster == seeded.shared.cluster,
         "the backup is of the cluster {cluster:?}: set the config key cluster to that"
     );
+    // A lost secret must not cost the messages too, so this is no refusal.
+    if let Some(problem) = unreadable_users(&seeded.shared, &sources[0])? {
+        note(format_args!("warning: {problem}"));
+    }
     if args.rehearsal {
         original::keep_apart(&seeded.shared).await?;
     } else {
@@ -137,4 +142,11 @@ async fn restore(args: &RestoreArgs, seeded: &SeededConfig, store: &Store, time_
         say("this cluster is a rehearsal: it makes no backup, and must keep name servers of its own");
     }
     Ok(())
+}
+
+/// Says so if the config lacks a key of the passwords in a backup.
+fn unreadable_users(config: &BrokerConfig, source: &Source) -> Result<Option<&'static str>> {
+    let own = config.load_keys()?.1.ids();
+    let problem = "the users cannot sign in with this config: give it the old cluster's secret and password keys";
+    Ok(source.card.password_keys.iter().any(|id| !own.contains(id)).then_some(problem))
 }

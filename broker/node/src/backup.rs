@@ -32,6 +32,7 @@ fn card(replica: &Replica) -> Card {
         recovered_ms: origin.map_or(0, |origin| origin.recovered_ms),
         clients: members(replica, &membership).into_iter().map(|member| member.client).collect(),
         voters: layout.settings.voters.max(membership.voters.len()),
+        password_keys: replica.guard.status(false).used_key_ids,
         living: living.into_iter().map(|(name, _)| name).collect(),
         retired: retired.into_iter().flat_map(|(_, it)| it.former_ids.into_iter().chain([it.id])).collect(),
     }

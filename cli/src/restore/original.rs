@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
+use ledgermq_admin::moment;
 use ledgermq_admin::nodes::Asker;
 use ledgermq_archive::restore::{Source, is_growing};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::BrokerConfig;
 use ledgermq_tools::admin::as_node::{NodeClient, dialer};
+use ledgermq_tools::terminal::note;
 use tokio::task::JoinSet;
 
 const WAY_OUT: &str = "stop all its nodes, or pass --rehearsal instead of --take-over";
@@ -27,7 +29,12 @@ pub(super) async fn require_end(config: &BrokerConfig, store: &Store, sources: &
     if let Some(address) = addresses.map(ask).collect::<JoinSet<_>>().join_all().await.into_iter().flatten().next() {
         bail!("the cluster is not lost, because a leader serves at {address}: {WAY_OUT}");
     }
-    ensure!(!is_growing(store).await?, "the cluster is not lost, because it still writes its backup: {WAY_OUT}");
+    note("watching the store for up to 30 s, in case the old cluster still writes");
+    let now_ms = moment::now_ms().unsigned_abs();
+    ensure!(
+        !is_growing(store, now_ms).await?,
+        "the cluster is not lost, because it still writes its backup: {WAY_OUT}"
+    );
     Ok(())
 }
 

@@ -37,6 +37,13 @@ fn one_command_on_each_seed_restores_a_lost_cluster() -> Result<()> {
     let config = new.config(1);
     assert!(new.fail(&["restore", "-c", &config, "--take-over"])?.contains("the cluster is not lost"));
     assert_eq!(program::output(&mut restore_command(&new, 1, &[])?)?.status.code(), Some(2));
+    // With another secret, only the store shows that the idle cluster lives.
+    let secret = std::fs::read_to_string(&config)?.parse::<toml::Table>()?["cluster_secret_file"].clone();
+    let (secret, right) = (secret.as_str().unwrap(), std::fs::read(secret.as_str().unwrap())?);
+    std::fs::write(secret, "another secret of more than twenty-four bytes")?;
+    let said = new.fail(&["restore", "-c", &config, "--take-over"])?;
+    assert!(said.contains("the cluster is not lost") && said.contains("the users cannot sign in"), "{said}");
+    std::fs::write(secret, right)?;
     destroy(&mut old, THREE)?;
 
     let pieces =

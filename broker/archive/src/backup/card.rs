@@ -33,6 +33,8 @@ pub struct Card {
     pub living: BTreeSet<String>,
     /// All ids that the retired groups have had.
     pub retired: Vec<Uuid>,
+    /// The ids of the keys that encrypt the users' passwords. The ids are not secret.
+    pub password_keys: Vec<String>,
 }
 
 impl Card {

@@ -17,8 +17,8 @@ use crate::store::{StoreError, group_folder};
 /// into the 15 s that a restore may lose.
 pub const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time between two heads of an idle group.
-const IDLE_HEAD_INTERVAL_MS: u64 = 60_000;
+/// Time between two heads of an idle group. A take-over waits as long for a sign of life.
+pub(crate) const IDLE_HEAD_INTERVAL_MS: u64 = 20_000;
 
 /// Number of heads that stay. A listing during a change of heads must find one.
 const HEADS_KEPT: usize = 2;

@@ -2,6 +2,7 @@
 //! under several ids.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ledgermq_dledger::GroupId;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use uuid::Uuid;
 
 use super::error::RestoreError;
 use crate::backup::card::list_heads;
-use crate::backup::{Card, ROUND_INTERVAL};
+use crate::backup::{Card, IDLE_HEAD_INTERVAL_MS, ROUND_INTERVAL};
 use crate::store::{Store, StoreError};
 
 /// Time by which a replaced group may outlive its successor's last head. It covers the pause
@@ -51,13 +52,15 @@ pub async fn find_sources(
     choose(found, time_ms.unwrap_or(u64::MAX), without)
 }
 
-/// Whether a leader adds to the backup within the next few seconds.
+/// Whether a leader adds to the backup. The call waits until even an idle leader would have.
 ///
 /// # Errors
 /// The store cannot be listed.
-pub async fn is_growing(store: &Store) -> Result<bool, StoreError> {
+pub async fn is_growing(store: &Store, now_ms: u64) -> Result<bool, StoreError> {
     let before = list_heads(store).await?;
-    tokio::time::sleep(ROUND_INTERVAL + ROUND_INTERVAL / 4).await;
+    let age_ms = now_ms.saturating_sub(before.values().flatten().map(|head| head.ms).max().unwrap_or(0));
+    let idle = Duration::from_millis(IDLE_HEAD_INTERVAL_MS.saturating_sub(age_ms));
+    tokio::time::sleep(idle + ROUND_INTERVAL + ROUND_INTERVAL / 4).await;
     Ok(list_heads(store).await? != before)
 }
 
