@@ -12,12 +12,12 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::retention::FOREVER_MS;
 use ledgermq_state::retention::shortened_topics;
 use ledgermq_state::stats::Rates;
+use ledgermq_state::tables::Topic;
 
 use super::answer::{Handled, answer_from_disk, success};
-use super::queue_ends::NO_MESSAGE_MS;
+use super::queue_ends::{NO_MESSAGE_MS, first_store_time};
 use super::raft_status::role_name;
 use crate::connection::responder::Responder;
 use crate::replica::Replica;
@@ -152,11 +152,16 @@ fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
     let (rules, now_ms) = (replica.config().rules(), replica.log.time_ms());
     let left_min = rules.paused_until_ms.checked_sub(now_ms)? / 60_000;
     let age_ms = now_ms.saturating_sub(first_store_ms(replica)?.unsigned_abs());
+    let has_expired_history = |topic: &Topic, retention_ms: u64| {
+        let queues = (0..topic.queue_count()).filter(|queue| !topic.remote_offsets(*queue).is_empty());
+        let mut times_ms = queues.filter_map(|queue| first_store_time(replica, topic, queue).ok()?);
+        times_ms.any(|ms| now_ms.saturating_sub(ms.unsigned_abs()) > retention_ms)
+    };
     let expiring = replica
         .tables()
         .topics_with_retention()
         .into_iter()
-        .filter(|(topic, ms)| age_ms > *ms || *ms != FOREVER_MS && topic.remote_messages() > 0);
+        .filter(|(topic, ms)| age_ms > *ms || has_expired_history(topic, *ms));
     let of_topics = expiring.take(PROBLEMS_MAX).map(|(topic, _)| {
         format!(
             "the restored messages of topic {0} that are older than its retention will be deleted in {left_min} min: \

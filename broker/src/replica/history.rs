@@ -1,6 +1,7 @@
 //! The part of a replica that reads the history of its topics, and knows why packing fails.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ledgermq_archive::history::{BlockingStore, Cache, Reader};
 use ledgermq_archive::store::Store;
@@ -14,6 +15,9 @@ use parking_lot::Mutex;
 
 const NO_STORE: &str = "a topic has a history, but this node has no store: add the [store] table to its config";
 
+/// Time for which damage is reported. A consumer that is stuck at it renews the report.
+const DAMAGE_REPORT_TIME: Duration = Duration::from_secs(600);
+
 /// A replica's access to the history.
 pub struct HistoryAccess {
     /// The list of packs, which a node without a store has too.
@@ -21,6 +25,8 @@ pub struct HistoryAccess {
     reader: Option<Reader>,
     /// Why this replica's last pack as leader has failed.
     pub failure: Mutex<Option<String>>,
+    /// When a reader has last met a missing or damaged pack, and the error.
+    pub(crate) damage: Mutex<Option<(Instant, String)>>,
 }
 
 impl HistoryAccess {
@@ -28,7 +34,7 @@ impl HistoryAccess {
     pub fn new(group: GroupId, rows: PackRows, store: Option<Store>, cache: &Arc<Cache>) -> HistoryAccess {
         let bucket = store.map(|store| Arc::new(BlockingStore::new(store)));
         let reader = bucket.map(|bucket| Reader { group, bucket, rows: rows.clone(), cache: Arc::clone(cache) });
-        HistoryAccess { rows, reader, failure: Mutex::default() }
+        HistoryAccess { rows, reader, failure: Mutex::default(), damage: Mutex::default() }
     }
 
     /// Returns the reader of the packs.
@@ -54,6 +60,9 @@ impl HistoryAccess {
                 topic.name()
             )
         });
-        no_store.into_iter().chain(failure).chain(endless).take(max).collect()
+        let damage = self.damage.lock().clone().filter(|(at, _)| at.elapsed() < DAMAGE_REPORT_TIME);
+        let damage =
+            damage.map(|(at, why)| format!("a read of the history failed {} s ago: {why}", at.elapsed().as_secs()));
+        no_store.into_iter().chain(failure).chain(damage).chain(endless).take(max).collect()
     }
 }

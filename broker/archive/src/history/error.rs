@@ -12,7 +12,9 @@ pub enum HistoryError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A pack has other bytes than were uploaded.
-    #[error("the object {0} is damaged: restore it from a copy of the store, or purge the topic up to a later time")]
+    #[error(
+        "the object {0} is damaged: put it back from a copy of the store, or reset the consumers to a later offset"
+    )]
     Damaged(String),
     /// The message was deleted during the read.
     #[error("no pack holds the message at offset {0} any more: try again")]

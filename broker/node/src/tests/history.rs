@@ -167,6 +167,8 @@ async fn a_missing_or_damaged_pack_moves_no_consumer() {
         }
         assert_eq!(bodies(&pull(&mut scene.client, "T", 3).await).concat(), "345");
     }
+    let info = scene.client.ask(request(RequestCode::GET_BROKER_RUNTIME_INFO, &[])).await;
+    assert!(String::from_utf8_lossy(&info.body).contains("is damaged"), "admin health shows these problems");
     std::fs::write(&pack, intact).unwrap();
     for (invisible_ms, expected) in [(0, "01"), (600_000, "01"), (600_000, "23")] {
         assert_eq!(bodies(&scene.client.ask(pop(invisible_ms)).await).concat(), expected);

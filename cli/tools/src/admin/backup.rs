@@ -50,6 +50,6 @@ pub fn show(reports: &BTreeMap<String, BackupReport>, as_json: bool) -> Result<(
             say("a restore would work");
         }
     }
-    ensure!(is_restorable, "the backup has problems: see \"A damaged backup\" in the manual");
+    ensure!(is_restorable, "the check has found problems: if objects are lost, see \"A damaged backup\" in the manual");
     Ok(())
 }
