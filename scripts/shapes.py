@@ -20,7 +20,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -107,10 +107,10 @@ def load(cluster: clusters.LedgerMq, *words: str, seconds: float = 1.5) -> Figur
     return {"messages/s": window["per_second"], "p50 ms": p50_ms, "server µs": server_us}
 
 
-def alternate(*cases: Callable[[], Figures]) -> list[list[Figures]]:
+def alternate(*cases: Callable[[], Figures], count: int = TURNS) -> list[list[Figures]]:
     """Returns the turns of each case. The order alternates, so that a drift of the machine favours no case."""
     turns: dict[Callable[[], Figures], list[Figures]] = {case: [] for case in cases}
-    for number in range(TURNS):
+    for number in range(count):
         for case in reversed(cases) if number % 2 else cases:
             turns[case].append(case())
     return list(turns.values())
@@ -287,17 +287,23 @@ def main() -> None:
     machine.require_disk(args.dir)
     args.program = args.program or programs.current_ledgermq()
     programs.require_release_build(args.program)
+    measure(args, {name: PARTS[name] for name in args.parts or PARTS})
+
+
+def measure(args: argparse.Namespace, parts: Mapping[str, Callable[[Lab], Iterator[Row]]]) -> None:
+    """Runs each part in a lab of its own, and prints the table of all rows."""
     rows: list[Row] = []
     try:
         with unwinding_on_signals():
-            for name in args.parts or PARTS:
+            for name, part in parts.items():
                 say(f"measuring {name}")
                 with ExitStack() as cleanup:
-                    rows += PARTS[name](Lab(args, cleanup))
+                    rows += part(Lab(args, cleanup))
     finally:
         # The figures must survive a failure of a later part.
         print(f"Commit {machine.commit()}. The machine has {machine.description(args.dir)}.\n")
         print(tables.table(["Load: case, base", "Figure"], ["Case", "Base", "Ratio"], rows))
 
 
-main()
+if __name__ == "__main__":
+    main()

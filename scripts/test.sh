@@ -104,7 +104,7 @@ python_lints() {
     local typed=(tests/python tests/grpc/python scripts/draw-texts.py scripts/clusters.py scripts/grpc-compare.py)
     typed+=(scripts/alerts-test.py scripts/notices.py scripts/lib/targets.py)
     typed+=(scripts/processes.py scripts/compare.py scripts/comparison scripts/shapes.py scripts/console-bench.py)
-    typed+=(scripts/migration-bench.py)
+    typed+=(scripts/migration-bench.py scripts/history-bench.py)
     setup_python_linters &&
         "$python_linters/bin/ruff" format --no-cache --line-length 120 --check "${typed[@]}" &&
         "$python_linters/bin/ruff" check --no-cache --line-length 120 --extend-select ANN "${typed[@]}" &&

@@ -15,8 +15,9 @@ const MAGIC: &[u8; 4] = b"LMQB";
 pub(crate) const STAMP_LEN: usize = 4 + 8 + 8;
 
 /// Size in bytes of the random buffer from which message bodies are sliced. The buffer is allocated
-/// one body longer than this.
-const POOL_LEN: usize = 64 * 1024;
+/// one body longer than this. In a buffer near LZ4's window of 64 KiB, neighbouring bodies would
+/// overlap, and a topic's history would shrink.
+const POOL_LEN: usize = 4 << 20;
 
 /// Distance in bytes between the starts of two consecutive bodies in the random pool. It is odd, so
 /// that every position is used before one repeats.
