@@ -12,11 +12,13 @@ mod language;
 mod peer;
 pub mod producing;
 pub mod refusals;
+mod replay;
 mod scene;
 pub mod spanning;
 mod stage;
 mod topics;
 
 pub use language::Language;
+pub use replay::{Replay, STARTS_MAX};
 pub use scene::Scene;
 pub use stage::{Fault, Scenario, Stage};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
-use crate::cluster::{Cluster, PATIENCE, POLL, await_that, leader_address};
+use crate::cluster::{Cluster, GROUP, PATIENCE, POLL, await_that, leader_address, leading_address};
 use crate::history::{Event, History, Writer, monotonic_ns, queue_number};
 use crate::payload;
 use crate::wire::{self, Connection, code};
@@ -53,24 +53,37 @@ pub struct Load {
 impl Load {
     /// Starts the producers, which record their sends in files in `dir`.
     pub fn start(namesrv: &str, dir: &Path, plan: &Plan) -> Result<Load> {
-        Load::start_with(namesrv, dir, plan, Connection::open_impatient)
+        Load::start_at(namesrv, GROUP, dir, plan)
+    }
+
+    /// Like `start`, for the Raft group with the broker name `broker`.
+    pub fn start_at(namesrv: &str, broker: &str, dir: &Path, plan: &Plan) -> Result<Load> {
+        Load::start_with(namesrv, broker, dir, plan, Connection::open_impatient)
     }
 
     /// Like `start`, with a long request timeout. For tests in which no node hangs and no send may
     /// fail.
     pub fn start_patient(namesrv: &str, dir: &Path, plan: &Plan) -> Result<Load> {
-        Load::start_with(namesrv, dir, plan, Connection::open)
+        Load::start_with(namesrv, GROUP, dir, plan, Connection::open)
     }
 
-    fn start_with(namesrv: &str, dir: &Path, plan: &Plan, connect: fn(&str) -> Result<Connection>) -> Result<Load> {
+    fn start_with(
+        namesrv: &str,
+        broker: &str,
+        dir: &Path,
+        plan: &Plan,
+        connect: fn(&str) -> Result<Connection>,
+    ) -> Result<Load> {
         let stop = Arc::new(AtomicBool::new(false));
         let acked = Arc::new(AtomicU64::new(0));
         let mut load = Load { stop, acked, threads: Vec::new(), histories: Vec::new() };
+        let name = if broker == GROUP { plan.topic.clone() } else { format!("{}-{broker}", plan.topic) };
         for n in 0..plan.producers {
-            let process = format!("{}-producer-{n}", plan.topic);
+            let process = format!("{name}-producer-{n}");
             let path = dir.join(format!("{process}.jsonl"));
             let producer = Producer {
                 namesrv: namesrv.to_owned(),
+                broker: broker.to_owned(),
                 connect,
                 process,
                 queue: n as i32 % QUEUES,
@@ -124,6 +137,7 @@ impl Drop for Load {
 struct Producer {
     connect: fn(&str) -> Result<Connection>,
     namesrv: String,
+    broker: String,
     process: String,
     queue: i32,
     plan: Plan,
@@ -141,12 +155,13 @@ impl Producer {
             }
             if op % ROUTE_POLL_SENDS == 0
                 && let Some(open) = &connection
-                && leader_address(&self.namesrv).is_ok_and(|leader| leader != open.address())
+                && leading_address(&self.namesrv, &self.broker).is_ok_and(|leader| leader != open.address())
             {
                 connection = None;
             }
             if connection.is_none() {
-                connection = leader_address(&self.namesrv).and_then(|leader| (self.connect)(&leader)).ok();
+                connection =
+                    leading_address(&self.namesrv, &self.broker).and_then(|leader| (self.connect)(&leader)).ok();
             }
             let Some(open) = connection.as_mut() else {
                 std::thread::sleep(POLL);
@@ -174,7 +189,7 @@ impl Producer {
         let event = match outcome {
             Ok(answer) if answer.code == 0 => {
                 let (queue, offset) = (answer.number("queueId")?, answer.number("queueOffset")?);
-                Event::Ok { t, process, op, queue: queue as i32, offset: offset as u64 }
+                Event::Ok { t, process, op, queue: queue_number(&self.broker, queue as i32), offset: offset as u64 }
             }
             Ok(answer) => {
                 let error = format!("code {}, {}", answer.code, answer.remark);

@@ -42,6 +42,7 @@ mod grpc_idle;
 mod grpc_spanning;
 mod grpc_upgrade;
 mod h2spec;
+mod history;
 mod host_names;
 mod house;
 mod idle_state;

@@ -122,6 +122,6 @@ fn distribute(lines: ChildStdout, mailboxes: &Mailboxes) {
     *lock(mailboxes) = None;
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

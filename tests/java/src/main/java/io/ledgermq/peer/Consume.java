@@ -65,7 +65,7 @@ public final class Consume {
                 }
                 members.add(member);
             }
-        } catch (MQClientException e) {
+        } catch (MQClientException | IllegalStateException e) {
             // The client's threads would keep the process alive.
             System.err.println(e);
             System.exit(1);

@@ -160,6 +160,8 @@ public final class Peer {
     /** Shows a message to the test, and waits for the test's verdict. */
     private String ask(long client, MessageView view) {
         Delivery delivery = delivery(view);
+        // Only a simple consumer needs its views later. Those of a long replay would fill the heap.
+        views.remove(delivery.receipt);
         CompletableFuture<String> verdict = new CompletableFuture<>();
         verdicts.put(delivery.receipt, verdict);
         OUT.println(JSON.toJson(new Line(null, null, null, client, delivery)));
