@@ -18,7 +18,8 @@ attend_server() {
     while kill -0 $$ 2>/dev/null; do
         if [ ! -e "$folder/ready" ]; then
             put ledgermq || true
-            if put ledgermq/probe -H 'content-type: text/plain' -d probe; then touch "$folder/ready" || true; fi
+            # A new server takes one object at once, and holds the next one for about 15 s.
+            if put ledgermq/probe-1 -T "$0" && put ledgermq/probe-2 -T "$0"; then touch "$folder/ready" || true; fi
         fi
         sleep 0.5
     done
