@@ -187,7 +187,7 @@ impl Search {
         });
         searched.map_err(|error| unreadable(&error))?;
         failed.map_or(Ok(()), Err)?;
-        // The copies of a repeated send lie close together, and are not worth a search in the store.
+        // The copies of a repeated send lie close together, so one of them spares the store.
         let is_done = self.is_full() || self.query.unique && !self.found.records.is_empty();
         let history = replica.tables().history(topic.key()).filter(|_| !is_done && topic.remote_messages() > 0);
         Ok(history.map(|history| (history.id, end_pos.min(replica.tables().kept().pos))))

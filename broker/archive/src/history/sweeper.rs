@@ -69,7 +69,7 @@ impl Sweeper {
         Ok(groups)
     }
 
-    /// Deletes some of the dead packs that `may_go` selects, and returns the steps that forget them.
+    /// Deletes some of the dead packs that `may_go` selects. Returns the steps that forget them.
     pub fn delete_dead(&self, may_go: impl Fn(&DeadPack) -> bool) -> Result<Vec<HistoryStep>, HistoryError> {
         let mut ids = Vec::new();
         self.rows.each_dead(|dead| {
