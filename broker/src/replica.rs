@@ -17,7 +17,6 @@ pub(crate) mod gate;
 mod group_creation;
 mod group_use;
 pub mod handles;
-pub mod history;
 pub mod log;
 pub(crate) mod majority_room;
 mod member_filters;
@@ -36,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ledgermq_archive::history::HistoryAccess;
 use ledgermq_archive::progress::BackupProgress;
 use ledgermq_archive::store::Store;
 use ledgermq_dledger::{Faults, Outcome, RoleView, Unfit};
@@ -73,7 +73,7 @@ pub struct Replica {
     /// The state built by applying the committed log entries.
     pub applied: AppliedState,
     /// The messages that the topics keep in the store.
-    pub history: history::HistoryAccess,
+    pub history: HistoryAccess,
     /// The clients that are connected to this replica.
     pub clients: Clients,
     /// The free space on this node's disk and on the disks of a majority of members.

@@ -6,9 +6,10 @@
 //!               dead and unlisted packs --> Sweeper --> steps `Retire` and `Forget`
 //! any replica:  list of packs in the state --> Reader --> ranged reads --> Cache
 //! ```
-//! All calls block. None reads a clock or proposes anything itself, so the node and the simulator
-//! run the same code.
+//! The calls of these three block. None reads a clock or proposes anything itself, so the node and
+//! the simulator run the same code.
 
+mod access;
 mod block;
 mod bucket;
 mod builder;
@@ -25,6 +26,7 @@ mod sweeper;
 #[cfg(test)]
 mod tests;
 
+pub use self::access::HistoryAccess;
 pub use self::block::Block;
 pub use self::bucket::{BlockingStore, Bucket, Part};
 pub use self::cache::Cache;

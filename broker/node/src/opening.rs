@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
+use ledgermq_archive::history::{Cache, HistoryAccess};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig};
 use ledgermq_broker::connection::ticket::Ticket;
@@ -18,7 +19,6 @@ use ledgermq_broker::namesrv::routes::Routes;
 use ledgermq_broker::replica::applied::AppliedState;
 use ledgermq_broker::replica::clients::Clients;
 use ledgermq_broker::replica::disk::Disk;
-use ledgermq_broker::replica::history::HistoryAccess;
 use ledgermq_broker::replica::log::Log;
 use ledgermq_broker::replica::room::Room;
 use ledgermq_broker::replica::service::{Service, Stage};
@@ -47,7 +47,7 @@ pub(super) type LogHandle = GroupHandle<BrokerStamper<Ticket>>;
 /// The node-wide components that all replicas on a node share.
 pub(super) struct SharedByReplicas {
     pub(super) room: Arc<Room>,
-    pub(super) history_cache: Arc<ledgermq_archive::history::Cache>,
+    pub(super) history_cache: Arc<Cache>,
     pub(super) replicas: LiveList<Replica>,
     pub(super) faults: Arc<Faults>,
     pub(super) guard: Arc<Guard>,

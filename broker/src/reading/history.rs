@@ -5,11 +5,9 @@
 //! meanwhile, so a slow store delays no reader of the log.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use ledgermq_archive::history::{Block, HistoryError, Reach, Reader};
-use ledgermq_archive::store::StoreError;
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::apply::HistoryQueue;
@@ -89,9 +87,7 @@ pub(super) fn failed(replica: &Replica, error: impl Into<HistoryError>) -> Refus
     if let HistoryError::Rows(error) = &error {
         replica.end_if_damaged(error);
     }
-    if matches!(error, HistoryError::Damaged(_) | HistoryError::Store(StoreError::Missing(_))) {
-        *replica.history.damage.lock() = Some((Instant::now(), error.to_string()));
-    }
+    replica.history.note_failed_read(&error);
     if let Some(suppressed) = GATE.pass() {
         tracing::warn!(broker_name = replica.identity().broker_name, %error, suppressed, "the history cannot be read");
     }

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ledgermq_archive::history::{BlockingStore, Cache, Reader};
-use ledgermq_archive::store::Store;
 use ledgermq_dledger::GroupId;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::topic_retention_ms;
@@ -12,6 +10,12 @@ use ledgermq_state::apply::PackRows;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Tables;
 use parking_lot::Mutex;
+
+use super::bucket::BlockingStore;
+use super::cache::Cache;
+use super::error::HistoryError;
+use super::reader::Reader;
+use crate::store::{Store, StoreError};
 
 const NO_STORE: &str = "a topic has a history, but this node has no store: add the [store] table to its config";
 
@@ -26,7 +30,7 @@ pub struct HistoryAccess {
     /// Why this replica's last pack as leader has failed.
     pub failure: Mutex<Option<String>>,
     /// When a reader has last met a missing or damaged pack, and the error.
-    pub(crate) damage: Mutex<Option<(Instant, String)>>,
+    damage: Mutex<Option<(Instant, String)>>,
 }
 
 impl HistoryAccess {
@@ -45,8 +49,15 @@ impl HistoryAccess {
         self.reader.as_ref().ok_or_else(|| Refusal::new(ResponseCode::SYSTEM_ERROR, NO_STORE))
     }
 
+    /// Remembers a failed read for [`Self::problems`], if its pack is missing or damaged.
+    pub fn note_failed_read(&self, error: &HistoryError) {
+        if matches!(error, HistoryError::Damaged(_) | HistoryError::Store(StoreError::Missing(_))) {
+            *self.damage.lock() = Some((Instant::now(), error.to_string()));
+        }
+    }
+
     /// Describes at most `max` problems, for `admin health`.
-    pub(crate) fn problems(&self, tables: &Tables, max: usize) -> Vec<String> {
+    pub fn problems(&self, tables: &Tables, max: usize) -> Vec<String> {
         let no_store = (self.reader.is_none() && tables.has_histories()).then(|| NO_STORE.to_owned());
         let failure = self.failure.lock().clone();
         let failure = failure.map(|why| format!("the history cannot be uploaded, so the log keeps growing: {why}"));
