@@ -51,7 +51,9 @@ impl LiveState {
             }));
             !part.sections.is_empty()
         });
-        if let Some(pack) = pack.filter(|_| !topics.is_empty()) {
+        if let Some(mut pack) = pack.filter(|_| !topics.is_empty()) {
+            // Another pack has the messages of a skipped topic, and a query must find them once.
+            pack.histories = topics.iter().map(|part| part.history).collect();
             pack_rows::add(batch, pack, topics);
         }
     }
