@@ -119,7 +119,7 @@ pub(super) fn check_retention(replica: &Replica, topic: &str, value: &str, of_gr
     if replica.store.is_none() && parse_retention_ms(value).is_some_and(|ms| of_group.deletes_before(ms)) {
         let remark = format!(
             "topic {topic} cannot have {RETENTION_MS}={value}, because its Raft group deletes all messages after {} \
-             ms: first give the nodes a [store], or raise retention_ms with `ledgermq admin config`",
+             ms: first raise retention_ms with `ledgermq admin config`, or give the nodes a [store]",
             of_group.ms
         );
         return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
