@@ -21,7 +21,7 @@ static CHECKS: Semaphore = Semaphore::const_new(2);
 /// Responds with the state of the group's backup. A missing backup is a problem in the report.
 pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     let (query, store, group) = (body(&request)?, replica.store.clone(), replica.log.handle.group());
-    let is_copy = replica.log.handle.lineage().origin().is_some_and(|origin| origin.is_copy);
+    let is_copy = replica.log.handle.lineage().is_copy();
     let later = Arc::downgrade(&replica);
     // A long check must not keep a closed replica's files open.
     drop(replica);

@@ -9,7 +9,7 @@ impl Replica {
     /// which makes no backup.
     pub fn backup_status(&self) -> Option<BackupStatus> {
         let store = self.store.as_ref()?;
-        if self.log.handle.lineage().origin().is_some_and(|origin| origin.is_copy) {
+        if self.log.handle.lineage().is_copy() {
             return None;
         }
         let mut status = BackupStatus::default();

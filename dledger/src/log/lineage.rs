@@ -140,6 +140,11 @@ impl Lineage {
         self.origin.get()
     }
 
+    /// Whether this group is a copy, beside which its original goes on.
+    pub fn is_copy(&self) -> bool {
+        self.origin().is_some_and(|origin| origin.is_copy)
+    }
+
     /// Returns the group that has replaced this one. The replica then never serves again.
     pub fn replaced_by(&self) -> Option<GroupId> {
         self.replaced_by.get().copied()

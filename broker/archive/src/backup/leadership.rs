@@ -46,7 +46,7 @@ impl<S: Stamper> Uploader<S> {
             let mut role = self.log.watch_role();
             while let Ok(term) = role.wait_for(|role| role.serves()).await.map(|role| role.term) {
                 // A member that has joined a copy learns that from its peers, so ask at each term.
-                if self.log.lineage().origin().is_some_and(|origin| origin.is_copy) {
+                if self.log.lineage().is_copy() {
                     return;
                 }
                 let (stretch, anchor, warned) = Default::default();

@@ -65,7 +65,7 @@ fn holds_only_copies(config: &BrokerConfig) -> bool {
     !config.groups.is_empty()
         && config.groups.iter().all(|group| {
             let lineage = Lineage::open(&fs, &config.data_dir.join(&group.name), GroupId(group.id));
-            lineage.is_ok_and(|lineage| lineage.origin().is_some_and(|origin| origin.is_copy))
+            lineage.is_ok_and(|lineage| lineage.is_copy())
         })
 }
 
