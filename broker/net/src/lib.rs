@@ -7,12 +7,13 @@
 //! ```text
 //! http, link                the port for probes and scrapes; Remoting requests to other servers
 //! metrics, traces           the figures of a scrape, and their text; spans for export
-//! beat, log_gate            timers that share their wake-ups; a limit on log lines
+//! beat, blocking, log_gate  timers that share their wake-ups; threads that may wait; a limit on log lines
 //! ```
 
 #![forbid(unsafe_code)]
 
 pub mod beat;
+pub mod blocking;
 pub mod http;
 pub mod link;
 pub mod log_gate;

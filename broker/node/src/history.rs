@@ -9,7 +9,7 @@ use ledgermq_archive::history::{HistoryError, PackLimits, Packer, Reader, Sweepe
 use ledgermq_archive::store::Store;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
-use ledgermq_net::beat;
+use ledgermq_net::{beat, blocking};
 use ledgermq_state::apply::DeadPack;
 use ledgermq_state::command::{HISTORY_LEVEL, HistoryStep};
 use ledgermq_state::retention::LOOK_INTERVAL;
@@ -175,10 +175,5 @@ async fn on_thread<W: Send + 'static, T: Send + 'static>(
     call: impl FnOnce(&mut W) -> T + Send + 'static,
 ) -> T {
     let worker = Arc::clone(worker);
-    match tokio::task::spawn_blocking(move || call(&mut worker.lock())).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and is about to drop this task.
-        Err(_) => std::future::pending().await,
-    }
+    blocking::run(move || call(&mut worker.lock())).await
 }

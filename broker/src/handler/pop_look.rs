@@ -32,10 +32,6 @@ const HANDED_OUT_PER_QUEUE_MAX: usize = 16_384;
 /// be larger.
 pub(super) const BYTES_MAX: usize = BYTES_DEFAULT;
 
-/// Most requests to the store for one look at a queue. Other consumers can displace its messages
-/// from the cache before they are read.
-const FETCHES_MAX: usize = 3;
-
 /// The result of one pass over a queue.
 enum Pass {
     Found(QueueFindings),
@@ -350,7 +346,7 @@ pub(super) async fn look(
     queue: u32,
     messages_max: usize,
 ) -> Result<QueueFindings, Refusal> {
-    for _ in 0..=FETCHES_MAX {
+    for _ in 0..=history::FETCHES_MAX {
         let pass = match look_at(replica, asked, queue, messages_max, ReadScope::WarmOnly)? {
             // Check the memory budget for responses before committing the pop: a response that is
             // rejected afterwards wastes one delivery attempt.

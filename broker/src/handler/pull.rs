@@ -58,10 +58,6 @@ const HOLD_MAX: Duration = Duration::from_secs(60);
 /// suspend timeout waits for the upper bound.
 const ROOM_WAIT_MS: RangeInclusive<i64> = 1_000..=20_000;
 
-/// Most requests to the store for one pull. Other consumers can displace its messages from the
-/// cache while it waits for response memory.
-const FETCHES_MAX: u8 = 3;
-
 /// The state of a pull request while [`serve`] handles it.
 struct Pull {
     header: PullMessage,
@@ -172,7 +168,9 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                     return pull.responder.refuse(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
                 }
                 PullOutcome::Cold => return detach(read_cold(shared(), pull, checked)),
-                PullOutcome::Remote if checked.fetches == FETCHES_MAX => return pull.responder.refuse(store_busy()),
+                PullOutcome::Remote if checked.fetches == history::FETCHES_MAX => {
+                    return pull.responder.refuse(store_busy());
+                }
                 PullOutcome::Remote => return detach(fetch_remote(shared(), pull, checked)),
                 PullOutcome::Beyond if replica.serves() => return detach(confirm_beyond(shared(), pull, checked)),
                 PullOutcome::Beyond | PullOutcome::NothingNew => Step::Park(checked),

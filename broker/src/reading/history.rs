@@ -19,6 +19,10 @@ use super::from_disk;
 use super::lane::{Lane, STORE_TURN_TIMEOUT, store_busy};
 use crate::replica::Replica;
 
+/// Most calls of [`fetch`] for one read of a queue. Other consumers can displace the fetched
+/// messages from the cache before they are read.
+pub(crate) const FETCHES_MAX: u8 = 3;
+
 /// Limits the consumers' concurrent requests to the store. Each takes up to 4 MiB.
 static FETCHES: Semaphore = Semaphore::const_new(8);
 

@@ -1,4 +1,4 @@
-//! What a replica reports about its group's backup.
+//! A replica reports the age and the failures of its group's backup.
 
 use ledgermq_protocol::raft_status::BackupStatus;
 

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use ledgermq_dledger::log::ViewError;
 use ledgermq_dledger::{FramePos, LogPos, Stamper};
+use ledgermq_net::blocking;
 
 use super::card::list_heads;
 use super::error::BackupError;
 use super::names::Head;
 use super::seal;
-use super::uploader::{OBJECT_BYTES, Uploader, blocking};
+use super::uploader::{OBJECT_BYTES, Uploader};
 use crate::store::{StoreError, group_folder};
 
 /// Longest time between two uploads of a group that changes. Two such times and an election fit
@@ -117,7 +118,7 @@ async fn start_of<S: Stamper>(uploader: &Uploader<S>, head: Option<&Head>, commi
 /// Locates a frame, if the local log has it.
 async fn find<S: Stamper>(uploader: &Uploader<S>, index: u64) -> Result<Option<FramePos>, ViewError> {
     let view = uploader.log.reader().clone();
-    match blocking(move || view.find(index)).await {
+    match blocking::run(move || view.find(index)).await {
         Err(ViewError::Gone { .. }) => Ok(None),
         found => found,
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use ledgermq_dledger::{Export, GroupHandle, Stamper};
+use ledgermq_net::blocking;
 use parking_lot::Mutex;
 
 use super::card::Card;
@@ -73,7 +74,7 @@ impl<S: Stamper> Uploader<S> {
                 return Ok::<_, BackupError>(None);
             }
             let view = self.log.reader().clone();
-            let excerpt = blocking(move || view.excerpt(first, last, OBJECT_BYTES)).await?;
+            let excerpt = blocking::run(move || view.excerpt(first, last, OBJECT_BYTES)).await?;
             Ok(Some((self.put_piece(term, first, excerpt.last.index, excerpt.bytes), excerpt.last.index + 1)))
         };
         let mut puts = stream::try_unfold(first, cut).try_buffered(PARALLEL_MAX).boxed();
@@ -101,7 +102,8 @@ impl<S: Stamper> Uploader<S> {
             if part == checkpoint.parts {
                 return Ok::<_, BackupError>(None);
             }
-            let (content, export) = blocking(move || export.read(OBJECT_BYTES as usize).map(|it| (it, export))).await?;
+            let (content, export) =
+                blocking::run(move || export.read(OBJECT_BYTES as usize).map(|it| (it, export))).await?;
             let name = checkpoint.part_name(group, part);
             let put = async move { Ok(seal::put(&self.store, &name, vec![content.into()]).await?) };
             Ok(Some((put, (export, part + 1))))
@@ -110,15 +112,5 @@ impl<S: Stamper> Uploader<S> {
         seal::put(&self.store, &checkpoint.name(group), vec![encoded]).await?;
         tracing::info!(%group, index, bytes, "uploaded a checkpoint");
         Ok(checkpoint)
-    }
-}
-
-/// Runs work that waits for the disk.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and drops this task too.
-        Err(Err(_)) => std::future::pending().await,
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ledgermq_dledger::log::payload_crc;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_state::apply::{HistoryQueue, indexed_keys};
 use ledgermq_state::command::{Pack, PackId, Section};
 
-use super::footer::{BlockEntry, Extent, Footer, PageEntry, checksum, key_hash, position_hash};
+use super::footer::{BlockEntry, Extent, Footer, PageEntry, key_hash, position_hash};
 
 /// Entries after which a page of the key table ends. A look-up reads one page of 16 KiB.
 const PAGE_ENTRIES: usize = 2_048;
@@ -104,7 +105,7 @@ impl PackBuilder {
         }
         let footer = footer.to_bytes();
         pack.histories.dedup();
-        (pack.bytes, pack.footer_crc) = (pack.footer_at + footer.len() as u64, checksum(&footer));
+        (pack.bytes, pack.footer_crc) = (pack.footer_at + footer.len() as u64, payload_crc(&footer));
         parts.push(footer);
         Some((pack, parts))
     }

@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
-use crc_fast::CrcAlgorithm;
+use ledgermq_dledger::log::payload_crc;
 use ledgermq_state::apply::HistoryQueue;
 use prost::Message;
 
@@ -76,7 +76,7 @@ impl Footer {
     }
 
     pub(super) fn from_bytes(bytes: &[u8], crc: u32) -> Option<Footer> {
-        let (table, _) = bytes.strip_suffix(&MAGIC).filter(|_| checksum(bytes) == crc)?.split_last_chunk::<4>()?;
+        let (table, _) = bytes.strip_suffix(&MAGIC).filter(|_| payload_crc(bytes) == crc)?.split_last_chunk::<4>()?;
         Footer::decode(table).ok()
     }
 
@@ -100,7 +100,7 @@ impl Footer {
 impl Extent {
     /// Describes `bytes`, whose place is not known yet.
     pub(super) fn of(bytes: &[u8]) -> Extent {
-        Extent { at: 0, len: bytes.len() as u32, crc: checksum(bytes) }
+        Extent { at: 0, len: bytes.len() as u32, crc: payload_crc(bytes) }
     }
 
     pub(super) fn range(&self) -> Range<u64> {
@@ -110,7 +110,7 @@ impl Extent {
     /// Returns this extent's intact bytes out of `read`, which begins at the object's byte `from`.
     pub(super) fn within<'a>(&self, read: &'a [u8], from: u64) -> Option<&'a [u8]> {
         let bytes = read.get(self.at.checked_sub(from)? as usize..)?.get(..self.len as usize)?;
-        (checksum(bytes) == self.crc).then_some(bytes)
+        (payload_crc(bytes) == self.crc).then_some(bytes)
     }
 }
 
@@ -120,12 +120,8 @@ impl BlockEntry {
     }
 }
 
-pub(super) fn checksum(bytes: &[u8]) -> u32 {
-    crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
-}
-
 pub(super) fn key_hash(key: &str) -> u32 {
-    checksum(key.as_bytes())
+    payload_crc(key.as_bytes())
 }
 
 /// A pack spans less than 4 GiB of the log, so no two of its positions collide.
