@@ -2,6 +2,7 @@
 //! their responses.
 
 mod access;
+mod checks;
 mod delays;
 mod grpc;
 mod halves;
@@ -27,15 +28,15 @@ use ledgermq_state::delay::moves::{EarlierMessages, WaitingMessages};
 use ledgermq_state::retention::{Planner, Stock};
 use ledgermq_state::stamp::{Answer, AutoCreate, BrokerStamper, Item};
 use ledgermq_state::store::{Kv, SimKv};
-use ledgermq_state::tables::{GroupQueue, Tables, TopicKey};
+use ledgermq_state::tables::{Tables, TopicKey};
 use ledgermq_state::wait::TIMER_QUEUE;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 pub use self::retention::{LogExtent, LogLimits};
-use super::operations::{self, CLIENTS, GROUPS, POPPING, REWOUND, TOPICS, TRANSIENT, Wish};
-use super::oracle::{Oracle, OracleTopic};
+use super::operations::{self, CLIENTS, GROUPS, REWOUND, TOPICS, Wish};
+use super::oracle::Oracle;
 use super::{keys, levels, timers};
 
 /// Size that a command is charged in the proposal queue, as in the broker.
@@ -359,127 +360,6 @@ impl BrokerHost {
             EarlierMessages::Unknown => None,
         }
     }
-
-    /// Checks that every acknowledged message is in the log at its acknowledged position, and that
-    /// the log holds no unsent or duplicate message.
-    fn check_log(&mut self) -> Result<(), Violation> {
-        let oracle = &self.oracle;
-        for (position, acked) in &self.acked {
-            let there = oracle.by_position.get(position);
-            let fits = there.is_some_and(|(id, (topic, _, queue, offset))| {
-                (*id, topic, *queue, *offset) == (acked.id, &acked.topic, acked.queue, acked.offset)
-            });
-            if !fits {
-                let Acked { topic, id, queue, offset } = acked;
-                let detail =
-                    format!("message {id}, acknowledged at {position} as {topic}/{queue}#{offset}: there is {there:?}");
-                return Err(Violation::new("acknowledged-present", detail));
-            }
-        }
-        let mut seen = BTreeSet::new();
-        for (position, (id, place)) in &oracle.by_position {
-            // A message in the log must have been sent, and must appear only once. For the topic
-            // with deduplication, duplicates are not checked here, because the reference model has
-            // already checked them.
-            if !self.ids.contains(id) || (!seen.insert(*id) && place.0 != operations::ONCE) {
-                let detail = format!("message {id} at {position} ({place:?}) was never accepted, or is stored twice");
-                return Err(Violation::new("no-phantom", detail));
-            }
-        }
-        self.counters.insert("topic deletion", oracle.deletions);
-        self.counters.insert("old messages given up", oracle.truncations);
-        self.counters.insert("queue trimmed", oracle.trims);
-        self.counters.insert("lock taken over", oracle.taken_over);
-        self.counters.insert("group pruned", oracle.groups.pruned);
-        self.counters.insert("older access table skipped", oracle.access.skipped);
-        self.counters.insert("later key for handles skipped", oracle.grpc.skipped);
-        oracle.timers.count(&mut self.counters);
-        oracle.pops.count(&mut self.counters);
-        Ok(())
-    }
-}
-
-/// Compares the state machine's queue locks with the log. A lock may be missing only if its lease
-/// has expired.
-fn check_locks(oracle: &Oracle, machine: &BrokerMachine) -> Result<(), String> {
-    let mut seen = BTreeMap::new();
-    for (GroupQueue { group, topic, queue }, lock) in machine.tables().locks() {
-        let key = (topic.name.to_string(), topic.incarnation, group.to_string(), queue);
-        seen.insert(key, (lock.client_id.to_string(), lock.expires_ms));
-    }
-    for (name, topic) in &oracle.topics {
-        for ((group, queue), (client, until)) in &topic.locks {
-            let there = seen.remove(&(name.clone(), topic.incarnation, group.clone(), *queue));
-            let dropped = there.is_none() && *until <= oracle.locked_at_ms;
-            if !dropped && there.as_ref() != Some(&(client.clone(), *until)) {
-                return Err(format!(
-                    "{name}/{queue} of {group} is locked by {there:?}, but the log says {client} until {until}"
-                ));
-            }
-        }
-    }
-    match seen.first_key_value() {
-        Some(more) => Err(format!("there is a lock that the log does not know: {more:?}")),
-        None => Ok(()),
-    }
-}
-
-/// Compares a topic in the state machine with what the log says about it.
-fn check_topic(
-    name: &str,
-    topic: &OracleTopic,
-    kept_pos: u64,
-    machine: &BrokerMachine,
-    view: &LogView,
-) -> Result<(), String> {
-    let tables = machine.tables();
-    let there = tables.topic(name).ok_or("the topic is not there")?;
-    if there.incarnation() != topic.incarnation {
-        return Err(format!("its incarnation is {}, but the log says {}", there.incarnation(), topic.incarnation));
-    }
-    for queue in 0..there.queue_count() {
-        let expected = topic.messages.get(&queue).map_or(&[][..], Vec::as_slice);
-        if there.next_offset(queue) != expected.len() as u64 {
-            return Err(format!(
-                "queue {queue} ends at {}, but the log says {}",
-                there.next_offset(queue),
-                expected.len()
-            ));
-        }
-        let from = topic.first_offset(queue, kept_pos);
-        if there.min_offset(queue) != from {
-            return Err(format!("queue {queue} starts at {}, but the log says {from}", there.min_offset(queue)));
-        }
-        let mut from = topic.first_local_offset(queue, kept_pos);
-        while from < expected.len() as u64 {
-            let units = machine.queues().read(&there, queue, from, 64).map_err(|error| error.to_string())?;
-            if units.is_empty() {
-                return Err(format!("queue {queue} has no unit {from}"));
-            }
-            for unit in units {
-                let stored = expected[from as usize];
-                if (unit.physical_offset, unit.size) != (stored.physical_offset, stored.size) {
-                    return Err(format!("unit {from} of queue {queue} is {unit:?}, the message {stored:?}"));
-                }
-                if view.read(ledgermq_dledger::LogPos(unit.physical_offset), unit.size as usize).is_err() {
-                    return Err(format!("unit {from} of queue {queue} points to nothing readable in the log"));
-                }
-                from += 1;
-            }
-        }
-        for group in GROUPS.into_iter().chain([REWOUND, POPPING, TRANSIENT]) {
-            let expected = topic.offsets.get(&(group.to_owned(), queue)).copied();
-            let seen = tables.offset(group, there.key(), queue);
-            let waits = tables.reset(group, there.key(), queue).is_some();
-            if waits != topic.resets.contains(&(group.to_owned(), queue)) {
-                return Err(format!("{group} in queue {queue}: reset pending is {waits}, but the log says {}", !waits));
-            }
-            if seen != expected {
-                return Err(format!("{group} is at {seen:?} of queue {queue}, but the log says {expected:?}"));
-            }
-        }
-    }
-    Ok(())
 }
 
 impl Host for BrokerHost {
@@ -763,12 +643,12 @@ impl Host for BrokerHost {
             ));
         }
         for (name, topic) in &oracle.topics {
-            check_topic(name, topic, oracle.kept_pos, machine, view).map_err(|reason| wrong(name, reason))?;
+            checks::check_topic(name, topic, oracle.kept_pos, machine, view).map_err(|reason| wrong(name, reason))?;
             keys::check(name, topic, oracle, machine).map_err(|reason| wrong(name, reason))?;
         }
         timers::check(&oracle.timers, oracle.kept_pos, machine, view)
             .map_err(|reason| Violation::new("waits-once", format!("node {node}: {reason}")))?;
-        check_locks(oracle, machine)
+        checks::check_locks(oracle, machine)
             .and_then(|()| oracle.check_level(&machine.tables()))
             .and_then(|()| oracle.groups.check(&machine.tables()))
             .and_then(|()| oracle.access.check(&machine.tables()))
