@@ -44,7 +44,7 @@ const EXAMPLES: &[&str] = &[
     "ledgermq admin stable-address off",
     "ledgermq admin delayed",
     "ledgermq admin backup status",
-    "ledgermq admin backup verify --json",
+    "ledgermq admin backup verify --history --json",
     "ledgermq restore -c node.toml --dry-run",
     "ledgermq restore -c node.toml --take-over",
     "ledgermq restore -c node.toml --rehearsal --time 2026-12-18T16:00:00",

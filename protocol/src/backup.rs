@@ -22,6 +22,10 @@ pub struct BackupQuery {
     /// The damaged ones among those objects.
     #[serde(deserialize_with = "bounded_vec::<_, _, MAX_DAMAGED>")]
     pub damaged: Vec<String>,
+    /// Asks about the history in place of the backup. The leader verifies the packs that begin at
+    /// or before this log position. Each response has only the problems that its request has found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_pos: Option<u64>,
 }
 
 /// What the store holds of one Raft group.

@@ -189,6 +189,10 @@ fn java_clients_read_a_topic_that_the_log_has_lost() {
 
     let readers = Readers::start_in_outage(&cluster, &store, Duration::from_secs(3)).unwrap();
     readers.judge(&cluster, sends).unwrap();
+    // So short a log can overtake its backup, which then needs a new checkpoint.
+    let verify = ["backup", "verify", "--history"];
+    let is_verified = || Ok(program::output(&mut cluster.admin(&verify)?)?.status.success());
+    await_that("backup and history are intact", 2 * PATIENCE, is_verified).unwrap();
     replicas::judge(&mut cluster).unwrap();
 }
 

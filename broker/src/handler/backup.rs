@@ -1,10 +1,11 @@
 //! LEDGER_BACKUP_CHECK: tells whether a Raft group can be restored, for `ledgermq admin backup`.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ledgermq_archive::backup;
-use ledgermq_archive::history::missing_history;
-use ledgermq_protocol::backup::{BackupReport, MAX_PROBLEMS};
+use ledgermq_archive::history::{missing_history, verify_packs};
+use ledgermq_protocol::backup::{BackupQuery, BackupReport, MAX_PROBLEMS};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use tokio::sync::Semaphore;
@@ -13,14 +14,22 @@ use super::answer::{Handled, success};
 use super::parse::body;
 use crate::connection::responder::Responder;
 use crate::reading::lane::Lane;
+use crate::reading::{from_disk, history};
 use crate::replica::Replica;
 
 /// The checks that a node runs at a time. Each holds a listing, and up to 32 MiB of objects.
 static CHECKS: Semaphore = Semaphore::const_new(2);
 
+/// Time for which one request verifies packs. A closed replica's files stay open meanwhile.
+const HISTORY_PAGE_TIME: Duration = Duration::from_secs(5);
+
 /// Responds with the state of the group's backup. A missing backup is a problem in the report.
 pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
-    let (query, store, group) = (body(&request)?, replica.store.clone(), replica.log.handle.group());
+    let query: BackupQuery = body(&request)?;
+    if let Some(pos) = query.history_pos {
+        return verify_history(replica, pos).await;
+    }
+    let (store, group) = (replica.store.clone(), replica.log.handle.group());
     let is_copy = replica.log.handle.lineage().is_copy();
     let later = Arc::downgrade(&replica);
     // A long check must not keep a closed replica's files open.
@@ -43,4 +52,14 @@ pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
         report.problems.truncate(MAX_PROBLEMS);
     }
     Ok(success().with_body(report.to_json()))
+}
+
+async fn verify_history(replica: Arc<Replica>, pos: u64) -> Handled {
+    let turn = CHECKS.acquire().await;
+    let verify = move || {
+        let (_turn, began) = (turn, Instant::now());
+        let has_time = || began.elapsed() < HISTORY_PAGE_TIME;
+        history::look_up(&replica, |reader| verify_packs(&*reader.bucket, &reader.rows, pos, has_time))
+    };
+    Ok(success().with_body(from_disk("a check of the history", verify).await??.to_json()))
 }

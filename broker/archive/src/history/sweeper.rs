@@ -1,9 +1,9 @@
-//! Compares the packs in the store with the list in the state, and deletes those without a use.
+//! Deletes the packs without a use: those whose messages are all deleted, and unlisted ones.
 //!
 //! Each decision follows from applied state, and stays true for ever. A deposed leader that still
 //! sweeps therefore does no harm.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -22,9 +22,6 @@ const EXAMINED_MAX: usize = 4_096;
 
 /// Most packs that one call retires or deletes.
 const STEPS_MAX: usize = 256;
-
-/// Most packs that a report names.
-const NAMED_PACKS_MAX: usize = 10;
 
 /// Deletes the packs of one Raft group. Its calls fail if the list or the store cannot be read.
 pub struct Sweeper {
@@ -99,38 +96,4 @@ impl Sweeper {
         orphans.iter().try_for_each(|name| self.bucket.delete(name))?;
         Ok(orphans.len())
     }
-}
-
-/// Describes the packs that a restored group would miss. The history may be huge, so only the
-/// sizes of its objects are compared.
-pub fn missing_history(bucket: &dyn Bucket, rows: &PackRows) -> Option<String> {
-    match unsound_packs(bucket, rows) {
-        Ok(names) if names.is_empty() => None,
-        Ok(names) => {
-            let (count, named) = (names.len(), names[..names.len().min(NAMED_PACKS_MAX)].join(", "));
-            Some(format!("objects of the history are missing or have a wrong size, {count} in all: put back {named}"))
-        }
-        Err(error) => Some(format!("the history cannot be checked: {error}")),
-    }
-}
-
-/// Returns the names of the listed packs that the store lacks, or has with another size.
-///
-/// # Errors
-/// The list or the store cannot be read.
-pub fn unsound_packs(bucket: &dyn Bucket, rows: &PackRows) -> Result<Vec<String>, HistoryError> {
-    let (mut groups, mut sizes) = (BTreeSet::new(), BTreeMap::new());
-    rows.each_pack(u64::MAX, |pack| {
-        groups.insert(group_of(&pack.id));
-        sizes.insert(name_of(&pack.id), pack.bytes);
-        ControlFlow::Continue(())
-    })?;
-    for group in groups {
-        for object in bucket.list(&packs_folder(group))? {
-            if sizes.get(&object.name) == Some(&object.bytes) {
-                sizes.remove(&object.name);
-            }
-        }
-    }
-    Ok(sizes.into_keys().collect())
 }

@@ -1,5 +1,6 @@
 //! Packs real log entries, and reads them back. The simulator covers changes of leader.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -82,6 +83,17 @@ impl Rig {
         (Reader { group: GROUP, bucket, rows, cache: Arc::default() }, queue)
     }
 
+    /// Verifies all packs, as `admin backup verify --history` does. Returns the problems.
+    fn verify(&self) -> Vec<String> {
+        let (mut next_pos, mut problems) = (Some(u64::MAX), Vec::new());
+        while let Some(pos) = next_pos {
+            let report = verify_packs(&*self.bucket, &self.machine.packs(), pos, || pos == u64::MAX).unwrap();
+            problems.extend(report.problems);
+            next_pos = report.next.and_then(|query| query.history_pos);
+        }
+        problems
+    }
+
     /// Returns the bodies with the key `k` up to `end_ms`, and where the search has stopped.
     fn search(&self, end_ms: u64) -> Result<(Vec<String>, Option<u64>), HistoryError> {
         let ((reader, queue), mut bodies) = (self.reader(), Vec::new());
@@ -141,15 +153,29 @@ fn no_damaged_byte_of_a_pack_goes_unnoticed() {
     let Object { name, bytes } = rig.pack_all(SMALL).remove(0);
     assert!(bytes < 1_000, "the long body is compressed");
     assert_eq!(rig.search(u64::MAX).unwrap().0, bodies);
+    assert_eq!(rig.verify(), [""; 0]);
     let intact = rig.bucket.read(&[Part { name: name.clone(), bytes: 0..bytes }]).unwrap().remove(0);
     for at in 0..intact.len() {
         let flipped = vec![intact.slice(..at), Bytes::from(vec![intact[at] ^ 1]), intact.slice(at + 1..)];
         for parts in [flipped, vec![intact.slice(..at)]] {
             rig.bucket.put(&name, parts).unwrap();
             assert!(rig.search(u64::MAX).is_err(), "byte {at}");
+            assert!(matches!(&rig.verify()[..], [problem] if problem.contains(&name)), "byte {at}");
         }
     }
     assert_eq!(unsound_packs(&*rig.bucket, &rig.machine.packs()).unwrap(), [name]);
+}
+
+/// The first call ends at its number of packs, and the later ones end at their time.
+#[test]
+fn a_verification_of_several_calls_reads_each_pack_once() {
+    let mut rig = Rig::new(&[("T", "-1")]);
+    (0..70).for_each(|_| rig.send("T", 0, "m"));
+    for Object { name, bytes } in rig.pack_all(PackLimits { pack_bytes: 1, ..SMALL }) {
+        rig.bucket.put(&name, vec![vec![0; bytes as usize].into()]).unwrap();
+    }
+    let problems = rig.verify();
+    assert_eq!((problems.len(), BTreeSet::from_iter(&problems).len()), (70, 70));
 }
 
 #[test]

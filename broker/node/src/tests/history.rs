@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use ledgermq_archive::store::group_folder;
 use ledgermq_bootstrap::config::StoreConfig;
+use ledgermq_protocol::backup::{BackupQuery, BackupReport};
+use ledgermq_protocol::extension::code;
+use ledgermq_protocol::json::Body;
 use ledgermq_protocol::message::id::parse_offset_id;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, PullMessage};
@@ -109,6 +112,19 @@ async fn read_all(client: &mut Client, tags: &str) -> String {
     }
 }
 
+/// Returns the problems that a verification of the packs finds.
+async fn verify(client: &mut Client) -> Vec<String> {
+    let (mut next, mut problems) =
+        (Some(BackupQuery { history_pos: Some(u64::MAX), ..BackupQuery::default() }), Vec::new());
+    while let Some(query) = next {
+        let answer = client.ask(request(code::LEDGER_BACKUP_CHECK, &[]).with_body(query.to_json())).await;
+        let report = BackupReport::from_json(&answer.body).unwrap();
+        problems.extend(report.problems);
+        next = report.next;
+    }
+    problems
+}
+
 fn query(key: &str) -> RemotingCommand {
     let fields =
         [("topic", "T"), ("key", key), ("beginTimestamp", "0"), ("endTimestamp", "9000000000000"), ("maxNum", "9")];
@@ -169,7 +185,9 @@ async fn a_missing_or_damaged_pack_moves_no_consumer() {
     }
     let info = scene.client.ask(request(RequestCode::GET_BROKER_RUNTIME_INFO, &[])).await;
     assert!(String::from_utf8_lossy(&info.body).contains("is damaged"), "admin health shows these problems");
+    assert!(matches!(&verify(&mut scene.client).await[..], [problem] if problem.contains("is damaged")));
     std::fs::write(&pack, intact).unwrap();
+    assert_eq!(verify(&mut scene.client).await, [""; 0]);
     for (invisible_ms, expected) in [(0, "01"), (600_000, "01"), (600_000, "23")] {
         assert_eq!(bodies(&scene.client.ask(pop(invisible_ms)).await).concat(), expected);
         scene.tick().await;

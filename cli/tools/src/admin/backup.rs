@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use clap::Subcommand;
-use ledgermq_admin::backup::{self, BackupReport};
+use ledgermq_admin::backup::{self, BackupReport, Depth};
 use ledgermq_admin::moment;
 use ledgermq_client::Client;
 use serde_json::json;
@@ -19,12 +19,21 @@ pub(super) enum BackupCommand {
     /// Show from when until when each Raft group can be restored. Fails if an object is missing
     Status,
     /// Like `status`, but also read every object of the backup, and verify its checksum
-    Verify,
+    Verify {
+        /// Also read and verify the history of all topics, which can be far larger than the backup
+        #[arg(long)]
+        history: bool,
+    },
 }
 
 pub(super) async fn run(session: &Session, command: BackupCommand) -> Result<()> {
     let client = Client::new(backup::patient(client_config(session.cluster.namesrvs.clone())))?;
-    show(&backup::check(&session.cluster, &client.admin(), command == BackupCommand::Verify).await?, session.json)
+    let depth = match command {
+        BackupCommand::Status => Depth::Names,
+        BackupCommand::Verify { history: false } => Depth::Backup,
+        BackupCommand::Verify { history: true } => Depth::History,
+    };
+    show(&backup::check(&session.cluster, &client.admin(), depth).await?, session.json)
 }
 
 /// Prints the reports, by broker name. Fails if a report has a problem.

@@ -1,0 +1,109 @@
+//! Checks that the store has the listed packs: by their sizes, or by reading them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use ledgermq_protocol::backup::{BackupQuery, BackupReport, MAX_DAMAGED};
+use ledgermq_state::apply::PackRows;
+use ledgermq_state::command::Pack;
+
+use super::bucket::{Bucket, Part};
+use super::error::HistoryError;
+use super::footer::Footer;
+use super::name::{group_of, name_of, packs_folder};
+use super::reader::damaged;
+use crate::store::StoreError;
+
+/// Most packs that a report of wrong sizes names.
+const NAMED_PACKS_MAX: usize = 10;
+
+/// Number of packs after which a call stops verifying.
+const VERIFIED_PACKS_MAX: usize = MAX_DAMAGED;
+
+/// One request reads the blocks and pages that begin within this many bytes of a pack.
+const READ_BYTES: u64 = 8 << 20;
+
+/// Describes the packs that a restored group would miss. The history may be huge, so only the
+/// sizes of its objects are compared.
+pub fn missing_history(bucket: &dyn Bucket, rows: &PackRows) -> Option<String> {
+    match unsound_packs(bucket, rows) {
+        Ok(names) if names.is_empty() => None,
+        Ok(names) => {
+            let (count, named) = (names.len(), names[..names.len().min(NAMED_PACKS_MAX)].join(", "));
+            Some(format!("objects of the history are missing or have a wrong size, {count} in all: put back {named}"))
+        }
+        Err(error) => Some(format!("the history cannot be checked: {error}")),
+    }
+}
+
+/// Returns the names of the listed packs that the store lacks, or has with another size.
+///
+/// # Errors
+/// The list or the store cannot be read.
+pub fn unsound_packs(bucket: &dyn Bucket, rows: &PackRows) -> Result<Vec<String>, HistoryError> {
+    let (mut groups, mut sizes) = (BTreeSet::new(), BTreeMap::new());
+    rows.each_pack(u64::MAX, |pack| {
+        groups.insert(group_of(&pack.id));
+        sizes.insert(name_of(&pack.id), pack.bytes);
+        ControlFlow::Continue(())
+    })?;
+    for group in groups {
+        for object in bucket.list(&packs_folder(group))? {
+            if sizes.get(&object.name) == Some(&object.bytes) {
+                sizes.remove(&object.name);
+            }
+        }
+    }
+    Ok(sizes.into_keys().collect())
+}
+
+/// Reads the packs that begin at or before the log position `pos`, newest first, and verifies their
+/// checksums. `has_time` is asked after each pack. The report's `next` asks for the other packs.
+///
+/// # Errors
+/// The list cannot be read.
+pub fn verify_packs(
+    bucket: &dyn Bucket,
+    rows: &PackRows,
+    pos: u64,
+    has_time: impl Fn() -> bool,
+) -> Result<BackupReport, HistoryError> {
+    let mut packs: Vec<Pack> = Vec::new();
+    rows.each_pack(pos, |pack| {
+        let is_enough = packs.get(VERIFIED_PACKS_MAX).is_some_and(|it| it.id.first_pos > pack.id.first_pos);
+        packs.push(pack);
+        if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    let mut report = BackupReport::default();
+    for (count, pack) in packs.iter().enumerate() {
+        // Two packs can begin at one position, and `next` cannot tell them apart.
+        let may_stop = count > 0 && packs[count - 1].id.first_pos > pack.id.first_pos;
+        if may_stop && (count >= VERIFIED_PACKS_MAX || !has_time()) {
+            report.next = Some(BackupQuery { history_pos: Some(pack.id.first_pos), ..BackupQuery::default() });
+            break;
+        }
+        match verify_pack(bucket, pack) {
+            // The pack may have died since the scan. `missing_history` reports a missing one.
+            Ok(()) | Err(HistoryError::Store(StoreError::Missing(_))) => {}
+            Err(error) => report.problems.push(error.to_string()),
+        }
+    }
+    Ok(report)
+}
+
+/// Verifies every byte of a pack. The node's cache is left out, because it could hide damage.
+fn verify_pack(bucket: &dyn Bucket, pack: &Pack) -> Result<(), HistoryError> {
+    let read = |bytes| bucket.read(&[Part { name: name_of(&pack.id), bytes }]).map(|mut parts| parts.remove(0));
+    let footer =
+        Footer::from_bytes(&read(pack.footer_at..pack.bytes)?, pack.footer_crc).ok_or_else(|| damaged(pack))?;
+    let blocks = footer.blocks.iter().map(|block| block.extent);
+    let extents = Vec::from_iter(blocks.chain(footer.pages.iter().map(|page| page.extent)));
+    for extents in extents.chunk_by(|a, b| a.at / READ_BYTES == b.at / READ_BYTES) {
+        let from = extents[0].at;
+        let bytes = read(from..extents[extents.len() - 1].range().end)?;
+        if extents.iter().any(|extent| extent.within(&bytes, from).is_none()) {
+            return Err(damaged(pack));
+        }
+    }
+    Ok(())
+}
