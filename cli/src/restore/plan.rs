@@ -8,9 +8,12 @@ use ledgermq_bootstrap::config::MEMBERS_MAX;
 use ledgermq_dledger::GroupId;
 use ledgermq_dledger::log::Origin;
 use ledgermq_placement::restored_id;
-use ledgermq_tools::terminal::{grouped, table};
+use ledgermq_tools::terminal::{grouped, note, table};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+/// The backup of an idle group can seem to end this long before the wanted time.
+const USUAL_SHORTFALL_MS: u64 = 30_000;
 
 /// The plan of one restore. Its ids are random, so no later restore can make the same replica
 /// again, without the votes of the first.
@@ -73,16 +76,25 @@ impl Plan {
     }
 }
 
-/// Returns where the log of `source` ends at `time_ms`.
+/// Returns where the log of `source` ends at `time_ms`. Warns if that log may lack older entries.
 pub(super) async fn cut(store: &Store, source: &Source, time_ms: Option<u64>) -> Result<Cut> {
     let cut = Reader::open(store, GroupId(source.id)).await?.cut(time_ms).await;
-    cut.map_err(|error| match (error, source.card.recovered_ms.checked_sub(1)) {
+    let cut = cut.map_err(|error| match (error, source.card.recovered_ms.checked_sub(1)) {
         (RestoreError::Unreachable { reason, reachable_ms: None }, Some(before_ms)) => anyhow!(
             "{reason}. The group was restored or recovered at {} UTC: pass --time {before_ms} for its earlier backup",
             written(before_ms)
         ),
         (error, _) => with_advice(error),
-    })
+    })?;
+    if time_ms.is_some_and(|time_ms| time_ms.saturating_sub(cut.reached_ms) > USUAL_SHORTFALL_MS) {
+        note(format_args!(
+            "warning: {} is surely complete only until {} UTC. Its backup ends there, or lacks the times of the next \
+             entries: a later --time may bring more",
+            source.card.name,
+            written(cut.reached_ms)
+        ));
+    }
+    Ok(cut)
 }
 
 /// Adds the times that a restore can reach to the error of a gap.

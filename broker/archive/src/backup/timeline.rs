@@ -3,8 +3,11 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-/// Maximum number of ticks in memory. The newer half, over eight minutes, keeps its precision.
-const TICKS_MAX: usize = 4_096;
+/// Maximum number of ticks in memory. A year of constant commits fits with a precision of 1/512.
+const TICKS_MAX: usize = 16_384;
+
+/// A merge first lets a tick span 1/1,024 of its age, and then twice as much until the ticks fit.
+const AGE_BITS_PER_SPAN: u32 = 10;
 
 const TICK_LEN: usize = 24;
 
@@ -30,14 +33,31 @@ impl Timeline {
     pub(super) fn note(&mut self, index: u64, now_ms: u64, leads: bool) {
         if self.ticks.last().is_none_or(|last| last.index < index) {
             if self.ticks.len() == TICKS_MAX {
-                let pairs = self.ticks[..TICKS_MAX / 2].chunks_exact(2);
-                let merged = Vec::from_iter(pairs.map(|pair| Tick { after_ms: pair[0].after_ms, ..pair[1] }));
-                self.ticks.splice(..TICKS_MAX / 2, merged);
+                self.thin_out(now_ms);
             }
             self.ticks.push(Tick { index, after_ms: self.current_ms, by_ms: now_ms });
         }
         if leads {
             self.current_ms = now_ms;
+        }
+    }
+
+    /// Frees a quarter of the list. Each tick may span a share of its age, so the ticks of a
+    /// store's outage stay precise however long the replica has run before.
+    fn thin_out(&mut self, now_ms: u64) {
+        let mut doublings = 0;
+        while self.ticks.len() > TICKS_MAX / 4 * 3 {
+            self.ticks.dedup_by(|later, kept| {
+                let age_bits = now_ms.abs_diff(later.by_ms).max(1).ilog2();
+                let span_bits = (age_bits + doublings).saturating_sub(AGE_BITS_PER_SPAN);
+                // The spans are aligned, so repeated merges do not add their errors up.
+                let shares_span = (later.by_ms ^ kept.by_ms).unbounded_shr(span_bits) == 0;
+                if shares_span {
+                    (kept.index, kept.by_ms) = (later.index, later.by_ms.max(kept.by_ms));
+                }
+                shares_span
+            });
+            doublings += 1;
         }
     }
 
@@ -71,16 +91,24 @@ pub(crate) fn split(piece: &Bytes) -> Option<(Bytes, Vec<Tick>)> {
 mod tests {
     use super::*;
 
-    /// A tick that is too early would bring a deletion into a restore to the time before it.
+    /// A tick that is too early would bring a deletion into a restore to the time before it. A tick
+    /// that is too late would leave acknowledged messages out.
     #[test]
     fn a_full_timeline_gets_coarser_and_stays_true() {
-        let mut timeline = Timeline::default();
-        (1..=20_000).for_each(|index| timeline.note(index, index * 10, true));
+        // A year with one commit an hour and a week with one a minute precede three busy hours.
+        let steps_ms = [(8_760, 3_600_000), (10_080, 60_000), (43_200, 250)];
+        let steps_ms = steps_ms.into_iter().flat_map(|(count, step_ms)| std::iter::repeat_n(step_ms, count));
+        let (mut timeline, mut commits, mut now_ms) = (Timeline::default(), Vec::new(), 0);
+        for (index, step_ms) in (1..).zip(steps_ms) {
+            now_ms += step_ms;
+            timeline.note(index, now_ms, true);
+            commits.push((index, now_ms));
+        }
         assert!(timeline.ticks.len() <= TICKS_MAX);
-        for index in 1..=20_000 {
+        for (index, ms) in commits {
             let [tick] = timeline.of(index, index)[..] else { panic!("entry {index} has several ticks") };
-            assert!(tick.index == index && tick.after_ms < index * 10 && index * 10 <= tick.by_ms, "{tick:?}");
-            assert!(index < 18_000 || tick.by_ms - tick.after_ms == 10, "{tick:?}");
+            assert!(tick.index == index && tick.after_ms < ms && ms <= tick.by_ms, "{tick:?}");
+            assert!(tick.by_ms - ms <= (now_ms - ms) / 512, "{tick:?} is late for {ms}");
         }
     }
 }
