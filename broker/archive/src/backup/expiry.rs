@@ -7,6 +7,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::card::{Card, list_heads};
 use super::inventory::Inventory;
+use super::names::Checkpoint;
 use super::seal::PARALLEL_MAX;
 use crate::store::{Store, StoreError};
 
@@ -14,7 +15,9 @@ use crate::store::{Store, StoreError};
 /// `term`, uploads no checkpoint at present, and has the log from the entry `local_first` on.
 pub(super) fn expired(inventory: &Inventory, keep_from_ms: u64, term: u64, local_first: u64) -> Vec<String> {
     let mut expired = Inventory { heads: Vec::new(), ..inventory.clone() };
-    let base = inventory.usable().rfind(|it| it.ms <= keep_from_ms).or_else(|| inventory.usable().next());
+    // The time is tested first, because each test of a checkpoint's use walks through all pieces.
+    let is_base = |it: &&Checkpoint| it.ms <= keep_from_ms && inventory.is_usable(it);
+    let base = inventory.checkpoints.iter().rfind(is_base).or_else(|| inventory.usable().next());
     expired.checkpoints.retain(|it| it.ms <= keep_from_ms && base.is_some_and(|base| it < base));
     let kept = &inventory.checkpoints - &expired.checkpoints;
     // A later leader may still be uploading the parts that have no manifest.

@@ -110,9 +110,14 @@ impl Inventory {
         }
     }
 
+    /// Whether a checkpoint can be restored.
+    pub(crate) fn is_usable(&self, checkpoint: &Checkpoint) -> bool {
+        self.lack(checkpoint, checkpoint.index).is_none()
+    }
+
     /// Returns the checkpoints that can be restored, the oldest first.
     pub(crate) fn usable(&self) -> impl DoubleEndedIterator<Item = &Checkpoint> {
-        self.checkpoints.iter().filter(|it| self.lack(it, it.index).is_none())
+        self.checkpoints.iter().filter(|it| self.is_usable(it))
     }
 
     /// Returns the newest checkpoint from which the entry `index` can be reached, or else what the
