@@ -1,5 +1,5 @@
 //! Tracks popped messages that could not be moved out of their queue, such as dead letters that the
-//! dead-letter topic rejects.
+//! dead-letter topic rejects, and redeliveries that the store does not supply.
 //!
 //! Pops skip such an unmovable message for a while, so that it blocks no others, and then retry the
 //! move. Only the leader that made the attempt knows about it.

@@ -36,7 +36,7 @@ use ledgermq_state::tables::{GroupQueue, HandedOutMessage};
 use super::parse::header;
 use super::permission::require_still_sub;
 use super::pop_look::{BYTES_MAX, Glance, PopQuery, QueueFindings, look};
-use super::pop_review::HELD_UP_MS;
+use super::pop_review::{HELD_UP_MS, postpone_remote};
 use super::pop_start::{self, settle};
 use super::{pop_moves, pop_retries};
 use crate::connection::answer_budget::AnswerAccount;
@@ -403,7 +403,11 @@ async fn search_queues(
             }
             continue;
         };
-        let mut found = match look(replica, asked, queue, left).await {
+        let looked = look(replica, asked, queue, left).await;
+        if looked.is_err() && !asked.ordered {
+            postpone_remote(replica, &asked.group, &asked.topic);
+        }
+        let mut found = match looked {
             // An unreadable queue must not keep the messages of the other queues from the consumer.
             Err(_) if !around.found.is_empty() => break,
             found => found?,

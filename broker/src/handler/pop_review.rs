@@ -65,6 +65,23 @@ pub(super) fn review_group(replica: &Replica, group: &Arc<str>) {
     }
 }
 
+/// Makes unordered pops skip a consumer group's popped messages that only the store has, for a
+/// while. A failing store then holds up no message of the log.
+pub(super) fn postpone_remote(replica: &Replica, group: &Arc<str>, topic: &Topic) {
+    let held: Vec<(GroupQueue, Vec<u64>)> = replica.tables().with_pops(|pops| {
+        let offsets = |(key, held): (&GroupQueue, &QueuePops)| (key.clone(), held.iter().map(|it| it.0).collect());
+        pops.in_topic(group, topic.key()).map(offsets).collect()
+    });
+    for (key, mut offsets) in held {
+        let remote = topic.remote_offsets(key.queue);
+        offsets.retain(|offset| remote.contains(offset));
+        if !offsets.is_empty() {
+            replica.clients.stuck.put(&key, offsets, replica.log.clock_ms());
+            review(replica, &key);
+        }
+    }
+}
+
 /// Sets a queue's next alarm, and wakes the pops that can get a message of the queue now.
 pub(super) fn review(replica: &Replica, key: &GroupQueue) {
     let alarms = &replica.clients.alarms;

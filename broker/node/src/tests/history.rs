@@ -13,7 +13,7 @@ use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, PullMessage}
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::Cutoff;
-use ledgermq_state::tables::Topic;
+use ledgermq_state::tables::{GroupQueue, Topic};
 use tempfile::TempDir;
 
 use super::fixture::*;
@@ -192,6 +192,28 @@ async fn a_missing_or_damaged_pack_moves_no_consumer() {
         assert_eq!(bodies(&scene.client.ask(pop(invisible_ms)).await).concat(), expected);
         scene.tick().await;
     }
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_redelivery_from_an_absent_store_holds_up_no_message_of_the_log() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    for expected in ["01", "2", "34", "5"] {
+        assert_eq!(bodies(&scene.client.ask(pop(600_000)).await).concat(), expected);
+    }
+    scene.send().await;
+    scene.cluster.await_applied().await;
+    assert_eq!(bodies(&scene.client.ask(pop(0)).await).concat(), "6");
+    scene.fill_segments().await;
+    await_that("the log loses the message", || scene.topic().remote_offsets(0) == (0..7)).await;
+    scene.move_store("store", "away");
+    scene.send().await;
+    scene.cluster.await_applied().await;
+    assert_eq!(scene.client.ask(pop(600_000)).await.code, ResponseCode::SYSTEM_ERROR);
+    assert_eq!(bodies(&scene.client.ask(pop(600_000)).await).concat(), "7");
+    let key =
+        GroupQueue { group: pop_header(2, 0, 0).consumer_group.into(), topic: scene.topic().key().clone(), queue: 0 };
+    assert_eq!(scene.leader.tables().unacknowledged_before(&key, 7), 7, "the redelivery is only postponed");
     scene.stop().await;
 }
 
