@@ -81,36 +81,44 @@ async fn upload(replica: &Replica, reader: &Reader, term: u64) {
     let packer = Arc::new(Mutex::new(packer));
     loop {
         let end_index = packer.lock().end_index();
-        if replica.tables().lowest_mark() >= end_index || !may_write(replica, term) {
+        if replica.tables().lowest_mark() >= end_index || !replica.serves() {
             *replica.history.failure.lock() = None;
             beat::pause(LOOK_INTERVAL).await;
             continue;
         }
-        let turn = UPLOADS.acquire().await;
-        let packed = on_thread(&packer, move |packer| {
-            let _turn = turn;
-            packer.pack(end_index)
-        })
-        .await;
-        let earlier =
-            std::mem::replace(&mut *replica.history.failure.lock(), packed.as_ref().err().map(ToString::to_string));
-        match packed {
-            Ok(None) => {}
+        if let Some(step) = upload_pack(replica, &packer, term, end_index).await {
             // A second upload would leave an orphan, so the step is repeated until the term ends.
-            Ok(Some(step)) => {
-                while !propose(replica, step.clone()).await {
-                    beat::pause(RETRY_PAUSE).await;
-                }
-            }
-            Err(error) => {
-                if earlier.is_none() {
-                    let broker_name = &replica.identity().broker_name;
-                    tracing::warn!(%broker_name, %error, "the history cannot be uploaded: the log keeps its messages");
-                }
+            while !propose(replica, step.clone()).await {
                 beat::pause(RETRY_PAUSE).await;
             }
+            continue;
         }
+        // The next upload reports a log that cannot be read.
+        if let Ok(Some(step)) = on_thread(&packer, move |packer| packer.pass_deleted(end_index)).await {
+            propose(replica, step).await;
+        }
+        beat::pause(RETRY_PAUSE).await;
     }
+}
+
+/// Uploads the next pack, and returns the step that lists it. A failure goes to `admin health`.
+async fn upload_pack(replica: &Replica, packer: &Arc<Mutex<Packer>>, term: u64, end_index: u64) -> Option<HistoryStep> {
+    if !may_write(replica, term) {
+        return None;
+    }
+    let turn = UPLOADS.acquire().await;
+    let packed = on_thread(packer, move |packer| {
+        let _turn = turn;
+        packer.pack(end_index)
+    })
+    .await;
+    let failure = packed.as_ref().err().map(ToString::to_string);
+    let earlier = std::mem::replace(&mut *replica.history.failure.lock(), failure);
+    if let (Err(error), None) = (&packed, earlier) {
+        let broker_name = &replica.identity().broker_name;
+        tracing::warn!(%broker_name, %error, "the history cannot be uploaded: the log keeps its messages");
+    }
+    packed.ok()?
 }
 
 async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {

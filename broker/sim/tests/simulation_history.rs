@@ -14,6 +14,7 @@ const SERIES: Series<'_> = Series {
     sometimes: &[
         "pack uploaded",
         "upload failed",
+        "deleted messages passed",
         "pack retired",
         "dead pack deleted",
         "orphan deleted",

@@ -8,7 +8,7 @@ use ledgermq_dledger::{Frame, GroupId};
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
 use ledgermq_state::apply::HistoryQueue;
-use ledgermq_state::command::{AddPack, HistoryStep, PackId, PackedTopic};
+use ledgermq_state::command::{AddPack, HistoryStep, PackId, PackedTopic, Section};
 use ledgermq_state::tables::{History, Tables};
 
 use super::bucket::Bucket;
@@ -87,9 +87,7 @@ impl Packer {
             self.bucket.delete(name)?;
             self.failed = None;
         }
-        // The last frame's sections come on top of both lists. Each is shorter than its record.
-        let list_bytes_max = LIST_BYTES_MAX.min(self.log.layout().max_payload_len() / 8);
-        let chosen = self.choose(end_index, list_bytes_max);
+        let chosen = self.choose(end_index);
         let Some(mut index) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
         self.last_id.number += 1;
         let (mut builder, mut from_pos) = (PackBuilder::new(self.last_id.clone(), self.limits.block_bytes), None);
@@ -97,17 +95,14 @@ impl Packer {
             let frame = frame?;
             if frame.at.end().0 - *from_pos.get_or_insert(frame.at.pos.0) > SPAN_BYTES_MAX
                 || builder.records_bytes() >= self.limits.pack_bytes
-                || builder.section_count() * ITEM_BYTES_MAX >= list_bytes_max
+                || builder.section_count() * ITEM_BYTES_MAX >= self.list_bytes_max()
             {
                 break;
             }
             add_records(&frame, &chosen, &mut builder).ok_or(HistoryError::Gap(index))?;
             index += 1;
         }
-        let moved = chosen.into_iter().filter(|(_, (mark, _))| *mark < index).map(|(topic, (mark, history))| {
-            PackedTopic { topic: topic.to_string(), history: history.id, mark, sections: builder.sections(history.id) }
-        });
-        let mut add = AddPack { topics: moved.collect(), pack: None, end_index: index };
+        let mut add = moving_marks(chosen, index, |history| builder.sections(history));
         if let Some((pack, parts)) = builder.finish() {
             let name = name_of(&pack.id);
             self.bucket.put(&name, parts).inspect_err(|_| self.failed = Some(name))?;
@@ -116,15 +111,42 @@ impl Packer {
         Ok(Some(HistoryStep::Add(add)))
     }
 
+    /// Returns the step that moves the lowest marks over entries whose messages are deleted.
+    /// That step needs no store, so expired messages do not fill the disks during an outage.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn pass_deleted(&self, end_index: u64) -> Result<Option<HistoryStep>, HistoryError> {
+        let chosen = self.choose(end_index);
+        let Some(mark) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
+        let (mut index, mut read_bytes) = (mark, 0);
+        let mut unpacked = PackBuilder::new(PackId::default(), self.limits.block_bytes);
+        for frame in self.log.iter(mark).take((end_index - mark) as usize) {
+            let frame = frame?;
+            add_records(&frame, &chosen, &mut unpacked).ok_or(HistoryError::Gap(index))?;
+            read_bytes += u64::from(frame.at.len);
+            if unpacked.section_count() > 0 || read_bytes > SPAN_BYTES_MAX {
+                break;
+            }
+            index += 1;
+        }
+        Ok((index > mark).then(|| HistoryStep::Add(moving_marks(chosen, index, |_| Vec::new()))))
+    }
+
+    /// The last frame's sections come on top of both lists. Each is shorter than its record.
+    fn list_bytes_max(&self) -> usize {
+        LIST_BYTES_MAX.min(self.log.layout().max_payload_len() / 8)
+    }
+
     /// Chooses the history that is furthest behind, and the others of its retention class.
-    fn choose(&self, end_index: u64, list_bytes_max: usize) -> Chosen {
+    fn choose(&self, end_index: u64) -> Chosen {
         let marked = self.tables.histories().into_iter().filter_map(|(key, it)| Some((key.name, (it.mark?, it))));
         let mut behind: Vec<_> = marked.filter(|(_, (mark, _))| *mark < end_index).collect();
         behind.sort_by_key(|(_, (mark, _))| *mark);
         let (mut chosen, mut first_class, mut bytes) = (Chosen::new(), None, 0);
         for (topic, history) in behind {
             let class = self.retention_class(&topic);
-            if *first_class.get_or_insert(class) == class && bytes < list_bytes_max {
+            if *first_class.get_or_insert(class) == class && bytes < self.list_bytes_max() {
                 bytes += topic.len() + ITEM_BYTES_MAX;
                 chosen.insert(topic, history);
             }
@@ -138,6 +160,14 @@ impl Packer {
         let own_ms = self.tables.topic(topic).and_then(|topic| topic_retention_ms(&topic.settings().attributes));
         own_ms.unwrap_or(FOREVER_MS).div_ceil(DAY_MS).next_power_of_two()
     }
+}
+
+/// Returns the step, still without its pack, that moves the chosen marks to `end_index`.
+fn moving_marks(chosen: Chosen, end_index: u64, sections_of: impl Fn(u64) -> Vec<Section>) -> AddPack {
+    let moved = chosen.into_iter().filter(|(_, (mark, _))| *mark < end_index).map(|(topic, (mark, history))| {
+        PackedTopic { topic: topic.to_string(), history: history.id, mark, sections: sections_of(history.id) }
+    });
+    AddPack { topics: moved.collect(), pack: None, end_index }
 }
 
 /// Adds the frame's unpacked records of the chosen topics. Returns `None` at a gap.

@@ -238,6 +238,25 @@ async fn an_absent_store_holds_the_log_back_only_for_unpacked_messages() {
     scene.stop().await;
 }
 
+/// A busy topic always has an unpacked message, so its mark must move without the store.
+#[tokio::test]
+async fn deleted_messages_hold_no_log_back_while_the_store_is_absent() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    scene.move_store("store", "away");
+    for _ in 0..2 {
+        scene.send().await;
+        scene.fill_segments().await;
+    }
+    let old = old_messages(&mut scene.client, Cutoff::BeforeMs(scene.sent[7].1)).await;
+    assert_eq!((old.messages, purge(&mut scene.client, &old.purge).await), (7, 0));
+    let purged_pos: u64 = scene.sent[6].0.parse().unwrap();
+    await_that("the log loses the purged message", || scene.leader.tables().kept().pos > purged_pos).await;
+    scene.move_store("away", "store");
+    await_that("the history gets the other message", || scene.topic().remote_offsets(0) == (7..8)).await;
+    assert_eq!(read_all(&mut scene.client, "*").await, "7");
+    scene.stop().await;
+}
+
 #[tokio::test]
 async fn a_purge_deletes_the_packs_without_messages() {
     let mut scene = Scene::start(1, 1_000).await;

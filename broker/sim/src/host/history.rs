@@ -69,6 +69,10 @@ impl Archive {
         let (step, event) = match self.rng.random_range(0..200) {
             0..8 => (HistoryStep::Begin(topic), None),
             8 => (HistoryStep::End(topic), None),
+            100..110 => {
+                let packer = packer.as_ref()?;
+                (packer.pass_deleted(packer.end_index()).ok()??, Some("deleted messages passed"))
+            }
             9..40 | 52..100 => match packer.as_mut().map(|packer| packer.pack(packer.end_index()))? {
                 Ok(step) => (step?, Some("pack uploaded")),
                 Err(_) => return Some("upload failed"),
