@@ -80,10 +80,14 @@ pub async fn forecast(replica: Arc<Replica>, request: RemotingCommand, _: &Respo
     let count = move || {
         let (tables, queues) = (replica.tables(), &replica.applied.queues);
         let deleted = 0..forecast_start(replica.log.handle.reader(), tables, retention, replica.log.time_ms());
+        // With a store, the topics that outlast the new log get a history before any deletion.
+        let longer = shortened_topics(tables, retention);
+        let (saved, shortened_topics) =
+            if replica.store.is_some() { (longer, Vec::new()) } else { (Vec::new(), longer) };
         Forecast {
-            messages: Backlog::with_consumed(tables, queues).count(&deleted),
-            unconsumed: Backlog::of(tables, queues).count(&deleted),
-            shortened_topics: if replica.store.is_some() { Vec::new() } else { shortened_topics(tables, retention) },
+            messages: Backlog::with_consumed(tables, queues).without(&saved).count(&deleted),
+            unconsumed: Backlog::of(tables, queues).without(&saved).count(&deleted),
+            shortened_topics,
             expired,
         }
     };

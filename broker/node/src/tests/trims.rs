@@ -1,5 +1,6 @@
 //! Purges, the retention of single topics, and the forecast for a Raft group's retention.
 
+use ledgermq_bootstrap::config::StoreConfig;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::message::id::parse_offset_id;
@@ -220,6 +221,26 @@ async fn a_retention_beyond_that_of_the_group_is_refused() {
         assert!(client.ask(put_topic("T", longer)).await.remark.unwrap().contains("raise retention_ms"));
     }
     assert_eq!(client.ask(put_topic("T", "+retention.ms=60000")).await.code, 0);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_forecast_counts_no_message_that_a_new_history_saves() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = StoreConfig::new(folder.path().to_str().unwrap());
+    let cluster = Cluster::start_with(1, |config| config.store = Some(store.clone())).await;
+    let (mut client, replica) = (cluster.leader_client().await, &cluster.nodes[0].replicas[0]);
+    for _ in 0..35 {
+        client.produce("T", 0, &"x".repeat(SMALL_SEGMENT_BYTES as usize / 10), "").await;
+    }
+    let stored_ms = replica.log.time_ms();
+    await_that("the messages are old", || replica.log.time_ms() > stored_ms + 1_000).await;
+    for (retention, is_saved) in [("+retention.ms=3600000", true), ("-retention.ms", false)] {
+        assert_eq!(client.ask(put_topic("T", retention)).await.code, 0);
+        let query = ForecastQuery { values: [("retention_ms".to_owned(), "1000".to_owned())].into() };
+        let answer = client.ask(with_body(code::LEDGER_RETENTION_FORECAST, &query)).await;
+        assert_eq!(Forecast::from_json(&answer.body).unwrap() == Forecast::default(), is_saved);
+    }
     cluster.stop().await;
 }
 

@@ -5,7 +5,7 @@
 //! Retry and dead-letter topics follow the same rule. Pending delayed and half messages do not
 //! count, because retention copies them forward. Neither do topics with a history.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -43,6 +43,13 @@ impl Backlog {
     /// Like [`Self::of`], but takes every message for unconsumed.
     pub fn with_consumed(tables: &Tables, files: &ConsumeQueues) -> Backlog {
         Backlog::for_groups(tables, files, &HashMap::new(), |_| Vec::new())
+    }
+
+    /// Leaves the messages of these topics out.
+    pub fn without(mut self, topics: &[String]) -> Backlog {
+        let topics = HashSet::<&str>::from_iter(topics.iter().map(String::as_str));
+        self.queues.retain(|queue| !topics.contains(&**queue.topic.name()));
+        self
     }
 
     fn for_groups(
