@@ -2,7 +2,7 @@
 //! the packs that neither a topic nor a backup needs.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ledgermq_archive::backup::oldest_restorable_index;
 use ledgermq_archive::history::{HistoryError, PackLimits, Packer, Reader, Sweeper, beginnings, endings, group_of};
@@ -19,6 +19,9 @@ use tokio::sync::Semaphore;
 
 /// Pause after a failed upload or proposal.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Time after its last pack at which a packer frees its memory.
+const REST_AFTER: Duration = Duration::from_secs(4);
 
 /// Longest pause between two searches for packs to delete.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -78,8 +81,11 @@ fn may_write(replica: &Replica, term: u64) -> bool {
 async fn upload(replica: &Replica, reader: &Reader, term: u64) {
     let (tables, log) = (Arc::clone(&replica.applied.tables), replica.log.handle.reader().clone());
     let packer = Packer::new(Arc::clone(&reader.bucket), (reader.group, term), tables, log, PackLimits::default());
-    let packer = Arc::new(Mutex::new(packer));
+    let (packer, mut packed_at) = (Arc::new(Mutex::new(packer)), Instant::now());
     loop {
+        if packed_at.elapsed() > REST_AFTER {
+            packer.lock().rest();
+        }
         let end_index = packer.lock().end_index();
         if replica.tables().lowest_mark() >= end_index || !replica.serves() {
             *replica.history.failure.lock() = None;
@@ -87,6 +93,7 @@ async fn upload(replica: &Replica, reader: &Reader, term: u64) {
             continue;
         }
         if let Some(step) = upload_pack(replica, &packer, term, end_index).await {
+            packed_at = Instant::now();
             // A second upload would leave an orphan, so the step is repeated until the term ends.
             while !propose(replica, step.clone()).await {
                 beat::pause(RETRY_PAUSE).await;
@@ -105,6 +112,10 @@ async fn upload(replica: &Replica, reader: &Reader, term: u64) {
 async fn upload_pack(replica: &Replica, packer: &Arc<Mutex<Packer>>, term: u64, end_index: u64) -> Option<HistoryStep> {
     if !may_write(replica, term) {
         return None;
+    }
+    // A packer that waits for a hanging store must not add its memory to that of the uploads.
+    if UPLOADS.available_permits() == 0 {
+        packer.lock().rest();
     }
     let turn = UPLOADS.acquire().await;
     let packed = on_thread(packer, move |packer| {

@@ -1,8 +1,10 @@
 //! Uploads the messages that the histories lack, as soon as their segment is full.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ledgermq_dledger::log::LogView;
 use ledgermq_dledger::{Frame, GroupId};
 use ledgermq_protocol::message::record::RecordRef;
@@ -52,6 +54,8 @@ pub struct Packer {
     last_id: PackId,
     /// The name of a pack whose upload has failed, and which may exist nonetheless.
     failed: Option<String>,
+    /// The buffers of the last pack's blocks. Fresh pages would double the cost of the next pack.
+    spares: Vec<Vec<u8>>,
 }
 
 /// The histories that share the next pack, by topic name. Each has its mark.
@@ -67,7 +71,7 @@ impl Packer {
         limits: PackLimits,
     ) -> Packer {
         let last_id = PackId { group: group.0.as_bytes().to_vec(), term, number: 0, first_pos: 0 };
-        Packer { bucket, tables, log, limits, last_id, failed: None }
+        Packer { bucket, tables, log, limits, last_id, failed: None, spares: Vec::new() }
     }
 
     /// Returns the Raft index after the last full and applied segment. This call does not block.
@@ -90,7 +94,8 @@ impl Packer {
         let chosen = self.choose(end_index);
         let Some(mut index) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
         self.last_id.number += 1;
-        let (mut builder, mut from_pos) = (PackBuilder::new(self.last_id.clone(), self.limits.block_bytes), None);
+        let mut builder = PackBuilder::new(self.last_id.clone(), self.limits.block_bytes, take(&mut self.spares));
+        let mut from_pos = None;
         for frame in self.log.iter(index).take((end_index - index) as usize) {
             let frame = frame?;
             if frame.at.end().0 - *from_pos.get_or_insert(frame.at.pos.0) > SPAN_BYTES_MAX
@@ -105,7 +110,8 @@ impl Packer {
         let mut add = moving_marks(chosen, index, |history| builder.sections(history));
         if let Some((pack, parts)) = builder.finish() {
             let name = name_of(&pack.id);
-            self.bucket.put(&name, parts).inspect_err(|_| self.failed = Some(name))?;
+            self.bucket.put(&name, parts.clone()).inspect_err(|_| self.failed = Some(name))?;
+            self.keep_spares(parts);
             add.pack = Some(pack);
         }
         Ok(Some(HistoryStep::Add(add)))
@@ -120,7 +126,7 @@ impl Packer {
         let chosen = self.choose(end_index);
         let Some(mark) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
         let (mut index, mut read_bytes) = (mark, 0);
-        let mut unpacked = PackBuilder::new(PackId::default(), self.limits.block_bytes);
+        let mut unpacked = PackBuilder::new(PackId::default(), self.limits.block_bytes, Vec::new());
         for frame in self.log.iter(mark).take((end_index - mark) as usize) {
             let frame = frame?;
             add_records(&frame, &chosen, &mut unpacked).ok_or(HistoryError::Gap(index))?;
@@ -131,6 +137,18 @@ impl Packer {
             index += 1;
         }
         Ok((index > mark).then(|| HistoryStep::Add(moving_marks(chosen, index, |_| Vec::new()))))
+    }
+
+    /// Frees the memory that waits for the next pack.
+    pub fn rest(&mut self) {
+        self.spares = Vec::new();
+    }
+
+    fn keep_spares(&mut self, parts: Vec<Bytes>) {
+        let PackLimits { pack_bytes, block_bytes } = self.limits;
+        let buffers = parts.into_iter().filter(Bytes::is_unique).map(Vec::from);
+        self.spares = buffers.filter(|it| it.capacity() == block_bytes).take(pack_bytes / block_bytes).collect();
+        self.spares.iter_mut().for_each(Vec::clear);
     }
 
     /// The last frame's sections come on top of both lists. Each is shorter than its record.

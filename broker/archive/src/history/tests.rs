@@ -189,6 +189,17 @@ fn a_long_search_says_where_to_continue() {
 }
 
 #[test]
+fn a_pack_in_the_buffers_of_an_earlier_one_has_only_its_own_records() {
+    let mut rig = Rig::new(&[("T", "-1")]);
+    // The bodies must not shrink, or no buffer would go into the pack.
+    let body = |n: u128| String::from_iter((1..6).map(|at| format!("{:x}", (n + 3).wrapping_pow(1_000 + at) ^ n)));
+    let bodies = Vec::from_iter((0..200).map(|n| body(2 * n)));
+    (0..).zip(&bodies).for_each(|(n, body)| rig.send("T", n % 2, body));
+    assert!(rig.pack_all(PackLimits { pack_bytes: 8_000, block_bytes: 400 }).len() > 2);
+    assert!(rig.search(u64::MAX).unwrap().0.iter().eq(bodies.iter().rev()));
+}
+
+#[test]
 fn a_key_table_of_several_pages_finds_each_position() {
     let mut rig = Rig::new(&[("T", "-1")]);
     (0..3_000).for_each(|n| rig.send("T", n % 2, "m"));
