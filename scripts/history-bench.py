@@ -5,8 +5,12 @@ The part `cost` compares the nodes' processor time per message with and without 
 `growth` compares the nodes' memory and start time at two sizes of the history. That part also compares
 a replay with the store's own rate for ranged reads.
 
+The store shares the processors with the nodes, so each part also shows what this machine allows. For the
+cost, that is a cluster without a store, beside which curl uploads as many bytes. For the replay, that is
+the rate at which the store and the consumer alone would use up the processors.
+
 Each cluster has three nodes and one Raft group. The bodies are 1 KiB of random bytes. A full run takes
-under 8 minutes after its build, and needs an idle machine and 12 GiB of free disk.
+about 10 minutes after its build, and needs an idle machine and 20 GiB of free disk.
 
   scripts/history-bench.py                                measures everything
   scripts/history-bench.py --program PATH --shrink 16     tries the script with any build
@@ -19,6 +23,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
@@ -36,8 +41,10 @@ TOPIC = "kept"
 BATCHES = "--in-flight 16 --batch 32"
 LOADS = {"64 × 1": ("--in-flight 64", 220_000), "16 × 32": (BATCHES, 660_000)}
 
-# The median of two turns is their mean, so a pack counts equally in either turn.
-TURNS = 2
+TURNS = 3
+
+# The default size of a segment. Smaller segments give smaller packs, and shorter reads.
+SEGMENT_MIB = 64
 
 # Size of the local log in the part `cost`. A smaller log would lose messages before their backup,
 # and would save those uploads.
@@ -51,6 +58,9 @@ QUIET_S = 6
 
 # The size of a node's ranged read during a replay.
 RANGE_BYTES = 4 * MIB
+
+# The size of a piece of the backup, and the number of pieces that a leader uploads at a time.
+PIECE_BYTES, PIECES_AT_A_TIME = 8 * MIB, 4
 
 
 class Bucket:
@@ -66,6 +76,7 @@ class Bucket:
         with open(folder / "weed.log", "wb") as log:
             command = [*clusters.TIED, "bash", "-c", start, str(folder), str(port)]
             server = subprocess.Popen(command, cwd=clusters.REPO, stdout=log, stderr=log)
+        self.folder, self.server = folder, Path(f"/proc/{server.pid}")
         lab.cleanup.callback(server.wait)
         lab.cleanup.callback(server.kill)
         clusters.until("the start of SeaweedFS", lambda: (folder / "ready").exists() or server.poll() is not None)
@@ -77,30 +88,44 @@ class Bucket:
         keys = {"endpoint": self.endpoint, "access_key_id": self.KEY_ID, "secret_access_key": self.SECRET}
         return [f"--store=s3://{self.NAME}/bench", *(f"--set=store.{key}={value}" for key, value in keys.items())]
 
-    def get(self, requests: list[tuple[str, str]]) -> bytes:
-        """Sends as many requests at a time as a topic has queues. A request is a path and lines of curl's config."""
+    def curl(self, requests: list[tuple[str, str]], at_a_time: int) -> tuple[bytes, float]:
+        """Returns the responses, and curl's processor time in seconds. A request is a path and lines of config."""
         shared = f'fail\nnoproxy "*"\naws-sigv4 "aws:amz:us-east-1:s3"\nuser "{self.KEY_ID}:{self.SECRET}"\n'
         shared += 'header "x-amz-content-sha256: UNSIGNED-PAYLOAD"'
         config = "next\n".join(f'url "{self.endpoint}/{self.NAME}{path}"\n{shared}\n{own}\n' for path, own in requests)
-        curl = f"curl --no-progress-meter --fail-early --parallel --parallel-immediate --parallel-max {clusters.QUEUES}"
-        return subprocess.check_output([*curl.split(), "--config", "-"], input=config.encode())
+        (self.folder / "requests").write_text(config)
+        words = f"curl --no-progress-meter --fail-early --parallel --parallel-immediate --parallel-max {at_a_time}"
+        with subprocess.Popen([*words.split(), "--config", self.folder / "requests"], stdout=subprocess.PIPE) as curl:
+            output = curl.stdout.read() if curl.stdout else b""
+            _, status, usage = os.wait4(curl.pid, 0)
+        if status != 0:
+            sys.exit("error: a request of curl has failed at the store")
+        return output, usage.ru_utime + usage.ru_stime
+
+    def upload(self, total_bytes: float) -> float:
+        """Uploads a file again and again, without a checksum. Returns curl's processor time in seconds."""
+        piece = self.folder / "piece"
+        piece.write_bytes(os.urandom(PIECE_BYTES))
+        names = [f"/bare/{time.time_ns()}-{number}" for number in range(round(total_bytes / PIECE_BYTES))]
+        return self.curl([(name, f'upload-file "{piece}"') for name in names], PIECES_AT_A_TIME)[1]
 
     def read_packs(self) -> Figures:
         """Reads the packs among the first 1,000 objects in ranges, and discards the bytes."""
-        listing = ElementTree.fromstring(self.get([("?list-type=2", "")])).findall("{*}Contents")
+        listing = ElementTree.fromstring(self.curl([("?list-type=2", "")], 1)[0]).findall("{*}Contents")
         sizes = {entry.findtext("{*}Key", ""): int(entry.findtext("{*}Size", "0")) for entry in listing}
         packs = {name: size for name, size in sizes.items() if "/packs/" in name}
         if not packs:
             sys.exit("error: the bucket holds no history")
         ranges = [(name, at) for name, size in packs.items() for at in range(0, size, RANGE_BYTES)]
         began = time.monotonic()
-        self.get([(f"/{name}", f"range {at}-{at + RANGE_BYTES - 1}\noutput /dev/null") for name, at in ranges])
+        reads = [(f"/{name}", f"range {at}-{at + RANGE_BYTES - 1}\noutput /dev/null") for name, at in ranges]
+        self.curl(reads, clusters.QUEUES)
         return {"MB/s": sum(packs.values()) / 1e6 / (time.monotonic() - began)}
 
 
 def start(lab: Lab, log_mib: int, bucket: Bucket | None) -> clusters.LedgerMq:
     """Starts a cluster with the topic. With a bucket, the topic is kept for ever."""
-    segment_mib = max(1, 16 // lab.args.shrink)
+    segment_mib = SEGMENT_MIB // lab.args.shrink
     log = ["--segment-mib", str(segment_mib), "--set", f"retention_bytes={log_mib * MIB // lab.args.shrink}"]
     cluster = lab.start(1, *log, *(bucket.options() if bucket else []))
     create = f"admin -n {cluster.namesrv} topic create {TOPIC} --queues {clusters.QUEUES}"
@@ -137,16 +162,35 @@ def send(cluster: clusters.LedgerMq, load: str, count: int) -> Figures:
     }
 
 
+def send_beside_uploads(
+    cluster: clusters.LedgerMq, bucket: Bucket, load: str, count: int, each_bytes: float
+) -> Figures:
+    """Sends to a cluster without a store, while curl uploads. Counts curl's time as the nodes' time."""
+    with ThreadPoolExecutor() as threads:
+        uploads = threads.submit(bucket.upload, count * each_bytes)
+        figures = send(cluster, load, count)
+        return figures | {"node µs": figures["node µs"] + uploads.result() * 1e6 / count}
+
+
 def cost(lab: Lab) -> Iterator[Row]:
-    both = [start(lab, LOG_MIB, bucket) for bucket in (Bucket(lab), None)]
+    bucket = Bucket(lab)
+    stored, plain = (start(lab, LOG_MIB, store) for store in (bucket, None))
     # A full log reuses its segments, and passes as many bytes to the history as it takes in.
-    for cluster in both:
-        send(cluster, BATCHES, LOG_MIB * MIB // BODY_BYTES // lab.args.shrink)
+    each_bytes, _ = (
+        send(cluster, BATCHES, LOG_MIB * MIB // BODY_BYTES // lab.args.shrink)["bytes"] for cluster in (stored, plain)
+    )
     for name, (load, count) in LOADS.items():
-        turns = alternate(*(partial(send, cluster, load, count // lab.args.shrink) for cluster in both), count=TURNS)
+        count //= lab.args.shrink
+        case, base, bound = alternate(
+            partial(send, stored, load, count),
+            partial(send, plain, load, count),
+            partial(send_beside_uploads, plain, bucket, load, count, each_bytes),
+            count=TURNS,
+        )
         for figure in ("node µs", "messages/s"):
-            yield row(f"{name}: backup and history, no store", figure, *turns)
-        yield row(f"{name}: uploads per message, one body", "bytes", turns[0], [{"bytes": BODY_BYTES}])
+            yield row(f"{name}: backup and history, no store", figure, case, base)
+            yield row(f"{name}: no store with curl's uploads, no store", figure, bound, base)
+        yield row(f"{name}: uploads per message, one body", "bytes", case, [{"bytes": BODY_BYTES}])
 
 
 def heap_mib(node: Path) -> float:
@@ -172,25 +216,31 @@ def restart_all(cluster: clusters.LedgerMq) -> list[Figures]:
     return figures
 
 
-def replay(cluster: clusters.LedgerMq, stored_bytes: float) -> Figures:
+def replay(cluster: clusters.LedgerMq, bucket: Bucket, stored_bytes: float) -> Figures:
     """Reads the whole topic. Counts only the bodies, and only the share that has come from the store."""
-    before = store_bytes(cluster, "get")
+    before_bytes, before_s = store_bytes(cluster, "get"), processor_s([bucket.server]) + sum(os.times()[2:4])
     window = cluster.bench(f"consume -t {TOPIC} --runs 1 --no-limits --pull-batch 256")["rows"][-1]["windows"][0]
-    share = min(1, (store_bytes(cluster, "get") - before) / stored_bytes)
-    return {"MB/s": share * window["per_second"] * BODY_BYTES / 1e6}
+    others_s = processor_s([bucket.server]) + sum(os.times()[2:4]) - before_s
+    share = min(1, (store_bytes(cluster, "get") - before_bytes) / stored_bytes)
+    return {
+        "MB/s": share * window["per_second"] * BODY_BYTES / 1e6,
+        "bound": share * stored_bytes / 1e6 / others_s * len(os.sched_getaffinity(0)),
+    }
 
 
 def growth(lab: Lab) -> Iterator[Row]:
     bucket, count = Bucket(lab), HISTORY_MESSAGES // lab.args.shrink
-    cluster = start(lab, 48, bucket)
+    cluster = start(lab, 2 * SEGMENT_MIB, bucket)
     send(cluster, BATCHES, count)
     small = restart_all(cluster)
     send(cluster, BATCHES, 9 * count)
     large = restart_all(cluster)
     for figure in small[0]:
         yield row(f"A node with a topic of {10 * count:,} messages, of {count:,}", figure, large, small)
-    turns = alternate(partial(replay, cluster, 10 * count * BODY_BYTES), bucket.read_packs, count=TURNS)
+    turns = alternate(partial(replay, cluster, bucket, 10 * count * BODY_BYTES), bucket.read_packs, count=TURNS)
     yield row(f"A replay of {clusters.QUEUES} queues, as many concurrent reads of 4 MiB", "MB/s", *turns)
+    bound = [{"MB/s": turn["bound"]} for turn in turns[0]]
+    yield row("The same replay if the nodes took no processor time", "MB/s", bound, turns[1])
 
 
 PARTS = {"cost": cost, "growth": growth}
