@@ -31,7 +31,7 @@ pub use self::access::HistoryAccess;
 pub use self::block::Block;
 pub use self::bucket::{BlockingStore, Bucket, Part};
 pub use self::cache::Cache;
-pub use self::check::{missing_history, unsound_packs, verify_packs};
+pub use self::check::{history_problems, missing_history, unsound_packs, verify_packs};
 pub use self::choice::{beginnings, endings};
 pub use self::error::HistoryError;
 pub use self::name::group_of;

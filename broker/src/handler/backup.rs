@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ledgermq_archive::backup;
-use ledgermq_archive::history::{missing_history, verify_packs};
+use ledgermq_archive::history::{history_problems, verify_packs};
 use ledgermq_protocol::backup::{BackupQuery, BackupReport, MAX_PROBLEMS};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -45,8 +45,8 @@ pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     };
     if report.next.is_none() {
         let of_history = move || match later.upgrade() {
-            Some(replica) => replica.history.reader().ok().and_then(|it| missing_history(&*it.bucket, &it.rows)),
-            None => Some("the replica has left its node during the check: try again".to_owned()),
+            Some(replica) => replica.history.reader().map(history_problems).unwrap_or_default(),
+            None => vec!["the replica has left its node during the check: try again".to_owned()],
         };
         report.problems.splice(..0, Lane::History.read("a check of the history", of_history).await?);
         report.problems.truncate(MAX_PROBLEMS);

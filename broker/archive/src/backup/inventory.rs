@@ -7,7 +7,7 @@ use ledgermq_dledger::GroupId;
 
 use super::card::list_heads;
 use super::names::{CHECKPOINTS, Checkpoint, FOLDERS, Head, Piece, folder};
-use crate::store::{Store, StoreError};
+use crate::store::{Object, Store, StoreError};
 
 /// A listing of one group's backup.
 #[derive(Debug, Clone)]
@@ -36,8 +36,12 @@ pub(crate) struct Window {
 /// # Errors
 /// The store cannot be listed.
 pub async fn oldest_restorable_index(store: &Store, group: GroupId) -> Result<Option<u64>, StoreError> {
-    let listed = store.list(&folder(group, CHECKPOINTS)).await?;
-    Ok(listed.iter().filter_map(|object| Some(Checkpoint::parse(&object.name)?.index)).min())
+    Ok(oldest_index_in(&store.list(&folder(group, CHECKPOINTS)).await?))
+}
+
+/// Returns the Raft index of the oldest checkpoint in a listing.
+pub(crate) fn oldest_index_in(listed: &[Object]) -> Option<u64> {
+    listed.iter().filter_map(|object| Some(Checkpoint::parse(&object.name)?.index)).min()
 }
 
 impl Inventory {

@@ -11,7 +11,9 @@ use super::bucket::{Bucket, Part};
 use super::error::HistoryError;
 use super::footer::Footer;
 use super::name::{group_of, name_of, packs_folder};
-use super::reader::damaged;
+use super::reader::{Reader, damaged};
+use crate::backup::inventory::oldest_index_in;
+use crate::backup::names::{CHECKPOINTS, folder};
 use crate::store::StoreError;
 
 /// Most packs that a report of wrong sizes names.
@@ -26,14 +28,49 @@ const READ_BYTES: u64 = 8 << 20;
 /// Describes the packs that a restored group would miss. The history may be huge, so only the
 /// sizes of its objects are compared.
 pub fn missing_history(bucket: &dyn Bucket, rows: &PackRows) -> Option<String> {
-    match unsound_packs(bucket, rows) {
+    describe(unsound_packs(bucket, rows), "objects of the history are missing or have a wrong size")
+}
+
+/// Like [`missing_history`], and also describes the packs that only a restore to an earlier time
+/// would miss.
+pub fn history_problems(reader: &Reader) -> Vec<String> {
+    let what = "a restore to a time before a deletion would miss objects of the history";
+    missing_history(&*reader.bucket, &reader.rows)
+        .into_iter()
+        .chain(describe(missing_dead_packs(reader), what))
+        .collect()
+}
+
+fn describe(names: Result<Vec<String>, HistoryError>, what: &str) -> Option<String> {
+    match names {
         Ok(names) if names.is_empty() => None,
         Ok(names) => {
             let (count, named) = (names.len(), names[..names.len().min(NAMED_PACKS_MAX)].join(", "));
-            Some(format!("objects of the history are missing or have a wrong size, {count} in all: put back {named}"))
+            Some(format!("{what}, {count} in all: put back {named}"))
         }
         Err(error) => Some(format!("the history cannot be checked: {error}")),
     }
+}
+
+/// Returns the names of the dead packs that a kept checkpoint lists, and that the store lacks.
+fn missing_dead_packs(Reader { group, bucket, rows, .. }: &Reader) -> Result<Vec<String>, HistoryError> {
+    let (mut groups, mut since_indexes) = (BTreeSet::new(), BTreeMap::new());
+    rows.each_dead(|dead| {
+        groups.insert(group_of(&dead.id));
+        since_indexes.insert(name_of(&dead.id), dead.since_index);
+        ControlFlow::Continue(())
+    })?;
+    for group in groups {
+        for object in bucket.list(&packs_folder(group))? {
+            since_indexes.remove(&object.name);
+        }
+    }
+    if !since_indexes.is_empty() {
+        // The checkpoints are listed last, because they go before their packs.
+        let oldest_index = oldest_index_in(&bucket.list(&folder(*group, CHECKPOINTS))?).unwrap_or(u64::MAX);
+        since_indexes.retain(|_, since_index| *since_index > oldest_index);
+    }
+    Ok(since_indexes.into_keys().collect())
 }
 
 /// Returns the names of the listed packs that the store lacks, or has with another size.

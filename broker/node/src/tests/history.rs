@@ -114,8 +114,11 @@ async fn read_all(client: &mut Client, tags: &str) -> String {
 
 /// Returns the problems that a verification of the packs finds.
 async fn verify(client: &mut Client) -> Vec<String> {
-    let (mut next, mut problems) =
-        (Some(BackupQuery { history_pos: Some(u64::MAX), ..BackupQuery::default() }), Vec::new());
+    problems(client, BackupQuery { history_pos: Some(u64::MAX), ..BackupQuery::default() }).await
+}
+
+async fn problems(client: &mut Client, query: BackupQuery) -> Vec<String> {
+    let (mut next, mut problems) = (Some(query), Vec::new());
     while let Some(query) = next {
         let answer = client.ask(request(code::LEDGER_BACKUP_CHECK, &[]).with_body(query.to_json())).await;
         let report = BackupReport::from_json(&answer.body).unwrap();
@@ -289,6 +292,12 @@ async fn the_packs_of_a_deleted_topic_stay_only_for_the_backup() {
         scene.tick().await;
     }
     assert_eq!(scene.packs().len(), 2);
+    std::fs::remove_file(&scene.packs()[0]).unwrap();
+    // The sweeper declares the pack dead at some time, and the check must go on reporting it.
+    while !problems(&mut scene.client, BackupQuery::default()).await.concat().contains("before a deletion") {
+        assert!(scene.leader.log.time_ms() < scene.sent[5].1 + 300_000, "no check reports the dead pack");
+        scene.tick().await;
+    }
     scene.stop().await;
 }
 
