@@ -15,7 +15,7 @@ use super::bucket::BlockingStore;
 use super::cache::Cache;
 use super::error::HistoryError;
 use super::reader::Reader;
-use crate::store::{Store, StoreError};
+use crate::store::Store;
 
 const NO_STORE: &str = "a topic has a history, but this node has no store: add the [store] table to its config";
 
@@ -51,7 +51,7 @@ impl HistoryAccess {
 
     /// Remembers a failed read for [`Self::problems`], if its pack is missing or damaged.
     pub fn note_failed_read(&self, error: &HistoryError) {
-        if matches!(error, HistoryError::Damaged(_) | HistoryError::Store(StoreError::Missing(_))) {
+        if error.is_damage() {
             *self.damage.lock() = Some((Instant::now(), error.to_string()));
         }
     }

@@ -16,6 +16,16 @@ pub enum HistoryError {
         "the object {0} is damaged: put it back from a copy of the store, or reset the consumers to a later offset"
     )]
     Damaged(String),
+    /// A consumer has met a missing or damaged pack.
+    #[error("{cause}. After that object, queue {queue} goes on at offset {end}")]
+    InQueue {
+        /// What is wrong with the pack.
+        cause: Box<HistoryError>,
+        /// The id of the consumer's queue.
+        queue: u32,
+        /// The offset after the queue's last message in the pack.
+        end: u64,
+    },
     /// The message was deleted during the read.
     #[error("no pack holds the message at offset {0} any more: try again")]
     Unlisted(u64),
@@ -28,4 +38,11 @@ pub enum HistoryError {
     /// A log entry with a valid checksum does not continue a queue.
     #[error("log entry {0} does not continue the packed messages: replace this replica")]
     Gap(u64),
+}
+
+impl HistoryError {
+    /// Whether the store has answered, but lacks a pack or has a damaged one.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged(_) | Self::InQueue { .. } | Self::Store(StoreError::Missing(_)))
+    }
 }

@@ -57,10 +57,14 @@ impl Reader {
         }
         let listed = self.rows.section(queue, offset)?.ok_or(HistoryError::Unlisted(offset))?;
         let ahead_bytes = if reach == Reach::Ahead { self.cache.ahead_bytes((self.group, queue)) } else { 0 };
-        let (pack, footer) = self.open(&listed)?;
+        let with_end = |cause: HistoryError| match cause.is_damage() {
+            true => HistoryError::InQueue { cause: Box::new(cause), queue: queue.queue, end: listed.section.end },
+            false => cause,
+        };
+        let (pack, footer) = self.open(&listed).map_err(with_end)?;
         match self.fetch(&pack, footer.blocks_from(queue, offset), ahead_bytes) {
             Err(_) if plant::on(Bug::FailedReadSkipped) => self.block(queue, listed.section.end, reach),
-            fetched => fetched,
+            fetched => fetched.map_err(with_end),
         }
     }
 

@@ -181,6 +181,7 @@ async fn a_missing_or_damaged_pack_moves_no_consumer() {
         content.map_or_else(|| std::fs::remove_file(&pack), |content| std::fs::write(&pack, content)).unwrap();
         let pulled = pull(&mut scene.client, "T", 0).await;
         assert_eq!((pulled.code, pulled.ext.get("nextBeginOffset")), (ResponseCode::SYSTEM_ERROR, None));
+        assert!(pulled.remark.unwrap().ends_with("queue 0 goes on at offset 3"));
         for asked in [pop(600_000), search(scene.sent[1].1), view(&scene.sent[1].0), query("k1")] {
             assert!(scene.client.ask(asked).await.remark.unwrap().contains("/packs/"));
         }
