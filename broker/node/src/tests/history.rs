@@ -33,7 +33,9 @@ struct Scene {
 impl Scene {
     async fn start(members: usize, backup_keep_ms: u64) -> Scene {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("store")).unwrap();
+        // A running upload would create a moved folder again, but fails at a dangling link.
+        std::fs::create_dir(folder.path().join("objects")).unwrap();
+        std::os::unix::fs::symlink("objects", folder.path().join("store")).unwrap();
         let store = StoreConfig::new(folder.path().join("store").to_str().unwrap());
         let cluster = Cluster::start_with(members, |config| {
             (config.retention_ms, config.retention_bytes) = (3_600_000, SMALL_SEGMENT_BYTES);
@@ -210,7 +212,7 @@ async fn a_redelivery_from_an_absent_store_holds_up_no_message_of_the_log() {
     assert_eq!(bodies(&scene.client.ask(pop(0)).await).concat(), "6");
     scene.fill_segments().await;
     await_that("the log loses the message", || scene.topic().remote_offsets(0) == (0..7)).await;
-    scene.move_store("store", "away");
+    scene.move_store("objects", "away");
     scene.send().await;
     scene.cluster.await_applied().await;
     assert_eq!(scene.client.ask(pop(600_000)).await.code, ResponseCode::SYSTEM_ERROR);
@@ -224,7 +226,7 @@ async fn a_redelivery_from_an_absent_store_holds_up_no_message_of_the_log() {
 #[tokio::test]
 async fn an_absent_store_holds_the_log_back_only_for_unpacked_messages() {
     let mut scene = Scene::start(1, 3_600_000).await;
-    scene.move_store("store", "away");
+    scene.move_store("objects", "away");
     let end = scene.leader.tables().applied().pos.0;
     scene.fill_segments().await;
     await_that("the log loses segments", || scene.leader.tables().kept().pos > end).await;
@@ -236,7 +238,7 @@ async fn an_absent_store_holds_the_log_back_only_for_unpacked_messages() {
         scene.tick().await;
     }
     assert_eq!(scene.topic().local_offsets(0), 6..7);
-    scene.move_store("away", "store");
+    scene.move_store("away", "objects");
     await_that("the log loses the message", || scene.topic().remote_offsets(0) == (0..7)).await;
     assert_eq!(read_all(&mut scene.client, "*").await, "0123456");
     scene.stop().await;
@@ -246,7 +248,7 @@ async fn an_absent_store_holds_the_log_back_only_for_unpacked_messages() {
 #[tokio::test]
 async fn deleted_messages_hold_no_log_back_while_the_store_is_absent() {
     let mut scene = Scene::start(1, 3_600_000).await;
-    scene.move_store("store", "away");
+    scene.move_store("objects", "away");
     for _ in 0..2 {
         scene.send().await;
         scene.fill_segments().await;
@@ -255,7 +257,7 @@ async fn deleted_messages_hold_no_log_back_while_the_store_is_absent() {
     assert_eq!((old.messages, purge(&mut scene.client, &old.purge).await), (7, 0));
     let purged_pos: u64 = scene.sent[6].0.parse().unwrap();
     await_that("the log loses the purged message", || scene.leader.tables().kept().pos > purged_pos).await;
-    scene.move_store("away", "store");
+    scene.move_store("away", "objects");
     await_that("the history gets the other message", || scene.topic().remote_offsets(0) == (7..8)).await;
     assert_eq!(read_all(&mut scene.client, "*").await, "7");
     scene.stop().await;
