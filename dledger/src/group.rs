@@ -517,7 +517,7 @@ impl<S: Stamper> GroupCore<S> {
                 tracing::error!(group = %self.group, peer = from, index = raft.index, "a follower has committed more than this leader has");
                 return;
             }
-            MessageType::MsgAppendResponse if self.is_outdated_rejection(&raft) => return,
+            MessageType::MsgAppendResponse if self.is_outdated_response(&raft) => return,
             MessageType::MsgAppendResponse => {
                 match raft.request_snapshot {
                     0 if !raft.reject => self.clear_state_request(from, raft.index),

@@ -24,8 +24,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
+use raft::{ProgressState, StateRole};
 
 use super::report::Report;
 use super::{GroupCore, GroupError, Outputs};
@@ -122,13 +122,20 @@ impl<S: Stamper> GroupCore<S> {
         }
     }
 
-    /// Whether `response` rejects an entry that the same run of its sender has acknowledged since.
-    /// While raft-rs probes, it would follow that rejection back into the log (0.7.0,
-    /// `maybe_decr_to`). If that part is deleted, an up-to-date member would get a snapshot.
-    pub(super) fn is_outdated_rejection(&self, response: &Message) -> bool {
+    /// Whether `response` answers an old append, and would lead a probing raft-rs (0.7.0) back into
+    /// the log. If that part is deleted, an up-to-date member would get a snapshot.
+    pub(super) fn is_outdated_response(&self, response: &Message) -> bool {
         let raft = &self.raft.raft;
-        let is_rejection = response.reject && response.request_snapshot == 0 && response.term == raft.term;
-        is_rejection && raft.prs().get(response.from).is_some_and(|progress| response.index <= progress.matched)
+        let is_plain = response.request_snapshot == 0 && response.term == raft.term;
+        let Some(progress) = raft.prs().get(response.from).filter(|_| is_plain) else { return false };
+        if response.reject {
+            // The same run of the sender has acknowledged the rejected entry since.
+            return response.index <= progress.matched;
+        }
+        // A restarted peer has got an append from before its restart. Its probe is still open.
+        progress.state == ProgressState::Probe
+            && progress.matched == 0
+            && response.index < progress.next_idx.saturating_sub(1)
     }
 
     /// Runs once per tick. Periodically asks peers to report on their logs while this replica may

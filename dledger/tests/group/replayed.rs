@@ -249,6 +249,28 @@ fn an_old_rejection_changes_nothing() {
     assert_eq!(all[place(follower)].core.last_index(), all[place(leader)].core.last_index());
 }
 
+/// A restarted follower can get an append from long before, and acknowledges only that append's
+/// entries. The leader has forgotten the follower's progress, and must not go back there either.
+#[test]
+fn an_old_acknowledgement_after_a_restart_changes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, leader) = three_with_leader(&dir);
+    for ticket in 0..5 {
+        all[place(leader)].propose(ticket, b"known to be everywhere");
+        exchange(&mut all, &ALL);
+    }
+    let ([follower, _], one) = (others(leader), &mut all[place(leader)]);
+    let mut old = word(MessageType::MsgAppendResponse, follower, leader, one.term());
+    let acknowledged = one.core.last_index();
+    (old.run, old.raft.index) = (u64::MAX, acknowledged - 4);
+    one.core.step(old);
+    one.propose(5, b"new");
+    one.settle();
+    let appends = one.sent.iter().map(|it| &it.raft);
+    let appends = appends.filter(|it| it.to == follower && it.get_msg_type() == MessageType::MsgAppend);
+    assert_eq!(Vec::from_iter(appends.map(|it| it.index)), [acknowledged]);
+}
+
 /// At startup, a replica must clamp the stored commit index to the end of the log. The commit index
 /// of a membership change reaches the disk before the entries do, and a crash can come in between.
 #[test]
