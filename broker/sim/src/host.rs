@@ -119,7 +119,7 @@ pub struct BrokerHost {
     planners: BTreeMap<RaftId, Planner>,
     stocks: BTreeMap<RaftId, Stock>,
     limits: LogLimits,
-    /// Random generator for the life cycle of the consumer group [`TRANSIENT`], separate from the
+    /// Random generator for the life cycle of the transient consumer group, separate from the
     /// simulation's own.
     prune_rng: SmallRng,
     /// Random generator for access control tables, separate from the simulation's own.
