@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use ledgermq_dledger::log::Layout;
 use ledgermq_dledger::log::segment::segment_path;
+use ledgermq_dledger::log::{Doubts, Layout};
 use ledgermq_dledger::{Membership, RaftId};
 
 use super::host::{Host, Violation};
@@ -82,15 +82,18 @@ impl<H: Host> World<H> {
         Err(Violation::new("live-after-faults", format!("nothing is committed after 10 election time-outs: {state}")))
     }
 
-    /// Passes `violation` on, unless the group rightly has no leader: a voter without a state has
-    /// the longest log, and too few others may vote (docs/internals/membership.md).
+    /// Passes `violation` on, unless the group rightly has no leader: the voter with the longest log
+    /// has lost its state or its list of voters, and too few others may vote
+    /// (docs/internals/membership.md).
     pub(super) fn excuse_blocked_group(&mut self, violation: Violation) -> Result<(), Violation> {
         let Membership { voters, voters_outgoing, .. } = &self.present.1;
         let blocks = |voters: &Vec<RaftId>| {
             let cores = || voters.iter().filter_map(|id| self.node(*id).live.as_ref()).map(|live| &live.core);
-            let longest = |stateless: bool| {
-                let ends = cores().filter(|core| core.is_stateless() == stateless).map(|core| core.status().last);
-                ends.map(|last| (last.term, last.index)).max()
+            let longest = |needs_leader: bool| {
+                let chosen = cores().filter(|core| {
+                    (core.is_stateless() || core.doubts().contains(Doubts::VOTERS_LOST)) == needs_leader
+                });
+                chosen.map(|core| core.status().last).map(|last| (last.term, last.index)).max()
             };
             let able = cores().filter(|core| !core.is_stateless() && core.doubts().is_none()).count();
             longest(true) > longest(false) && able * 2 <= voters.len()
