@@ -10,7 +10,7 @@ cost, that is a cluster without a store, beside which curl uploads as many bytes
 the rate at which the store and the consumer alone would use up the processors.
 
 Each cluster has three nodes and one Raft group. The bodies are 1 KiB of random bytes. A full run takes
-about 10 minutes after its build, and needs an idle machine and 20 GiB of free disk.
+about 12 minutes after its build, and needs an idle machine and 20 GiB of free disk.
 
   scripts/history-bench.py                                measures everything
   scripts/history-bench.py --program PATH --shrink 16     tries the script with any build
@@ -24,6 +24,7 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
@@ -198,16 +199,21 @@ def heap_mib(node: Path) -> float:
     return int((node / "status").read_text().split("RssAnon:")[1].split()[0]) / 1024
 
 
+def time_of_last(log: list[str], text: str) -> datetime:
+    return datetime.fromisoformat(next(line for line in reversed(log) if text in line).split()[0])
+
+
 def restart_all(cluster: clusters.LedgerMq) -> list[Figures]:
     """Stops and starts one node after the other, and returns each node's figures."""
 
     def restart(number: int, node: Path, loaded_mib: float) -> Figures:
         os.kill(int(node.name), signal.SIGINT)
         clusters.until("the end of a node", lambda: node not in nodes(cluster))
-        began = time.monotonic()
         cluster.restart(number)
-        start_ms = (time.monotonic() - began) * 1000
-        started_mib = heap_mib(nodes(cluster)[number - 1])
+        # The supervisor looks only every 100 ms, so the node's own log times the start.
+        log = (cluster.dir / f"node-{number}" / "broker.log").read_text().splitlines()
+        began, ended = (time_of_last(log, text) for text in ("effective config", "broker node started"))
+        started_mib, start_ms = heap_mib(nodes(cluster)[number - 1]), (ended - began).total_seconds() * 1000
         return {"MiB after the load": loaded_mib, "MiB after a start": started_mib, "start ms": start_ms}
 
     loaded = [(node, heap_mib(node)) for node in nodes(cluster)]
@@ -230,14 +236,16 @@ def replay(cluster: clusters.LedgerMq, bucket: Bucket, stored_bytes: float) -> F
 
 def growth(lab: Lab) -> Iterator[Row]:
     bucket, count = Bucket(lab), HISTORY_MESSAGES // lab.args.shrink
-    cluster = start(lab, 2 * SEGMENT_MIB, bucket)
-    send(cluster, BATCHES, count)
-    small = restart_all(cluster)
-    send(cluster, BATCHES, 9 * count)
-    large = restart_all(cluster)
-    for figure in small[0]:
-        yield row(f"A node with a topic of {10 * count:,} messages, of {count:,}", figure, large, small)
-    turns = alternate(partial(replay, cluster, bucket, 10 * count * BODY_BYTES), bucket.read_packs, count=TURNS)
+    stored, plain = (start(lab, 2 * SEGMENT_MIB, store) for store in (bucket, None))
+    # A node also grows without a history, until its buffers and caches are full.
+    for name, cluster in (("with a history", stored), ("without a store", plain)):
+        send(cluster, BATCHES, count)
+        small = restart_all(cluster)
+        send(cluster, BATCHES, 9 * count)
+        large = restart_all(cluster)
+        for figure in small[0]:
+            yield row(f"A node {name} after {10 * count:,} messages, after {count:,}", figure, large, small)
+    turns = alternate(partial(replay, stored, bucket, 10 * count * BODY_BYTES), bucket.read_packs, count=TURNS)
     yield row(f"A replay of {clusters.QUEUES} queues, as many concurrent reads of 4 MiB", "MB/s", *turns)
     bound = [{"MB/s": turn["bound"]} for turn in turns[0]]
     yield row("The same replay if the nodes took no processor time", "MB/s", bound, turns[1])
