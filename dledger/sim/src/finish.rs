@@ -82,8 +82,8 @@ impl<H: Host> World<H> {
         Err(Violation::new("live-after-faults", format!("nothing is committed after 10 election time-outs: {state}")))
     }
 
-    /// Passes `violation` on, unless the group rightly has no leader: the voter with the longest log
-    /// has lost its state or its list of voters, and too few others may vote
+    /// Passes `violation` on, unless the group rightly has no leader: the voter with the longest
+    /// log has lost its state or its list of voters, and too few others may vote
     /// (docs/internals/membership.md).
     pub(super) fn excuse_blocked_group(&mut self, violation: Violation) -> Result<(), Violation> {
         let Membership { voters, voters_outgoing, .. } = &self.present.1;
