@@ -109,6 +109,7 @@ mod tests {
             let [tick] = timeline.of(index, index)[..] else { panic!("entry {index} has several ticks") };
             assert!(tick.index == index && tick.after_ms < ms && ms <= tick.by_ms, "{tick:?}");
             assert!(tick.by_ms - ms <= (now_ms - ms) / 512, "{tick:?} is late for {ms}");
+            assert!(now_ms - ms > 120_000 || tick.by_ms - tick.after_ms == 250, "{tick:?} is not exact");
         }
     }
 }
