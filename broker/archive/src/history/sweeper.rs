@@ -1,4 +1,4 @@
-//! Deletes the packs without a use: those whose messages are all deleted, and unlisted ones.
+//! The sweeper deletes unlisted packs, and packs whose messages are all deleted.
 //!
 //! Each decision follows from applied state, and stays true for ever. A deposed leader that still
 //! sweeps therefore does no harm.
