@@ -5,6 +5,7 @@
 
 mod backend;
 mod claim;
+mod cut;
 mod error;
 mod runner;
 #[cfg(test)]
@@ -20,7 +21,7 @@ use futures_util::TryStreamExt;
 use ledgermq_bootstrap::config::StoreConfig;
 use ledgermq_dledger::GroupId;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -118,14 +119,22 @@ impl Store {
 
     /// Reads a whole object.
     pub async fn get(&self, name: &str) -> Result<Bytes, StoreError> {
-        self.finish_read(self.request(Operation::Get, name, BULK_TIMEOUT, read_whole).await).await
+        self.finish_read(self.request(Operation::Get, name, BULK_TIMEOUT, read_whole).await, Bytes::len).await
     }
 
-    /// Reads a range of bytes. The result is shorter if the object ends within the range.
-    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let timeout = BULK_TIMEOUT.min(READ_TIMEOUT + transfer_time(range.end.saturating_sub(range.start)));
-        let read = |objects: Objects, path| async move { objects.get_range(&path, range).await };
-        self.finish_read(self.request(Operation::Get, name, timeout, read).await).await
+    /// Reads adjacent ranges of an object with one request. Each range gets a buffer of its own. A
+    /// buffer is shorter than its range if the object ends early.
+    pub async fn get_ranges(&self, name: &str, ranges: Vec<Range<u64>>) -> Result<Vec<Bytes>, StoreError> {
+        let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(Vec::new()) };
+        assert!(ranges.windows(2).all(|pair| pair[0].end == pair[1].start), "the ranges must be adjacent");
+        let whole = first.start..last.end;
+        let timeout = BULK_TIMEOUT.min(READ_TIMEOUT + transfer_time(whole.end.saturating_sub(whole.start)));
+        let read = |objects: Objects, path| async move {
+            let response = objects.get_opts(&path, GetOptions::new().with_range(Some(whole))).await?;
+            cut::into_ranges(response, ranges).await
+        };
+        let read = self.request(Operation::Get, name, timeout, read).await;
+        self.finish_read(read, |buffers| buffers.iter().map(Bytes::len).sum()).await
     }
 
     /// Lists all objects below a folder, sorted by name.
@@ -148,9 +157,9 @@ impl Store {
     }
 
     /// Counts the bytes of a read. An object counts as missing only while the claim is there.
-    async fn finish_read(&self, read: Result<Bytes, StoreError>) -> Result<Bytes, StoreError> {
+    async fn finish_read<T>(&self, read: Result<T, StoreError>, bytes_of: fn(&T) -> usize) -> Result<T, StoreError> {
         match &read {
-            Ok(bytes) => self.traffic().add_bytes(Operation::Get, bytes.len() as u64),
+            Ok(read) => self.traffic().add_bytes(Operation::Get, bytes_of(read) as u64),
             Err(StoreError::Missing(name)) => self.require_claim(name).await?,
             Err(StoreError::Failed { .. }) => {}
         }

@@ -47,7 +47,9 @@ impl State {
         (!self.rng.random_bool(self.faults)).then_some(()).ok_or_else(lost)
     }
 
-    fn read(&mut self, Part { name, bytes }: &Part) -> Result<Bytes, StoreError> {
+    /// Answers one request.
+    fn read(&mut self, parts: &[Part]) -> Result<Vec<Bytes>, StoreError> {
+        let (name, bytes) = (&parts[0].name, parts[0].bytes.start..parts[parts.len() - 1].bytes.end);
         self.pass(name)?;
         let object = self.objects.get(name).ok_or_else(|| StoreError::Missing(name.clone()))?;
         let mut read = object[bytes.start as usize..bytes.end as usize].to_vec();
@@ -55,7 +57,11 @@ impl State {
             let at = self.rng.random_range(0..read.len());
             if self.rng.random() { read[at] ^= 1 } else { read.truncate(at) }
         }
-        Ok(read.into())
+        let mut read = Bytes::from(read);
+        Ok(parts
+            .iter()
+            .map(|part| read.split_to(read.len().min((part.bytes.end - part.bytes.start) as usize)))
+            .collect())
     }
 }
 
@@ -68,7 +74,8 @@ impl Bucket for SimBucket {
     }
 
     fn read(&self, parts: &[Part]) -> Result<Vec<Bytes>, StoreError> {
-        parts.iter().map(|part| self.0.lock().read(part)).collect()
+        let answers: Result<Vec<_>, _> = Part::requests(parts).map(|parts| self.0.lock().read(parts)).collect();
+        Ok(answers?.concat())
     }
 
     fn list(&self, folder: &str) -> Result<Vec<Object>, StoreError> {

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use ledgermq_protocol::message::record::{RecordRef, TOTAL_SIZE_AT};
 
 use super::footer::BlockEntry;
@@ -10,18 +11,16 @@ use super::footer::BlockEntry;
 #[derive(Debug)]
 pub struct Block {
     first: u64,
-    bytes: Vec<u8>,
+    bytes: Bytes,
     /// The start of each record in `bytes`, and then the end of the last.
     borders: Vec<u32>,
 }
 
 impl Block {
-    /// Takes a block out of `read`, which begins at the pack's byte `from`. Returns `None` if the
-    /// block is damaged.
-    pub(super) fn decode(entry: &BlockEntry, read: &[u8], from: u64) -> Option<Block> {
-        let (stored, len) = (entry.extent.within(read, from)?, entry.records_len as usize);
-        // A slice would keep the whole response in memory, which the cache does not count.
-        let bytes = if stored.len() == len { stored.to_vec() } else { lz4_flex::decompress(stored, len).ok()? };
+    /// Verifies and unpacks the `stored` bytes of a block. Returns `None` if they are damaged.
+    pub(super) fn decode(entry: &BlockEntry, stored: Bytes) -> Option<Block> {
+        let (stored, len) = (entry.extent.matches(&stored).then_some(stored)?, entry.records_len as usize);
+        let bytes = if stored.len() == len { stored } else { lz4_flex::decompress(&stored, len).ok()?.into() };
         let (mut borders, mut rest) = (vec![0], &bytes[..]);
         while !rest.is_empty() {
             let size = u32::from_be_bytes(*rest.get(TOTAL_SIZE_AT..)?.first_chunk()?);
@@ -51,6 +50,6 @@ impl Block {
 
     /// Returns the memory that the block takes.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.borders.capacity() * size_of::<u32>()
+        self.bytes.len() + self.borders.capacity() * size_of::<u32>()
     }
 }

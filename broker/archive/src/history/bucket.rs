@@ -17,11 +17,19 @@ pub struct Part {
     pub bytes: Range<u64>,
 }
 
+impl Part {
+    /// Groups parts by request: one request reads neighbours that follow each other in an object.
+    pub fn requests(parts: &[Part]) -> impl Iterator<Item = &[Part]> {
+        parts.chunk_by(|part, next| part.name == next.name && part.bytes.end == next.bytes.start)
+    }
+}
+
 /// The blocking form of the calls of [`Store`]. A failed put may still take effect, even later.
 pub trait Bucket: Send + Sync {
     /// Stores the concatenated `parts` durably.
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError>;
-    /// Reads all `parts` at the same time. A result is shorter if its object is.
+    /// Reads each part into its own buffer, with concurrent [requests](Part::requests). A buffer is
+    /// shorter if its object is.
     fn read(&self, parts: &[Part]) -> Result<Vec<Bytes>, StoreError>;
     /// Lists the objects below a folder.
     fn list(&self, folder: &str) -> Result<Vec<Object>, StoreError>;
@@ -63,7 +71,9 @@ impl Bucket for BlockingStore {
         let Some(first) = parts.first() else { return Ok(Vec::new()) };
         let parts = parts.to_vec();
         self.wait(&first.name, |store, _| async move {
-            try_join_all(parts.iter().map(|part| store.get_range(&part.name, part.bytes.clone()))).await
+            let requests = Part::requests(&parts)
+                .map(|parts| store.get_ranges(&parts[0].name, parts.iter().map(|part| part.bytes.clone()).collect()));
+            Ok(try_join_all(Vec::from_iter(requests)).await?.concat())
         })
     }
 

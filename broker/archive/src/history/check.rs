@@ -130,15 +130,14 @@ pub fn verify_packs(
 
 /// Verifies every byte of a pack. The node's cache is left out, because it could hide damage.
 fn verify_pack(bucket: &dyn Bucket, pack: &Pack) -> Result<(), HistoryError> {
-    let read = |bytes| bucket.read(&[Part { name: name_of(&pack.id), bytes }]).map(|mut parts| parts.remove(0));
-    let footer =
-        Footer::from_bytes(&read(pack.footer_at..pack.bytes)?, pack.footer_crc).ok_or_else(|| damaged(pack))?;
+    let part = |bytes| Part { name: name_of(&pack.id), bytes };
+    let footer = bucket.read(&[part(pack.footer_at..pack.bytes)])?.remove(0);
+    let footer = Footer::from_bytes(&footer, pack.footer_crc).ok_or_else(|| damaged(pack))?;
     let blocks = footer.blocks.iter().map(|block| block.extent);
     let extents = Vec::from_iter(blocks.chain(footer.pages.iter().map(|page| page.extent)));
     for extents in extents.chunk_by(|a, b| a.at / READ_BYTES == b.at / READ_BYTES) {
-        let from = extents[0].at;
-        let bytes = read(from..extents[extents.len() - 1].range().end)?;
-        if extents.iter().any(|extent| extent.within(&bytes, from).is_none()) {
+        let read = bucket.read(&Vec::from_iter(extents.iter().map(|extent| part(extent.range()))))?;
+        if !extents.iter().zip(read).all(|(extent, read)| extent.matches(&read)) {
             return Err(damaged(pack));
         }
     }

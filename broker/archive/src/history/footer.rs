@@ -107,10 +107,9 @@ impl Extent {
         self.at..self.at + u64::from(self.len)
     }
 
-    /// Returns this extent's intact bytes out of `read`, which begins at the object's byte `from`.
-    pub(super) fn within<'a>(&self, read: &'a [u8], from: u64) -> Option<&'a [u8]> {
-        let bytes = read.get(self.at.checked_sub(from)? as usize..)?.get(..self.len as usize)?;
-        (payload_crc(bytes) == self.crc).then_some(bytes)
+    /// Whether `read` has exactly this extent's bytes.
+    pub(super) fn matches(&self, read: &[u8]) -> bool {
+        read.len() == self.len as usize && payload_crc(read) == self.crc
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ledgermq_dledger::GroupId;
 use ledgermq_state::apply::{HistoryQueue, ListedSection, PackRows};
 use ledgermq_state::command::Pack;
@@ -115,18 +116,19 @@ impl Reader {
             bytes += entry.records_len as usize;
             bytes <= ahead_bytes
         };
-        let ahead = &ahead[..ahead.iter().take_while(fits).count()];
-        let bytes = first.extent.at..ahead.last().unwrap_or(first).extent.range().end;
-        let read = self.bucket.read(&[Part { name: name_of(&pack.id), bytes }])?.remove(0);
-        let keep = |entry: &BlockEntry| {
-            let block = Arc::new(Block::decode(entry, &read, first.extent.at)?);
+        let entries = &entries[..1 + ahead.iter().take_while(fits).count()];
+        let parts = entries.iter().map(|entry| Part { name: name_of(&pack.id), bytes: entry.extent.range() });
+        let keep = |(entry, stored): (&BlockEntry, Bytes)| {
+            let block = Arc::new(Block::decode(entry, stored)?);
             self.cache.keep_block((self.group, entry.history_queue()), &block);
             Some(block)
         };
+        let mut read = entries.iter().zip(self.bucket.read(&Vec::from_iter(parts))?);
+        let first = read.next();
         // The blocks that are needed soonest enter last, and so stay longest. Damage in a later
         // block is reported when a reader gets there.
-        ahead.iter().rev().for_each(|entry| drop(keep(entry)));
-        keep(first).ok_or_else(|| damaged(pack))
+        read.rev().for_each(|later| drop(keep(later)));
+        first.and_then(keep).ok_or_else(|| damaged(pack))
     }
 }
 

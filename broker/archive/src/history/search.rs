@@ -127,7 +127,10 @@ impl Reader {
         let parts = pages.iter().map(|(pack, page, _)| Part { name: name_of(&pack.id), bytes: page.range() });
         let mut found = Vec::new();
         for (read, (pack, page, footer)) in self.bucket.read(&Vec::from_iter(parts))?.into_iter().zip(pages) {
-            let (entries, _) = page.within(&read, page.at).ok_or_else(|| damaged(pack))?.as_chunks();
+            if !page.matches(&read) {
+                return Err(damaged(pack));
+            }
+            let (entries, _) = read.as_chunks();
             let hits = entries.iter().copied().map(u64::from_be_bytes).filter(|entry| entry >> 32 == u64::from(hash));
             found.push((pack, hits.filter_map(|entry| footer.blocks.get(entry as u32 as usize).copied()).collect()));
         }
