@@ -101,8 +101,9 @@ fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -
     let (reader, queue) = (replica.history.reader()?, history::queue_of(replica, topic, queue)?);
     let (mut messages, mut bytes, mut work) = (Messages { slices: Vec::new(), next_offset: from }, 0, 0);
     while let Some(block) = reader.cached(queue, messages.next_offset) {
-        // The copies need room in the budget for responses, like records from the disk.
-        if reads == ReadScope::WarmOnly {
+        // Without a loan, copies need room in the budget for responses, like records from the disk.
+        let loan = reader.cache.lend(&block);
+        if loan.is_none() && reads == ReadScope::WarmOnly {
             return Ok(Read::Cold);
         }
         for (offset, record) in block.records_from(messages.next_offset) {
@@ -119,7 +120,9 @@ fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -
                 }
             }
             bytes += record.len();
-            messages.slices.push(Bytes::copy_from_slice(record));
+            messages
+                .slices
+                .push(loan.as_ref().map_or_else(|| Bytes::copy_from_slice(record), |it| it.slice_ref(record)));
         }
         // A pop reads its redeliveries one by one, and may need the block again at once.
         if messages_max > 1 {

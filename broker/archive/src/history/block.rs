@@ -48,6 +48,10 @@ impl Block {
         self.records_from(0).filter_map(|(_, bytes)| Some((RecordRef::decode(bytes).ok()?, bytes)))
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Returns the memory that the block takes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes.len() + self.borders.capacity() * size_of::<u32>()

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ledgermq_dledger::GroupId;
 use ledgermq_state::apply::HistoryQueue;
 use ledgermq_state::command::PackId;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::block::Block;
 use super::footer::Footer;
 
-/// Size of a node's cache of blocks. The footers take an eighth as much on top.
+/// Size of a node's cache of blocks. The footers take an eighth as much on top, and lent blocks up
+/// to a quarter.
 const BYTES_DEFAULT: usize = 64 << 20;
 
 /// Most bytes of records that one request fetches for a consumer.
@@ -31,6 +34,20 @@ pub struct Cache {
     blocks: Mutex<Lru<(QueueKey, u64), Arc<Block>>>,
     footers: Mutex<Lru<PackId, Arc<Footer>>>,
     recent: Mutex<VecDeque<QueueKey>>,
+    /// Has one permit for each byte that loans may still take.
+    lendable: Arc<Semaphore>,
+}
+
+/// Keeps a block in memory for a response, also after the cache has dropped the block.
+struct Loan {
+    block: Arc<Block>,
+    _bytes: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Loan {
+    fn as_ref(&self) -> &[u8] {
+        self.block.bytes()
+    }
 }
 
 impl Default for Cache {
@@ -46,6 +63,7 @@ impl Cache {
             blocks: Mutex::new(Lru::new(bytes)),
             footers: Mutex::new(Lru::new(bytes / 8)),
             recent: Mutex::default(),
+            lendable: Arc::new(Semaphore::new(bytes / 4)),
         }
     }
 
@@ -59,6 +77,13 @@ impl Cache {
 
     pub(super) fn keep_block(&self, queue: QueueKey, block: &Arc<Block>) {
         self.blocks.lock().insert((queue, block.offsets().end), Arc::clone(block), block.memory_bytes());
+    }
+
+    /// Returns a block's bytes, so that a response can hold slices of them instead of copies.
+    /// Returns `None` if unread responses hold too many blocks already.
+    pub fn lend(&self, block: &Arc<Block>) -> Option<Bytes> {
+        let bytes = Arc::clone(&self.lendable).try_acquire_many_owned(block.memory_bytes().try_into().ok()?).ok()?;
+        Some(Bytes::from_owner(Loan { block: Arc::clone(block), _bytes: bytes }))
     }
 
     /// Lets a block that a consumer has finished go before those that are not read yet.

@@ -212,6 +212,21 @@ fn a_key_table_of_several_pages_finds_each_position() {
     assert_eq!(rig.search(u64::MAX).unwrap().0.len(), 3_000);
 }
 
+/// One record of a slow client's response keeps its whole block in memory.
+#[test]
+fn loans_take_at_most_a_quarter_of_the_cache() {
+    let mut rig = Rig::new(&[("T", "-1")]);
+    (0..2).for_each(|_| rig.send("T", 0, "m"));
+    rig.pack_all(SMALL);
+    let (reader, queue) = rig.reader();
+    let block = reader.block(queue, 0, Reach::Ahead).unwrap();
+    let (cache, (_, record)) = (Cache::new(4 * 3 * block.memory_bytes()), block.records_from(0).next().unwrap());
+    let mut slices = Vec::from_iter((0..9).map_while(|_| Some(cache.lend(&block)?.slice_ref(record))));
+    assert_eq!(slices, [record; 3]);
+    slices.pop();
+    assert!(cache.lend(&block).is_some());
+}
+
 /// Packs stay for years, so every later release must read these bytes.
 #[test]
 fn golden_bytes_of_a_footer() {

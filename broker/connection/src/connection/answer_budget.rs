@@ -14,7 +14,8 @@
 //!
 //! The size of a response is known only after the disk read, so the few concurrent reads can
 //! overshoot the response budget. Recent messages are not counted: they are sent as slices of the
-//! memory-mapped log and need no extra memory.
+//! memory-mapped log and need no extra memory. Slices that the history's cache has lent are not
+//! counted either, because that cache limits its loans.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -268,7 +269,7 @@ pub(super) async fn wait_until(changed: &Notify, holds: impl Fn() -> bool) {
 /// budget.
 ///
 /// A record that was copied into its own buffer is recognised by `is_unique`. That is always false
-/// for memory-mapped and already charged records, which come from `Bytes::from_owner`.
+/// for memory-mapped, lent and already charged records, which come from `Bytes::from_owner`.
 pub fn copied_bytes(record: &Bytes) -> usize {
     if record.is_unique() { record.len() } else { 0 }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use ledgermq_archive::store::group_folder;
 use ledgermq_bootstrap::config::StoreConfig;
+use ledgermq_broker::reading::lane::Lane;
 use ledgermq_protocol::backup::{BackupQuery, BackupReport};
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
@@ -13,6 +14,7 @@ use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, PullMessage}
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::Cutoff;
+use ledgermq_state::apply::HistoryQueue;
 use ledgermq_state::tables::{GroupQueue, Topic};
 use tempfile::TempDir;
 
@@ -171,6 +173,22 @@ async fn every_replica_reads_the_history_by_offset_time_id_and_key() {
     let send_back = [("group", "g"), ("delayLevel", "-1"), ("offset", &scene.sent[1].0), ("unitMode", "false")];
     assert_eq!(scene.client.ask(request(RequestCode::CONSUMER_SEND_MSG_BACK, &send_back)).await.code, 0);
     assert!(crate::holds(&scene.leader).contains(&"7 messages in the history of topic T".to_owned()));
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_replay_needs_no_turn_at_the_disk_and_survives_the_end_of_the_loans() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    let turns = Lane::Backlog.block();
+    assert_eq!(read_all(&mut scene.client, "*").await, "012345");
+    drop(turns);
+    let reader = scene.leader.history.reader().unwrap();
+    let queue = HistoryQueue { history: scene.leader.tables().histories()[0].1.id, queue: 0 };
+    let block = reader.cached(queue, 0).unwrap();
+    let loans = Vec::from_iter(std::iter::from_fn(|| reader.cache.lend(&block)));
+    assert_eq!(read_all(&mut scene.client, "*").await, "012345");
+    assert_eq!(bodies(&scene.client.ask(pop(600_000)).await).concat(), "01");
+    drop(loans);
     scene.stop().await;
 }
 
