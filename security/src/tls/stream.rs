@@ -8,14 +8,17 @@
 mod polled;
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io::{self, BufRead, IoSlice, Write};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, BytesMut};
 use parking_lot::Mutex;
 use rustls::Connection;
 use rustls::pki_types::UnixTime;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::coop::consume_budget;
@@ -29,8 +32,9 @@ const READ_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of encrypted bytes that a TLS session buffers until the socket accepts them.
 const UNSENT_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum number of buffer slices that one vectored TLS write encrypts.
-const SLICES_MAX: usize = 64;
+/// Maximum number of buffer slices in one vectored write. Each message of a response is a slice.
+/// With tokio's own limit of 64, a full response would take four system calls.
+const SLICES_MAX: usize = 256;
 
 thread_local! {
     /// The buffer for encrypted input. All connections of a thread share it.
@@ -245,7 +249,7 @@ impl WriteHalf {
     /// Any error means that the connection has failed.
     pub async fn write_some(&mut self, bytes: &mut impl Buf) -> io::Result<()> {
         let sent = match &self.session {
-            None => self.socket.write_buf(bytes).await?,
+            None => poll_fn(|context| send_plain(&mut self.socket, context, bytes)).await?,
             Some(session) => loop {
                 consume_budget().await;
                 self.socket.writable().await?;
@@ -278,6 +282,16 @@ impl WriteHalf {
         }
         let _ = self.socket.shutdown().await;
     }
+}
+
+/// Offers the start of `bytes` to the socket. The slices live on the stack, and not in the task of
+/// each connection.
+fn send_plain(socket: &mut OwnedWriteHalf, context: &mut Context<'_>, bytes: &mut impl Buf) -> Poll<io::Result<usize>> {
+    let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+    let count = bytes.chunks_vectored(&mut slices);
+    let sent = ready!(Pin::new(socket).poll_write_vectored(context, &slices[..count]))?;
+    bytes.advance(sent);
+    Poll::Ready(Ok(sent))
 }
 
 /// Writes to the socket once, and returns the number of bytes that it accepted. First encrypts more
