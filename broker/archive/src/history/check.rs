@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use ledgermq_dledger::GroupId;
 use ledgermq_protocol::backup::{BackupQuery, BackupReport, MAX_DAMAGED};
 use ledgermq_state::apply::PackRows;
 use ledgermq_state::command::Pack;
@@ -25,73 +26,100 @@ const VERIFIED_PACKS_MAX: usize = MAX_DAMAGED;
 /// One request reads the blocks and pages that begin within this many bytes of a pack.
 const READ_BYTES: u64 = 8 << 20;
 
-/// Describes the packs that a restored group would miss. The history may be huge, so only the
-/// sizes of its objects are compared.
-pub fn missing_history(bucket: &dyn Bucket, rows: &PackRows) -> Option<String> {
-    describe(unsound_packs(bucket, rows), "objects of the history are missing or have a wrong size")
+const UNSOUND: &str = "objects of the history are missing or have a wrong size";
+const DEAD_MISSING: &str = "a restore to a time before a deletion would miss objects of the history";
+
+/// The packs that have not been found in the store yet, by name.
+#[derive(Default)]
+struct Sought {
+    /// The groups whose folders have the packs.
+    groups: BTreeSet<GroupId>,
+    /// The size of each listed pack.
+    sizes: BTreeMap<String, u64>,
+    /// The Raft index at which each dead pack has died.
+    dead_since: BTreeMap<String, u64>,
 }
 
-/// Like [`missing_history`], and also describes the packs that only a restore to an earlier time
-/// would miss.
-pub fn history_problems(reader: &Reader) -> Vec<String> {
-    let what = "a restore to a time before a deletion would miss objects of the history";
-    missing_history(&*reader.bucket, &reader.rows)
-        .into_iter()
-        .chain(describe(missing_dead_packs(reader), what))
-        .collect()
-}
+impl Sought {
+    fn listed(rows: &PackRows) -> Result<Sought, HistoryError> {
+        let mut sought = Sought::default();
+        rows.each_pack(u64::MAX, |pack| {
+            sought.groups.insert(group_of(&pack.id));
+            sought.sizes.insert(name_of(&pack.id), pack.bytes);
+            ControlFlow::Continue(())
+        })?;
+        Ok(sought)
+    }
 
-fn describe(names: Result<Vec<String>, HistoryError>, what: &str) -> Option<String> {
-    match names {
-        Ok(names) if names.is_empty() => None,
-        Ok(names) => {
-            let (count, named) = (names.len(), names[..names.len().min(NAMED_PACKS_MAX)].join(", "));
-            Some(format!("{what}, {count} in all: put back {named}"))
+    fn and_dead(mut self, rows: &PackRows) -> Result<Sought, HistoryError> {
+        rows.each_dead(|dead| {
+            self.groups.insert(group_of(&dead.id));
+            self.dead_since.insert(name_of(&dead.id), dead.since_index);
+            ControlFlow::Continue(())
+        })?;
+        Ok(self)
+    }
+
+    /// Lists each folder once, and leaves out the packs that are there.
+    fn without_stored(mut self, bucket: &dyn Bucket) -> Result<Sought, HistoryError> {
+        for group in &self.groups {
+            for object in bucket.list(&packs_folder(*group))? {
+                self.dead_since.remove(&object.name);
+                if self.sizes.get(&object.name) == Some(&object.bytes) {
+                    self.sizes.remove(&object.name);
+                }
+            }
         }
-        Err(error) => Some(format!("the history cannot be checked: {error}")),
+        Ok(self)
     }
 }
 
-/// Returns the names of the dead packs that a kept checkpoint lists, and that the store lacks.
-fn missing_dead_packs(Reader { group, bucket, rows, .. }: &Reader) -> Result<Vec<String>, HistoryError> {
-    let (mut groups, mut since_indexes) = (BTreeSet::new(), BTreeMap::new());
-    rows.each_dead(|dead| {
-        groups.insert(group_of(&dead.id));
-        since_indexes.insert(name_of(&dead.id), dead.since_index);
-        ControlFlow::Continue(())
-    })?;
-    for group in groups {
-        for object in bucket.list(&packs_folder(group))? {
-            since_indexes.remove(&object.name);
-        }
-    }
-    if !since_indexes.is_empty() {
-        // The checkpoints are listed last, because they go before their packs.
-        let oldest_index = oldest_index_in(&bucket.list(&folder(*group, CHECKPOINTS))?).unwrap_or(u64::MAX);
-        since_indexes.retain(|_, since_index| *since_index > oldest_index);
-    }
-    Ok(since_indexes.into_keys().collect())
-}
-
-/// Returns the names of the listed packs that the store lacks, or has with another size.
+/// Returns the names of the listed packs that the store lacks, or has with another size. The
+/// history may be huge, so no pack is read.
 ///
 /// # Errors
 /// The list or the store cannot be read.
 pub fn unsound_packs(bucket: &dyn Bucket, rows: &PackRows) -> Result<Vec<String>, HistoryError> {
-    let (mut groups, mut sizes) = (BTreeSet::new(), BTreeMap::new());
-    rows.each_pack(u64::MAX, |pack| {
-        groups.insert(group_of(&pack.id));
-        sizes.insert(name_of(&pack.id), pack.bytes);
-        ControlFlow::Continue(())
-    })?;
-    for group in groups {
-        for object in bucket.list(&packs_folder(group))? {
-            if sizes.get(&object.name) == Some(&object.bytes) {
-                sizes.remove(&object.name);
-            }
-        }
+    Ok(Sought::listed(rows)?.without_stored(bucket)?.sizes.into_keys().collect())
+}
+
+/// Describes the packs that a restored group would miss.
+pub fn missing_history(bucket: &dyn Bucket, rows: &PackRows) -> Option<String> {
+    unsound_packs(bucket, rows).map_or_else(|error| Some(unchecked(&error)), |names| describe(names, UNSOUND))
+}
+
+/// Like [`missing_history`], and also describes the packs that only a restore to an earlier time
+/// would miss.
+pub fn history_problems(Reader { group, bucket, rows, .. }: &Reader) -> Vec<String> {
+    let Sought { sizes, mut dead_since, .. } =
+        match Sought::listed(rows).and_then(|sought| sought.and_dead(rows)?.without_stored(&**bucket)) {
+            Ok(missing) => missing,
+            Err(error) => return vec![unchecked(&error)],
+        };
+    let mut problems = Vec::from_iter(describe(sizes.into_keys().collect(), UNSOUND));
+    if dead_since.is_empty() {
+        return problems;
     }
-    Ok(sizes.into_keys().collect())
+    // The checkpoints are listed last, because they go before their packs.
+    match bucket.list(&folder(*group, CHECKPOINTS)) {
+        Ok(checkpoints) => {
+            let oldest_index = oldest_index_in(&checkpoints).unwrap_or(u64::MAX);
+            dead_since.retain(|_, since_index| *since_index > oldest_index);
+            problems.extend(describe(dead_since.into_keys().collect(), DEAD_MISSING));
+        }
+        Err(error) => problems.push(unchecked(&error.into())),
+    }
+    problems
+}
+
+fn describe(mut names: Vec<String>, what: &str) -> Option<String> {
+    let count = names.len();
+    names.truncate(NAMED_PACKS_MAX);
+    (count > 0).then(|| format!("{what}, {count} in all: put back {}", names.join(", ")))
+}
+
+fn unchecked(error: &HistoryError) -> String {
+    format!("the history cannot be checked: {error}")
 }
 
 /// Reads the packs that begin at or before the log position `pos`, newest first, and verifies their
