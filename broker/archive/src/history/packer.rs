@@ -104,7 +104,8 @@ impl Packer {
             {
                 break;
             }
-            add_records(&frame, &chosen, &mut builder).ok_or(HistoryError::Gap(index))?;
+            each_unpacked(&frame, &chosen, |queue, packed, record, bytes| builder.push(queue, packed, record, bytes))
+                .ok_or(HistoryError::Gap(index))?;
             index += 1;
         }
         let mut add = moving_marks(chosen, index, |history| builder.sections(history));
@@ -126,12 +127,10 @@ impl Packer {
         let chosen = self.choose(end_index);
         let Some(mark) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
         let (mut index, mut read_bytes) = (mark, 0);
-        let mut unpacked = PackBuilder::new(PackId::default(), self.limits.block_bytes, Vec::new());
         for frame in self.log.iter(mark).take((end_index - mark) as usize) {
             let frame = frame?;
-            add_records(&frame, &chosen, &mut unpacked).ok_or(HistoryError::Gap(index))?;
             read_bytes += u64::from(frame.at.len);
-            if unpacked.section_count() > 0 || read_bytes > SPAN_BYTES_MAX {
+            if read_bytes > SPAN_BYTES_MAX || each_unpacked(&frame, &chosen, |_, _, _, _| false).is_none() {
                 break;
             }
             index += 1;
@@ -188,8 +187,13 @@ fn moving_marks(chosen: Chosen, end_index: u64, sections_of: impl Fn(u64) -> Vec
     AddPack { topics: moved.collect(), pack: None, end_index }
 }
 
-/// Adds the frame's unpacked records of the chosen topics. Returns `None` at a gap.
-fn add_records(frame: &Frame, chosen: &Chosen, builder: &mut PackBuilder) -> Option<()> {
+/// Offers `accept` each record of the frame that a chosen history lacks, with the arguments of
+/// [`PackBuilder::push`]. Returns `None` at a record that is refused or unreadable.
+fn each_unpacked(
+    frame: &Frame,
+    chosen: &Chosen,
+    mut accept: impl FnMut(HistoryQueue, u64, &RecordRef<'_>, &[u8]) -> bool,
+) -> Option<()> {
     let mut rest = &frame.payload[frame.records_at()..];
     for _ in 0..frame.records {
         let (record, bytes);
@@ -201,7 +205,7 @@ fn add_records(frame: &Frame, chosen: &Chosen, builder: &mut PackBuilder) -> Opt
         };
         let queue = HistoryQueue { history: history.id, queue: record.queue_id() as u32 };
         let packed = history.packed(queue.queue);
-        if record.queue_offset() as u64 >= packed && !builder.push(queue, packed, &record, bytes) {
+        if record.queue_offset() as u64 >= packed && !accept(queue, packed, &record, bytes) {
             return None;
         }
     }
