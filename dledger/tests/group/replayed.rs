@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_dledger::codec::PeerMessage;
 use ledgermq_dledger::fs::{Fs, OpenMode, OsFs};
 use ledgermq_dledger::group::{GroupTuning, MemberChange};
 use ledgermq_dledger::log::MetaFile;
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::{FrameKind, LogPos, Outcome, ReadError, Role};
 use raft::eraftpb::MessageType;
+use tempfile::TempDir;
 
 use super::rig::{ALL, One, elect, exchange, others, pass, place, three, three_with_leader, word};
 
@@ -224,35 +226,10 @@ fn a_read_waits_for_what_was_answered_before_it() {
     assert_eq!(all[place(leader)].reads, [(7, Ok(index))]);
 }
 
-/// A delayed rejection must not send the leader back to entries that the follower has acknowledged.
-/// Those entries may be deleted, and the follower would then get a whole snapshot.
-#[test]
-fn an_old_rejection_changes_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut all, leader) = three_with_leader(&dir);
-    for ticket in 0..5 {
-        all[place(leader)].propose(ticket, b"known to be everywhere");
-        exchange(&mut all, &ALL);
-    }
-    let [follower, _] = others(leader);
-    let mut old = word(MessageType::MsgAppendResponse, follower, leader, all[place(leader)].term());
-    (old.raft.reject, old.raft.index) = (true, all[place(leader)].core.last_index());
-    all[place(leader)].core.unreachable(follower);
-    let acknowledged = old.raft.index;
-    all[place(leader)].core.step(old);
-    all[place(leader)].propose(5, b"new");
-    all[place(leader)].settle();
-    let appends = all[place(leader)].sent.iter().map(|it| &it.raft);
-    let appends = appends.filter(|it| it.to == follower && it.get_msg_type() == MessageType::MsgAppend);
-    assert_eq!(Vec::from_iter(appends.map(|it| it.index)), [acknowledged]);
-    pass(&mut all, &[leader], 4, &ALL);
-    assert_eq!(all[place(follower)].core.last_index(), all[place(leader)].core.last_index());
-}
-
-/// A restarted follower can get an append from long before, and acknowledges only that append's
-/// entries. The leader has forgotten the follower's progress, and must not go back there either.
-#[test]
-fn an_old_acknowledgement_after_a_restart_changes_nothing() {
+/// Hands the leader an old response of a follower that has acknowledged the whole log since. The
+/// leader must not go back to earlier entries. Those may be deleted, and the follower would then
+/// get a whole snapshot. `age` gets the leader and a current acknowledgement.
+fn goes_on_after_an_old_response(age: impl FnOnce(&mut One, &mut PeerMessage)) -> (TempDir, Vec<One>, [u64; 2]) {
     let dir = tempfile::tempdir().unwrap();
     let (mut all, leader) = three_with_leader(&dir);
     for ticket in 0..5 {
@@ -262,13 +239,32 @@ fn an_old_acknowledgement_after_a_restart_changes_nothing() {
     let ([follower, _], one) = (others(leader), &mut all[place(leader)]);
     let mut old = word(MessageType::MsgAppendResponse, follower, leader, one.term());
     let acknowledged = one.core.last_index();
-    (old.run, old.raft.index) = (u64::MAX, acknowledged - 4);
+    old.raft.index = acknowledged;
+    age(one, &mut old);
     one.core.step(old);
     one.propose(5, b"new");
     one.settle();
     let appends = one.sent.iter().map(|it| &it.raft);
     let appends = appends.filter(|it| it.to == follower && it.get_msg_type() == MessageType::MsgAppend);
     assert_eq!(Vec::from_iter(appends.map(|it| it.index)), [acknowledged]);
+    (dir, all, [leader, follower])
+}
+
+#[test]
+fn an_old_rejection_changes_nothing() {
+    let (_dir, mut all, [leader, follower]) = goes_on_after_an_old_response(|leader, old| {
+        leader.core.unreachable(old.raft.from);
+        old.raft.reject = true;
+    });
+    pass(&mut all, &[leader], 4, &ALL);
+    assert_eq!(all[place(follower)].core.last_index(), all[place(leader)].core.last_index());
+}
+
+/// A restarted follower can get an append from long before, and acknowledges only that append's
+/// entries. The leader has forgotten the follower's progress by then.
+#[test]
+fn an_old_acknowledgement_after_a_restart_changes_nothing() {
+    goes_on_after_an_old_response(|_, old| (old.run, old.raft.index) = (u64::MAX, old.raft.index - 4));
 }
 
 /// At startup, a replica must clamp the stored commit index to the end of the log. The commit index
