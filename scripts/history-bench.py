@@ -227,9 +227,11 @@ def replay(cluster: clusters.LedgerMq, bucket: Bucket, stored_bytes: float) -> F
     before_bytes, before_s = store_bytes(cluster, "get"), processor_s([bucket.server]) + sum(os.times()[2:4])
     window = cluster.bench(f"consume -t {TOPIC} --runs 1 --no-limits --pull-batch 256")["rows"][-1]["windows"][0]
     others_s = processor_s([bucket.server]) + sum(os.times()[2:4]) - before_s
-    share = min(1, (store_bytes(cluster, "get") - before_bytes) / stored_bytes)
+    fetched_bytes = store_bytes(cluster, "get") - before_bytes
+    share, seconds = min(1, fetched_bytes / stored_bytes), stored_bytes / BODY_BYTES / window["per_second"]
     return {
-        "MB/s": share * window["per_second"] * BODY_BYTES / 1e6,
+        "MB/s": share * stored_bytes / 1e6 / seconds,
+        "fetched": fetched_bytes / 1e6 / seconds,
         "bound": share * stored_bytes / 1e6 / others_s * len(os.sched_getaffinity(0)),
     }
 
@@ -247,8 +249,8 @@ def growth(lab: Lab) -> Iterator[Row]:
             yield row(f"A node {name} after {10 * count:,} messages, after {count:,}", figure, large, small)
     turns = alternate(partial(replay, stored, bucket, 10 * count * BODY_BYTES), bucket.read_packs, count=TURNS)
     yield row(f"A replay of {clusters.QUEUES} queues, as many concurrent reads of 4 MiB", "MB/s", *turns)
-    bound = [{"MB/s": turn["bound"]} for turn in turns[0]]
-    yield row("The same replay if the nodes took no processor time", "MB/s", bound, turns[1])
+    for figure, name in (("fetched", "in bytes from the store"), ("bound", "if the nodes took no processor time")):
+        yield row(f"The same replay {name}", "MB/s", [{"MB/s": turn[figure]} for turn in turns[0]], turns[1])
 
 
 PARTS = {"cost": cost, "growth": growth}
