@@ -491,6 +491,7 @@ fn look(replica: &Replica, pull: &PullMessage, checked: &PullSource, reads: Read
             .max_msg_bytes
             .and_then(|bytes| usize::try_from(bytes).ok())
             .map_or(BYTES_DEFAULT, |bytes| bytes.clamp(1, BYTES_MAX)),
+        may_borrow: true,
     };
     Ok(match read(replica, &wanted, reads)? {
         Read::Messages(mut messages) => {

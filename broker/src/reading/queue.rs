@@ -50,6 +50,8 @@ pub(crate) struct ReadRequest<'a> {
     pub(crate) messages_max: usize,
     /// Maximum number of bytes. A single message may be larger.
     pub(crate) bytes_max: usize,
+    /// Whether to take slices of the history's cache. A pop needs its room before it commits.
+    pub(crate) may_borrow: bool,
 }
 
 /// The result of a read from a queue.
@@ -97,14 +99,14 @@ pub(crate) fn read(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope
 
 /// Reads matching messages as far as the cache has the history.
 fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
-    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max } = *wanted;
+    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max, may_borrow } = *wanted;
     let (reader, queue) = (replica.history.reader()?, history::queue_of(replica, topic, queue)?);
     let (mut messages, mut bytes, mut work) = (Messages { slices: Vec::new(), next_offset: from }, 0, 0);
     while let Some(block) = reader.cached(queue, messages.next_offset) {
         // Without a loan, copies need room in the budget for responses, like records from the disk.
-        let loan = reader.cache.lend(&block);
+        let loan = if may_borrow { reader.cache.lend(&block) } else { None };
         if loan.is_none() && reads == ReadScope::WarmOnly {
-            return Ok(Read::Cold);
+            return Ok(if messages.next_offset == from { Read::Cold } else { Read::Messages(messages) });
         }
         for (offset, record) in block.records_from(messages.next_offset) {
             let is_full = messages.slices.len() == messages_max || bytes + record.len() > bytes_max;
@@ -134,7 +136,7 @@ fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -
 
 fn read_log(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
     let warm_from = replica.log.handle.reader().published().0.saturating_sub(WARM_WINDOW);
-    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max } = *wanted;
+    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max, .. } = *wanted;
     let mut messages = Messages { slices: Vec::new(), next_offset: from };
     let mut bytes = 0;
     let mut scanned = 0;
@@ -226,7 +228,7 @@ pub(super) fn local_record(
     offset: u64,
 ) -> Result<Option<Bytes>, Refusal> {
     let filter = &Filter::Tags(TagFilter::All);
-    let wanted = ReadRequest { topic, queue, filter, from: offset, messages_max: 1, bytes_max: 1 };
+    let wanted = ReadRequest { topic, queue, filter, from: offset, messages_max: 1, bytes_max: 1, may_borrow: false };
     Ok(match read_log(replica, &wanted, ReadScope::All)? {
         Read::Messages(messages) => messages.slices.into_iter().next(),
         Read::Cold | Read::Remote | Read::GivenUp => None,

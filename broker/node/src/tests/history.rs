@@ -177,17 +177,20 @@ async fn every_replica_reads_the_history_by_offset_time_id_and_key() {
 }
 
 #[tokio::test]
-async fn a_replay_needs_no_turn_at_the_disk_and_survives_the_end_of_the_loans() {
+async fn only_pulls_borrow_blocks_and_they_copy_when_the_loans_are_used_up() {
     let mut scene = Scene::start(1, 3_600_000).await;
     let turns = Lane::Backlog.block();
     assert_eq!(read_all(&mut scene.client, "*").await, "012345");
+    // A pop must go the way that checks the budget of responses before the commit.
+    let mut popping = Box::pin(scene.client.ask(pop(600_000)));
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(300), &mut popping).await.is_err());
     drop(turns);
+    assert_eq!(bodies(&popping.await).concat(), "01");
     let reader = scene.leader.history.reader().unwrap();
     let queue = HistoryQueue { history: scene.leader.tables().histories()[0].1.id, queue: 0 };
     let block = reader.cached(queue, 0).unwrap();
     let loans = Vec::from_iter(std::iter::from_fn(|| reader.cache.lend(&block)));
     assert_eq!(read_all(&mut scene.client, "*").await, "012345");
-    assert_eq!(bodies(&scene.client.ask(pop(600_000)).await).concat(), "01");
     drop(loans);
     scene.stop().await;
 }
