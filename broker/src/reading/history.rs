@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ledgermq_archive::history::{Block, HistoryError, Reach, Reader};
-use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::apply::HistoryQueue;
 use ledgermq_state::stamp::Refusal;
@@ -84,16 +83,11 @@ pub(crate) async fn record_at(replica: &Arc<Replica>, position: u64) -> Result<O
     Lane::History.read("a read of the history", reading).await?
 }
 
-/// Logs a failed read. Clients repeat a request with this code at the same offset.
+/// Returns the refusal for a failed read.
 pub(super) fn failed(replica: &Replica, error: impl Into<HistoryError>) -> Refusal {
-    static GATE: LogGate = LogGate::new();
     let error = error.into();
     if let HistoryError::Rows(error) = &error {
         replica.end_if_damaged(error);
     }
-    replica.history.note_failed_read(&error);
-    if let Some(suppressed) = GATE.pass() {
-        tracing::warn!(broker_name = replica.identity().broker_name, %error, suppressed, "the history cannot be read");
-    }
-    Refusal::new(ResponseCode::SYSTEM_ERROR, format!("the history cannot be read now: {error}"))
+    replica.history.refuse_read(&replica.identity().broker_name, &error)
 }

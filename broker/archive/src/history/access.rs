@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::GroupId;
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::topic_retention_ms;
 use ledgermq_state::apply::PackRows;
@@ -49,11 +50,17 @@ impl HistoryAccess {
         self.reader.as_ref().ok_or_else(|| Refusal::new(ResponseCode::SYSTEM_ERROR, NO_STORE))
     }
 
-    /// Remembers a failed read for [`Self::problems`], if its pack is missing or damaged.
-    pub fn note_failed_read(&self, error: &HistoryError) {
+    /// Logs a failed read, and remembers a missing or damaged pack for [`Self::problems`]. Clients
+    /// repeat a request with the refusal's code at the same offset.
+    pub fn refuse_read(&self, broker_name: &str, error: &HistoryError) -> Refusal {
+        static GATE: LogGate = LogGate::new();
         if error.is_damage() {
             *self.damage.lock() = Some((Instant::now(), error.to_string()));
         }
+        if let Some(suppressed) = GATE.pass() {
+            tracing::warn!(broker_name, %error, suppressed, "the history cannot be read");
+        }
+        Refusal::new(ResponseCode::SYSTEM_ERROR, format!("the history cannot be read now: {error}"))
     }
 
     /// Describes at most `max` problems, for `admin health`.
