@@ -86,7 +86,6 @@ impl<H: Host> World<H> {
     /// log has lost its state or its list of voters, and too few others may vote
     /// (docs/internals/membership.md).
     pub(super) fn excuse_blocked_group(&mut self, violation: Violation) -> Result<(), Violation> {
-        let Membership { voters, voters_outgoing, .. } = &self.present.1;
         let blocks = |voters: &Vec<RaftId>| {
             let cores = || voters.iter().filter_map(|id| self.node(*id).live.as_ref()).map(|live| &live.core);
             let longest = |needs_leader: bool| {
@@ -98,7 +97,13 @@ impl<H: Host> World<H> {
             let able = cores().filter(|core| !core.is_stateless() && core.doubts().is_none()).count();
             longest(true) > longest(false) && able * 2 <= voters.len()
         };
-        if violation.checker != "live-after-faults" || !(blocks(voters) || blocks(voters_outgoing)) {
+        let is_blocked = |it: &Membership| blocks(&it.voters) || blocks(&it.voters_outgoing);
+        // A replica campaigns in the membership that it has applied. Only the lost state may have
+        // known that a joint configuration has ended.
+        let cores = self.nodes.iter().filter_map(|node| node.live.as_ref()).map(|live| &live.core);
+        let known = Vec::from_iter(cores.filter(|core| !core.is_stateless()).map(|core| core.membership()));
+        let blocks_all = !known.is_empty() && known.into_iter().all(is_blocked);
+        if violation.checker != "live-after-faults" || !(is_blocked(&self.present.1) || blocks_all) {
             return Err(violation);
         }
         self.count("blocked by a lost state");
@@ -147,7 +152,7 @@ impl<H: Host> World<H> {
         let nodes = self.nodes.iter().map(|node| match &node.live {
             None => format!("{}: down", node.id),
             Some(live) => format!(
-                "{}{}: {:?} last {} commit {} applied {} voters {:?} doubts {}",
+                "{}{}: {:?} last {} commit {} applied {} voters {:?} outgoing {:?} doubts {}",
                 node.id,
                 if live.core.is_stateless() { " without a state" } else { "" },
                 live.core.role(),
@@ -155,6 +160,7 @@ impl<H: Host> World<H> {
                 live.core.commit_index(),
                 live.core.applied_index(),
                 live.core.membership().voters,
+                live.core.membership().voters_outgoing,
                 live.core.doubts()
             ),
         });
