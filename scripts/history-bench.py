@@ -44,6 +44,9 @@ LOADS = {"64 × 1": ("--in-flight 64", 220_000), "16 × 32": (BATCHES, 660_000)}
 
 TURNS = 3
 
+# Starts and replays are short and vary widely, so they get more turns.
+SHORT_TURNS = 5
+
 # The default size of a segment. Smaller segments give smaller packs, and shorter reads.
 SEGMENT_MIB = 64
 
@@ -56,6 +59,9 @@ HISTORY_MESSAGES = 200_000
 
 # A time without uploads that exceeds the pause between two rounds of the backup.
 QUIET_S = 6
+
+# Messages per pull of a replay. The second number is the default of RocketMQ's clients.
+PULL_BATCH, SMALL_PULL_BATCH = 256, 32
 
 # The size of a node's ranged read during a replay.
 RANGE_BYTES = 4 * MIB
@@ -110,16 +116,21 @@ class Bucket:
         names = [f"/bare/{time.time_ns()}-{number}" for number in range(round(total_bytes / PIECE_BYTES))]
         return self.curl([(name, f'upload-file "{piece}"') for name in names], PIECES_AT_A_TIME)[1]
 
-    def read_packs(self) -> Figures:
-        """Reads the packs among the first 1,000 objects in ranges, and discards the bytes."""
+    def packs(self) -> dict[str, int]:
+        """Returns the size in bytes of each pack among the first 1,000 objects."""
         listing = ElementTree.fromstring(self.curl([("?list-type=2", "")], 1)[0]).findall("{*}Contents")
         sizes = {entry.findtext("{*}Key", ""): int(entry.findtext("{*}Size", "0")) for entry in listing}
         packs = {name: size for name, size in sizes.items() if "/packs/" in name}
         if not packs:
             sys.exit("error: the bucket holds no history")
+        return packs
+
+    def read_packs(self) -> Figures:
+        """Reads the packs in ranges, and discards the bytes."""
+        packs = self.packs()
         ranges = [(name, at) for name, size in packs.items() for at in range(0, size, RANGE_BYTES)]
-        began = time.monotonic()
         reads = [(f"/{name}", f"range {at}-{at + RANGE_BYTES - 1}\noutput /dev/null") for name, at in ranges]
+        began = time.monotonic()
         self.curl(reads, clusters.QUEUES)
         return {"MB/s": sum(packs.values()) / 1e6 / (time.monotonic() - began)}
 
@@ -142,10 +153,8 @@ def store_bytes(cluster: clusters.LedgerMq, operation: str) -> int:
     return sum(map(sum, cluster.metric(f'ledgermq_archive_bytes_total{{operation="{operation}"}}').values()))
 
 
-def send(cluster: clusters.LedgerMq, load: str, count: int) -> Figures:
-    """Sends messages, and waits until the uploads have ended. A cluster without a store idles too."""
-    before_s, before_bytes = processor_s(nodes(cluster)), store_bytes(cluster, "put")
-    report = cluster.bench(f"produce -t {TOPIC} --size {BODY_BYTES} --no-limits --warm-up 0 --count {count}", load)
+def await_uploads(cluster: clusters.LedgerMq) -> None:
+    """Waits until the uploads have ended. A cluster without a store idles too."""
     samples: list[int] = []
 
     def is_drained() -> bool:
@@ -156,10 +165,17 @@ def send(cluster: clusters.LedgerMq, load: str, count: int) -> Figures:
     clusters.until("the end of the uploads", is_drained)
     if any(map(any, cluster.metric("ledgermq_archive_failures_total{.*}").values())):
         sys.exit("error: a request to the store has failed, so some uploads may be missing")
+
+
+def send(cluster: clusters.LedgerMq, load: str, count: int) -> Figures:
+    """Sends messages to the topic. The figures include their uploads."""
+    before_s, before_bytes = processor_s(nodes(cluster)), store_bytes(cluster, "put")
+    report = cluster.bench(f"produce -t {TOPIC} --size {BODY_BYTES} --no-limits --warm-up 0 --count {count}", load)
+    await_uploads(cluster)
     return {
         "node µs": (processor_s(nodes(cluster)) - before_s) * 1e6 / count,
         "messages/s": report["rows"][-1]["windows"][0]["per_second"],
-        "bytes": (samples[-1] - before_bytes) / count,
+        "bytes": (store_bytes(cluster, "put") - before_bytes) / count,
     }
 
 
@@ -203,54 +219,74 @@ def time_of_last(log: list[str], text: str) -> datetime:
     return datetime.fromisoformat(next(line for line in reversed(log) if text in line).split()[0])
 
 
-def restart_all(cluster: clusters.LedgerMq) -> list[Figures]:
-    """Stops and starts one node after the other, and returns each node's figures."""
+def restart(cluster: clusters.LedgerMq, number: int) -> Figures:
+    node = nodes(cluster)[number - 1]
+    os.kill(int(node.name), signal.SIGINT)
+    clusters.until("the end of a node", lambda: node not in nodes(cluster))
+    cluster.restart(number)
+    # The supervisor looks only every 100 ms, so the node's own log times the start.
+    log = (cluster.dir / f"node-{number}" / "broker.log").read_text().splitlines()
+    began, ended = (time_of_last(log, text) for text in ("effective config", "broker node started"))
+    return {
+        "MiB after a start": heap_mib(nodes(cluster)[number - 1]),
+        "start ms": (ended - began).total_seconds() * 1e3,
+    }
 
-    def restart(number: int, node: Path, loaded_mib: float) -> Figures:
-        os.kill(int(node.name), signal.SIGINT)
-        clusters.until("the end of a node", lambda: node not in nodes(cluster))
-        cluster.restart(number)
-        # The supervisor looks only every 100 ms, so the node's own log times the start.
-        log = (cluster.dir / f"node-{number}" / "broker.log").read_text().splitlines()
-        began, ended = (time_of_last(log, text) for text in ("effective config", "broker node started"))
-        started_mib, start_ms = heap_mib(nodes(cluster)[number - 1]), (ended - began).total_seconds() * 1000
-        return {"MiB after the load": loaded_mib, "MiB after a start": started_mib, "start ms": start_ms}
 
-    loaded = [(node, heap_mib(node)) for node in nodes(cluster)]
-    figures = [restart(number, *node) for number, node in enumerate(loaded, 1)]
+def measure_nodes(cluster: clusters.LedgerMq) -> list[Figures]:
+    """Restarts one node after the other several times, and returns the figures of each start."""
+    loaded = {number: {"MiB after the load": heap_mib(node)} for number, node in enumerate(nodes(cluster), 1)}
+    figures = [loaded[number] | restart(cluster, number) for _ in range(SHORT_TURNS) for number in loaded]
     spread_leaders(cluster)
     return figures
 
 
-def replay(cluster: clusters.LedgerMq, bucket: Bucket, stored_bytes: float) -> Figures:
-    """Reads the whole topic. Counts only the bodies, and only the share that has come from the store."""
+def push_out_of_log(cluster: clusters.LedgerMq, log_bytes: int, count: int) -> None:
+    """Fills the log with another topic, until only the store has the `count` messages of the kept topic."""
+    cluster.bench(f"produce --size {BODY_BYTES} --no-limits --warm-up 0 --count {2 * log_bytes // BODY_BYTES}", BATCHES)
+    clusters.until(
+        "the topic's removal from the log",
+        lambda: min(map(sum, cluster.metric("ledgermq_history_messages{.*}").values())) >= count,
+    )
+    await_uploads(cluster)
+
+
+def replay(cluster: clusters.LedgerMq, bucket: Bucket, count: int, batch: int) -> Figures:
+    """Reads the whole topic from the store. The rate counts only the bodies."""
     before_bytes, before_s = store_bytes(cluster, "get"), processor_s([bucket.server]) + sum(os.times()[2:4])
-    window = cluster.bench(f"consume -t {TOPIC} --runs 1 --no-limits --pull-batch 256")["rows"][-1]["windows"][0]
+    window = cluster.bench(f"consume -t {TOPIC} --runs 1 --no-limits --pull-batch {batch}")["rows"][-1]["windows"][0]
     others_s = processor_s([bucket.server]) + sum(os.times()[2:4]) - before_s
-    fetched_bytes = store_bytes(cluster, "get") - before_bytes
-    share, seconds = min(1, fetched_bytes / stored_bytes), stored_bytes / BODY_BYTES / window["per_second"]
+    bodies_mb, seconds = count * BODY_BYTES / 1e6, count / window["per_second"]
+    # A block that is fetched twice is no progress.
+    fetched_bytes = min(store_bytes(cluster, "get") - before_bytes, sum(bucket.packs().values()))
     return {
-        "MB/s": share * stored_bytes / 1e6 / seconds,
+        "MB/s": bodies_mb / seconds,
         "fetched": fetched_bytes / 1e6 / seconds,
-        "bound": share * stored_bytes / 1e6 / others_s * len(os.sched_getaffinity(0)),
+        "bound": bodies_mb / others_s * len(os.sched_getaffinity(0)),
     }
 
 
 def growth(lab: Lab) -> Iterator[Row]:
-    bucket, count = Bucket(lab), HISTORY_MESSAGES // lab.args.shrink
-    stored, plain = (start(lab, 2 * SEGMENT_MIB, store) for store in (bucket, None))
+    bucket, count, log_mib = Bucket(lab), HISTORY_MESSAGES // lab.args.shrink, 2 * SEGMENT_MIB
+    stored, plain = (start(lab, log_mib, store) for store in (bucket, None))
     # A node also grows without a history, until its buffers and caches are full.
     for name, cluster in (("with a history", stored), ("without a store", plain)):
         send(cluster, BATCHES, count)
-        small = restart_all(cluster)
+        small = measure_nodes(cluster)
         send(cluster, BATCHES, 9 * count)
-        large = restart_all(cluster)
+        large = measure_nodes(cluster)
+        what, first_round = f"A node {name} after {10 * count:,} messages, after {count:,}", len(nodes(cluster))
         for figure in small[0]:
-            yield row(f"A node {name} after {10 * count:,} messages, after {count:,}", figure, large, small)
-    turns = alternate(partial(replay, stored, bucket, 10 * count * BODY_BYTES), bucket.read_packs, count=TURNS)
-    yield row(f"A replay of {clusters.QUEUES} queues, as many concurrent reads of 4 MiB", "MB/s", *turns)
+            yield row(what, figure, large, small)
+        yield row("The same, for each node's first start", "start ms", large[:first_round], small[:first_round])
+    push_out_of_log(stored, log_mib * MIB // lab.args.shrink, 10 * count)
+    replays = [partial(replay, stored, bucket, 10 * count, batch) for batch in (PULL_BATCH, SMALL_PULL_BATCH)]
+    turns, small_pulls, ranged = alternate(*replays, bucket.read_packs, count=SHORT_TURNS)
+    what = f"A replay of {clusters.QUEUES} queues in pulls of {PULL_BATCH}, as many concurrent reads of 4 MiB"
+    yield row(what, "MB/s", turns, ranged)
     for figure, name in (("fetched", "in bytes from the store"), ("bound", "if the nodes took no processor time")):
-        yield row(f"The same replay {name}", "MB/s", [{"MB/s": turn[figure]} for turn in turns[0]], turns[1])
+        yield row(f"The same replay {name}", "MB/s", [{"MB/s": turn[figure]} for turn in turns], ranged)
+    yield row(f"A replay in pulls of {SMALL_PULL_BATCH}", "MB/s", small_pulls, ranged)
 
 
 PARTS = {"cost": cost, "growth": growth}
