@@ -482,7 +482,7 @@ fn wanted<'a>(
     from: u64,
     (messages_max, bytes_max): (usize, usize),
 ) -> ReadRequest<'a> {
-    ReadRequest { topic: &asked.topic, queue, filter, from, messages_max, bytes_max, may_borrow: false }
+    ReadRequest { topic: &asked.topic, queue, filter, from, messages_max, bytes_max }
 }
 
 /// Whether a record matches a filter. A record that cannot be decoded matches, so that it is not

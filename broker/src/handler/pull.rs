@@ -128,7 +128,7 @@ pub(super) fn run_again(replica: &Arc<Replica>, parked: ParkedPull) {
 /// Runs the steps of a pull, starting with `step`, until it is answered or parked.
 ///
 /// This function never waits, so a pull that finds its messages in memory needs no task. Work that
-/// must wait runs as a task, which calls this function again with the next step.
+/// must wait runs as a task, which goes on with [`resume`].
 fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
     let shared = || Arc::clone(replica);
     loop {
@@ -149,7 +149,10 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 }
             },
             Step::Look(checked) => {
-                let found = look(replica, &pull.header, &checked, ReadScope::WarmOnly);
+                // Readers of the history wait like those of the disk while memory is short.
+                let has_room = pull.responder.connection().answers.has_backlog_room();
+                let reads = if has_room { ReadScope::WarmOrLent } else { ReadScope::WarmOnly };
+                let found = look(replica, &pull.header, &checked, reads);
                 Step::Answer(checked, found)
             }
             Step::Answer(_, Err(refusal)) => return pull.responder.refuse(refusal),
@@ -188,17 +191,25 @@ fn detach(wait: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(wait);
 }
 
+/// Goes on with a pull that has waited, once its client has room for a response. Many such pulls
+/// can become ready together, and their responses would exceed the limit of unread bytes.
+async fn resume(replica: &Arc<Replica>, pull: Pull, step: Step) {
+    let connection = Arc::clone(pull.responder.connection());
+    let _turn = connection.answer_turn().await;
+    serve(replica, pull, step);
+}
+
 /// Runs a pull that has come before its consumer group's first heartbeat.
 async fn borrow_subscription(links: Arc<MemberLinks>, mut pull: Pull) {
     lent_subscription::borrow(&links, &mut pull.header).await;
-    serve(links.replica(), pull, Step::Check);
+    resume(links.replica(), pull, Step::Check).await;
 }
 
 /// Waits until this replica has applied all committed entries, then runs the pull again. One of
 /// those entries may create the pull's unknown topic.
 async fn catch_up(replica: Arc<Replica>, pull: Pull) {
     replica.catch_up().await;
-    serve(&replica, Pull { pass: Pass::CaughtUp, ..pull }, Step::Check);
+    resume(&replica, Pull { pass: Pass::CaughtUp, ..pull }, Step::Check).await;
 }
 
 /// Handles a pull while its group has a pending offset reset. The offset commit that the pull
@@ -207,7 +218,7 @@ async fn follow_reset(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
     let queue = (pull.header.consumer_group.as_str(), &*checked.topic, checked.queue);
     replica.clients.consumers.forget_offset(&pull.header.consumer_group, (checked.topic.key(), checked.queue));
     match check_reset(&replica, queue, pull.header.queue_offset, pull.responder.connection()).await {
-        Ok(None) => serve(&replica, pull, Step::Look(checked)),
+        Ok(None) => resume(&replica, pull, Step::Look(checked)).await,
         Ok(Some(offset)) => {
             let answer = moved(&pull.responder, &checked, offset as i64, status::OFFSET_RESET);
             pull.responder.send(answer);
@@ -216,12 +227,8 @@ async fn follow_reset(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
     }
 }
 
-fn send_messages(
-    replica: &Replica,
-    Pull { header, responder, .. }: Pull,
-    checked: &PullSource,
-    mut messages: Messages,
-) {
+fn send_messages(replica: &Replica, pull: Pull, checked: &PullSource, mut messages: Messages) {
+    let Pull { header, responder, .. } = pull;
     empty_body::make_readable(&mut messages.slices, &responder);
     let bytes = messages.slices.iter().map(|record| record.len() as u64).sum();
     let pulled_to = Some((checked.queue, messages.next_offset));
@@ -249,7 +256,7 @@ fn send_too_small(responder: Responder, checked: PullSource) {
 async fn fetch_remote(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
     let place = (checked.queue, pull.header.queue_offset as u64);
     match history::fetch(&replica, &checked.topic, place, Reach::Ahead).await {
-        Ok(()) => serve(&replica, pull, Step::Look(PullSource { fetches: checked.fetches + 1, ..checked })),
+        Ok(()) => resume(&replica, pull, Step::Look(PullSource { fetches: checked.fetches + 1, ..checked })).await,
         Err(refusal) => pull.responder.refuse(refusal),
     }
 }
@@ -297,13 +304,9 @@ async fn read_cold(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
         _ => 0,
     });
     drop(disk_turn);
-    // Wait for capacity on the connection: responses with new messages may have filled its send
-    // queue meanwhile.
-    let _turn = connection.answer_turn().await;
-    serve(&replica, Pull { header, responder, pass }, Step::Answer(checked, found));
-    // Release the messages' charge on the memory budget for responses only now that the
-    // connection's send queue accounts for them. Releasing it earlier would let the next reader
-    // exceed the budget.
+    resume(&replica, Pull { header, responder, pass }, Step::Answer(checked, found)).await;
+    // The send queue counts the messages now. An earlier release would let the next reader exceed
+    // the budget.
     drop(charge);
 }
 
@@ -325,7 +328,7 @@ async fn confirm_beyond(replica: Arc<Replica>, pull: Pull, checked: PullSource) 
         let answer = moved(&pull.responder, &checked, next as i64, status);
         pull.responder.send(answer);
     } else {
-        serve(&replica, pull, Step::Park(checked));
+        resume(&replica, pull, Step::Park(checked)).await;
     }
 }
 
@@ -491,7 +494,6 @@ fn look(replica: &Replica, pull: &PullMessage, checked: &PullSource, reads: Read
             .max_msg_bytes
             .and_then(|bytes| usize::try_from(bytes).ok())
             .map_or(BYTES_DEFAULT, |bytes| bytes.clamp(1, BYTES_MAX)),
-        may_borrow: true,
     };
     Ok(match read(replica, &wanted, reads)? {
         Read::Messages(mut messages) => {

@@ -50,8 +50,6 @@ pub(crate) struct ReadRequest<'a> {
     pub(crate) messages_max: usize,
     /// Maximum number of bytes. A single message may be larger.
     pub(crate) bytes_max: usize,
-    /// Whether to take slices of the history's cache. A pop needs its room before it commits.
-    pub(crate) may_borrow: bool,
 }
 
 /// The result of a read from a queue.
@@ -78,6 +76,8 @@ pub(crate) struct Messages {
 pub(crate) enum ReadScope {
     /// The read may access only the end of the log, which is in memory, so it does not block.
     WarmOnly,
+    /// Also blocks that the history's cache lends. Not for a pop, which needs its room at once.
+    WarmOrLent,
     /// The read may access the whole log, and may block on the disk.
     All,
 }
@@ -99,13 +99,13 @@ pub(crate) fn read(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope
 
 /// Reads matching messages as far as the cache has the history.
 fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
-    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max, may_borrow } = *wanted;
+    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max } = *wanted;
     let (reader, queue) = (replica.history.reader()?, history::queue_of(replica, topic, queue)?);
     let (mut messages, mut bytes, mut work) = (Messages { slices: Vec::new(), next_offset: from }, 0, 0);
     while let Some(block) = reader.cached(queue, messages.next_offset) {
         // Without a loan, copies need room in the budget for responses, like records from the disk.
-        let loan = if may_borrow { reader.cache.lend(&block) } else { None };
-        if loan.is_none() && reads == ReadScope::WarmOnly {
+        let loan = if reads == ReadScope::WarmOrLent { reader.cache.lend(&block) } else { None };
+        if loan.is_none() && reads != ReadScope::All {
             return Ok(if messages.next_offset == from { Read::Cold } else { Read::Messages(messages) });
         }
         for (offset, record) in block.records_from(messages.next_offset) {
@@ -122,9 +122,8 @@ fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -
                 }
             }
             bytes += record.len();
-            messages
-                .slices
-                .push(loan.as_ref().map_or_else(|| Bytes::copy_from_slice(record), |it| it.slice_ref(record)));
+            let slice = loan.as_ref().map_or_else(|| Bytes::copy_from_slice(record), |it| it.slice_ref(record));
+            messages.slices.push(slice);
         }
         // A pop reads its redeliveries one by one, and may need the block again at once.
         if messages_max > 1 {
@@ -136,7 +135,7 @@ fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -
 
 fn read_log(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
     let warm_from = replica.log.handle.reader().published().0.saturating_sub(WARM_WINDOW);
-    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max, .. } = *wanted;
+    let ReadRequest { topic, queue, filter, from, messages_max, bytes_max } = *wanted;
     let mut messages = Messages { slices: Vec::new(), next_offset: from };
     let mut bytes = 0;
     let mut scanned = 0;
@@ -161,11 +160,11 @@ fn read_log(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Re
                 if full && !messages.slices.is_empty() {
                     return Ok(Read::Messages(messages));
                 }
-                if reads == ReadScope::WarmOnly && unit.physical_offset < warm_from {
+                if reads != ReadScope::All && unit.physical_offset < warm_from {
                     return Ok(Read::Cold);
                 }
                 let read = record_of(replica, wanted, messages.next_offset, &unit)?;
-                if reads == ReadScope::WarmOnly && matches!(read, Record::Elsewhere) {
+                if reads != ReadScope::All && matches!(read, Record::Elsewhere) {
                     return Ok(Read::Cold);
                 }
                 let Some((unit, record)) = read.or_repair(replica, wanted, messages.next_offset, unit)? else {
@@ -228,7 +227,7 @@ pub(super) fn local_record(
     offset: u64,
 ) -> Result<Option<Bytes>, Refusal> {
     let filter = &Filter::Tags(TagFilter::All);
-    let wanted = ReadRequest { topic, queue, filter, from: offset, messages_max: 1, bytes_max: 1, may_borrow: false };
+    let wanted = ReadRequest { topic, queue, filter, from: offset, messages_max: 1, bytes_max: 1 };
     Ok(match read_log(replica, &wanted, ReadScope::All)? {
         Read::Messages(messages) => messages.slices.into_iter().next(),
         Read::Cold | Read::Remote | Read::GivenUp => None,

@@ -420,7 +420,8 @@ impl Client {
         self.opaque
     }
 
-    async fn next(&mut self) -> RemotingCommand {
+    /// Waits for the next command from the broker.
+    pub(super) async fn next(&mut self) -> RemotingCommand {
         loop {
             if let Some(command) = frame::decode(&mut self.buffer, &FrameLimits::for_answers()).unwrap() {
                 return command;

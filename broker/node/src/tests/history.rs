@@ -195,6 +195,24 @@ async fn only_pulls_borrow_blocks_and_they_copy_when_the_loans_are_used_up() {
     scene.stop().await;
 }
 
+/// The loans exceed a connection's limit of unread bytes, and the store answers many pulls at once.
+#[tokio::test]
+async fn pulls_that_waited_for_the_store_also_wait_for_their_client() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    let body = "x".repeat(500 << 10);
+    let offset = scene.client.produce("T", 0, &body, "").await;
+    scene.fill_segments().await;
+    await_that("the log loses the message", || scene.topic().remote_offsets(0) == (0..7)).await;
+    let pulls = vec![pull_request(&pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION)); 64];
+    let last = scene.client.send_together(pulls).await;
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    for _ in 0..64 {
+        let answer = scene.client.next().await;
+        assert!(answer.opaque > last - 64 && bodies(&answer) == [body.as_str()], "{:?}", answer.remark);
+    }
+    scene.stop().await;
+}
+
 #[tokio::test]
 async fn a_missing_or_damaged_pack_moves_no_consumer() {
     let mut scene = Scene::start(1, 3_600_000).await;
