@@ -79,8 +79,14 @@ impl HistoryAccess {
             )
         });
         let damage = self.damage.lock().clone().filter(|(at, _)| at.elapsed() < DAMAGE_REPORT_TIME);
-        let damage =
-            damage.map(|(at, why)| format!("a read of the history failed {} s ago: {why}", at.elapsed().as_secs()));
+        // The network may have damaged the response, and skipping would then lose good messages.
+        let damage = damage.map(|(at, why)| {
+            let age_s = at.elapsed().as_secs();
+            format!(
+                "a read of the history failed {age_s} s ago. Nothing needs repair if `ledgermq admin backup verify \
+                 --history` passes. The error was: {why}"
+            )
+        });
         no_store.into_iter().chain(failure).chain(damage).chain(endless).take(max).collect()
     }
 }
