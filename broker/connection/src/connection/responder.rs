@@ -22,8 +22,8 @@ use super::request_budget::Pool;
 use super::{Connection, Outgoing};
 
 /// The remark for a request whose response does not fit into the node's response budget.
-pub const NO_ROOM_FOR_ANSWER: &str = "[TIMEOUT_CLEAN_QUEUE] too many unread responses are queued on this \
-    node (limits.answer_bytes_max), try again later";
+pub const NO_ROOM_FOR_ANSWER: &str = "[TIMEOUT_CLEAN_QUEUE] too many unread responses are queued for this \
+    client, or on this node (limits.answer_bytes_max), try again later";
 
 /// The handle through which one request is answered. It sends nothing for a one-way request.
 #[derive(Debug)]
