@@ -10,7 +10,7 @@ cost, that is a cluster without a store, beside which curl uploads as many bytes
 the rate at which the store and the consumer alone would use up the processors.
 
 Each cluster has three nodes and one Raft group. The bodies are 1 KiB of random bytes. A full run takes
-about 12 minutes after its build, and needs an idle machine and 20 GiB of free disk.
+12 to 18 minutes after its build, and needs an idle machine and 20 GiB of free disk.
 
   scripts/history-bench.py                                measures everything
   scripts/history-bench.py --program PATH --shrink 16     tries the script with any build
