@@ -114,6 +114,10 @@ pub trait Mapping: Send + Sync {
     /// implementation copies nothing and keeps the mapping alive until the last slice is dropped.
     /// The simulated one copies.
     fn slice(self: Arc<Self>, offset: u64, len: usize) -> io::Result<Bytes>;
+
+    /// Brings a range into memory. A disk error fails this call, whereas a page fault in a slice
+    /// would raise a signal. The call always fails before Linux 5.14.
+    fn load(&self, offset: u64, len: usize) -> io::Result<()>;
 }
 
 /// Size of the buffer that [`copy`] uses.

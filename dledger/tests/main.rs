@@ -7,6 +7,7 @@ mod log_arbitrary;
 mod log_corpus;
 mod log_crash;
 mod log_damage;
+mod log_excerpt;
 mod log_formats;
 mod log_frame_law;
 mod log_holes;

@@ -7,12 +7,16 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use memmap2::{Mmap, MmapOptions};
+use memmap2::{Advice, Mmap, MmapOptions};
 
 use super::Mapping;
+
+/// Bytes per advice to read ahead. The kernel cuts each advice to the disk's largest request.
+const ADVICE_BYTES: usize = 256 << 10;
 
 struct FileMapping {
     map: Mmap,
@@ -52,16 +56,45 @@ pub(super) fn map_file(file: &File, len: u64) -> io::Result<Arc<dyn Mapping>> {
     Ok(Arc::new(FileMapping { map }))
 }
 
-impl Mapping for FileMapping {
-    fn slice(self: Arc<Self>, offset: u64, len: usize) -> io::Result<Bytes> {
-        let start = usize::try_from(offset).ok();
-        let end = start.and_then(|start| start.checked_add(len)).filter(|&end| end <= self.map.len());
-        let (Some(start), Some(end)) = (start, end) else {
-            return Err(io::Error::new(
+impl FileMapping {
+    fn range(&self, offset: u64, len: usize) -> io::Result<Range<usize>> {
+        let range = usize::try_from(offset).ok().and_then(|start| Some(start..start.checked_add(len)?));
+        range.filter(|range| range.end <= self.map.len()).ok_or_else(|| {
+            io::Error::new(
                 io::ErrorKind::UnexpectedEof,
                 format!("{len} bytes at {offset} lie outside of a mapping of {} bytes", self.map.len()),
-            ));
-        };
+            )
+        })
+    }
+}
+
+impl Mapping for FileMapping {
+    fn slice(self: Arc<Self>, offset: u64, len: usize) -> io::Result<Bytes> {
+        let Range { start, end } = self.range(offset, len)?;
         Ok(Bytes::from_owner(MappedRange { mapping: self, start, end }))
+    }
+
+    fn load(&self, offset: u64, len: usize) -> io::Result<()> {
+        let Range { start, end } = self.range(offset, len)?;
+        // This advice fetches the missing pages in large requests.
+        for at in (start..end).step_by(ADVICE_BYTES) {
+            self.map.advise_range(Advice::WillNeed, at, ADVICE_BYTES.min(end - at))?;
+        }
+        self.map.advise_range(Advice::PopulateRead, start, len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The kernel treats a page beyond the file's end like one that the disk cannot read.
+    #[test]
+    fn an_unreadable_page_is_an_error_and_no_signal() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(1 << 20).unwrap();
+        let mapping = map_file(&file, 1 << 20).unwrap();
+        file.set_len(1 << 19).unwrap();
+        assert!(mapping.load(1, 1 << 19).is_err());
     }
 }

@@ -638,6 +638,10 @@ impl Mapping for SimMapping {
         })?;
         Ok(bytes.into())
     }
+
+    fn load(&self, offset: u64, len: usize) -> io::Result<()> {
+        self.file.read_at(&mut vec![0; len], offset).map(drop)
+    }
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 //!
 //! Reads end at the *published* position, which the writer raises after each sync and lowers before
 //! a truncation changes a byte. Frames are copied and their checksums verified, while
-//! [`LogView::read`] returns mapped bytes. The internal lock guards the segment list and the sparse
-//! index. It is held for lookups only, never during a disk read.
+//! [`LogView::read`] and excerpts return mapped bytes. The internal lock guards the segment list
+//! and the sparse index. It is held for lookups only, never during a disk read.
 
 mod cold;
 mod excerpt;
@@ -34,9 +34,9 @@ use crate::fs::File;
 use crate::types::{Frame, FramePos, LogPos};
 
 /// Size in bytes of the newest part of the readable log, which is assumed to be in the page cache
-/// and is read through the memory mapping. Older bytes are copied with a read call. Through the
-/// mapping, a page fault would block the reader's thread, and a disk error would raise a signal
-/// instead of returning an error.
+/// and is read through the memory mapping. [`LogView::read`] copies older bytes with a read call.
+/// Through the mapping, a page fault would block the reader's thread, and a disk error would raise
+/// a signal instead of returning an error.
 pub const WARM_WINDOW: u64 = 64 * 1024 * 1024;
 
 /// Maximum read size when frames are loaded. The kernel's read-ahead is disabled

@@ -96,7 +96,7 @@ impl Packer {
         self.last_id.number += 1;
         let mut builder = PackBuilder::new(self.last_id.clone(), self.limits.block_bytes, take(&mut self.spares));
         let mut from_pos = None;
-        for frame in self.log.iter(index).take((end_index - index) as usize) {
+        for frame in self.log.committed_frames(index..end_index) {
             let frame = frame?;
             if frame.at.end().0 - *from_pos.get_or_insert(frame.at.pos.0) > SPAN_BYTES_MAX
                 || builder.records_bytes() >= self.limits.pack_bytes
@@ -127,7 +127,7 @@ impl Packer {
         let chosen = self.choose(end_index);
         let Some(mark) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
         let (mut index, mut read_bytes) = (mark, 0);
-        for frame in self.log.iter(mark).take((end_index - mark) as usize) {
+        for frame in self.log.committed_frames(mark..end_index) {
             let frame = frame?;
             read_bytes += u64::from(frame.at.len);
             if read_bytes > SPAN_BYTES_MAX || each_unpacked(&frame, &chosen, |_, _, _, _| false).is_none() {

@@ -1,11 +1,13 @@
-//! Reads a range of frames as the bytes that the segment holds, for a backup.
+//! Reads a range of frames as the bytes that the segment holds, for the backup and the history.
 
-use bytes::Bytes;
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
 
 use super::super::scan::{FrameMismatch, intact_prefix};
-use super::{HEADER_LEN, LogView, ViewError, WARM_WINDOW};
+use super::{HEADER_LEN, Header, ITER_BYTES, LogView, ViewError};
 use crate::fs::pace::with_rest;
-use crate::types::FramePos;
+use crate::types::{Frame, FramePos, LogPos};
 
 /// Consecutive, verified frames of one segment.
 #[derive(Debug, Clone)]
@@ -18,21 +20,24 @@ pub struct Excerpt {
 
 impl LogView {
     /// Reads the committed frame `from`, and further frames up to `to` that fit into its segment
-    /// and into `bytes_max`. Frames near the end of the log are mapped, not copied.
+    /// and into `bytes_max`. The frames are mapped, not copied.
     ///
     /// # Errors
-    /// [`ViewError`] if the frame `from` is removed or damaged, or `to` is not readable yet.
+    /// [`ViewError`] if the frame `from` is removed or damaged, or a frame is not readable yet.
     pub fn excerpt(&self, from: u64, to: u64, bytes_max: u64) -> Result<Excerpt, ViewError> {
         assert!((1..=to).contains(&from), "an excerpt from {from} to {to} has no frame");
-        let find = |index| self.find(index)?.ok_or_else(|| self.out_of_range(self.published(), 1));
-        let (start, layout) = (self.first_frame(), self.layout());
-        let first = find(from)?;
-        let prev = if from == start.index { start.before() } else { find(from - 1)? };
-        let wanted = find(to)?.end().0 - first.pos.0;
-        let len = wanted.min(layout.room(first.pos)).min(bytes_max.max(first.len.into())) as usize;
-        // The margin keeps the range warm while the log grows during this call.
-        let is_warm = self.published() <= first.pos + WARM_WINDOW / 2;
-        let bytes = if is_warm { self.read(first.pos, len) } else { with_rest(|| self.read_copied(first.pos, len)) }?;
+        // Only frames near the excerpt are located, so damage elsewhere stops no reader.
+        let (first, layout) = (self.locate(from)?, self.layout());
+        let prev = match self.segment_start(first.pos) {
+            Some(start) => start.before(),
+            None => self.locate(from - 1)?,
+        };
+        let mut len = layout.room(first.pos).min(bytes_max.max(first.len.into()));
+        if self.near(to).is_none_or(|near| near.pos < first.pos + len) {
+            len = len.min(self.locate(to)?.end().0 - first.pos.0);
+        }
+        let len = len as usize;
+        let bytes = with_rest(|| self.mapped(first.pos, len).map_or_else(|| self.read_copied(first.pos, len), Ok))?;
         match intact_prefix(&layout, prev, &bytes, to) {
             (0, _) => {
                 // This read reports the damage, so that another member repairs it.
@@ -42,4 +47,49 @@ impl LogView {
             (len, last) => Ok(Excerpt { bytes: bytes.slice(..len), last }),
         }
     }
+
+    /// Iterates over the committed frames with these indexes, and ends after the first error. The
+    /// payloads are slices of [excerpts](Self::excerpt), so keep them only briefly.
+    pub fn committed_frames(&self, mut indexes: Range<u64>) -> impl Iterator<Item = Result<Frame, ViewError>> {
+        let mut unread = Bytes::new();
+        std::iter::from_fn(move || {
+            let index = indexes.next()?;
+            if unread.is_empty() {
+                match self.excerpt(index, indexes.end - 1, ITER_BYTES) {
+                    Ok(excerpt) => unread = excerpt.bytes,
+                    Err(error) => {
+                        indexes = 0..0;
+                        return Some(Err(error));
+                    }
+                }
+            }
+            Some(Ok(take_frame(&mut unread)))
+        })
+    }
+
+    /// Like [`Self::find`], for a frame that must exist. Reports a damaged header for repair.
+    fn locate(&self, index: u64) -> Result<FramePos, ViewError> {
+        let found = self.find(index);
+        if let Err(ViewError::Corrupt { pos, .. }) = found {
+            self.read_verified(pos, 1)?;
+        }
+        found?.ok_or_else(|| self.out_of_range(self.published(), 1))
+    }
+
+    /// Loads and maps a range of one segment. After `None`, a read call copies the range or names
+    /// the error.
+    fn mapped(&self, pos: LogPos, len: usize) -> Option<Bytes> {
+        let base = self.layout().base_of(pos);
+        let mapping = self.shared.inner.read().segments.get(&base)?.mapping.clone();
+        let at = pos.0 - base.0;
+        mapping.load(at, len).and_then(|()| mapping.slice(at, len)).ok()
+    }
+}
+
+/// Takes the first frame off an excerpt's bytes.
+fn take_frame(frames: &mut Bytes) -> Frame {
+    let header = Header::decode(frames).expect("an excerpt has only verified frames");
+    let payload = frames.slice(HEADER_LEN..HEADER_LEN + header.payload_len as usize);
+    frames.advance(header.frame_len as usize);
+    Frame { at: header.at(), kind: header.kind, records: header.records, payload }
 }
