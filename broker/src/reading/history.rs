@@ -22,7 +22,7 @@ use crate::replica::Replica;
 /// messages from the cache before they are read.
 pub(crate) const FETCHES_MAX: u8 = 3;
 
-/// Limits the consumers' concurrent requests to the store. Each takes up to 4 MiB.
+/// Limits the consumers' concurrent requests to the store. Each takes up to 5 MiB.
 static FETCHES: Semaphore = Semaphore::const_new(8);
 
 /// Limits the other threads that wait for the store. Retention and the timers need the same pool.

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::block::Block;
-use super::footer::Footer;
+use super::footer::{BlockEntry, Footer};
 
 /// Size of a node's cache of blocks. The footers take an eighth as much on top, and lent blocks up
 /// to a quarter.
 const BYTES_DEFAULT: usize = 64 << 20;
 
-/// Most bytes of records that one request fetches for a consumer.
+/// Bytes of records that one request fetches for a consumer, while the cache has room.
 const AHEAD_BYTES_MAX: usize = 4 << 20;
 
 /// Number of the latest fetches whose queues count as being read.
@@ -31,11 +31,20 @@ pub(super) type QueueKey = (GroupId, HistoryQueue);
 /// The cache. It takes no memory until a history is read.
 pub struct Cache {
     /// The key has the offset after the block's last record.
-    blocks: Mutex<Lru<(QueueKey, u64), Arc<Block>>>,
+    blocks: Mutex<Lru<(QueueKey, u64), Kept>>,
     footers: Mutex<Lru<PackId, Arc<Footer>>>,
     recent: Mutex<VecDeque<QueueKey>>,
     /// Has one permit for each byte that loans may still take.
     lendable: Arc<Semaphore>,
+}
+
+/// A block in the cache.
+#[derive(Clone)]
+enum Kept {
+    /// An uncompressed block that was fetched ahead. Its first reader verifies it, which also
+    /// brings it into the processor's cache for the response.
+    Unverified(BlockEntry, Bytes),
+    Verified(Arc<Block>),
 }
 
 /// Keeps a block in memory for a response, also after the cache has dropped the block.
@@ -67,16 +76,46 @@ impl Cache {
         }
     }
 
-    /// Returns the block with the message at `offset`.
+    /// Returns the block with the message at `offset`. A damaged block counts as absent, so that
+    /// its reader fetches it again.
     pub(super) fn block(&self, queue: QueueKey, offset: u64) -> Option<Arc<Block>> {
-        let mut blocks = self.blocks.lock();
-        let (key, entry) = blocks.entries.range((queue, offset.checked_add(1)?)..=(queue, u64::MAX)).next()?;
-        let key = entry.value.offsets().contains(&offset).then_some(*key)?;
-        blocks.rank(&key, Rank::Needed)
+        let blocks = self.blocks.lock();
+        let (&key, entry) = blocks.entries.range((queue, offset.checked_add(1)?)..=(queue, u64::MAX)).next()?;
+        let kept = entry.value.clone();
+        drop(blocks);
+        let block = match kept {
+            Kept::Verified(block) => block,
+            Kept::Unverified(entry, stored) => self.verify_and_keep(queue, &entry, stored)?,
+        };
+        block.offsets().contains(&offset).then(|| {
+            self.blocks.lock().rank(&key, Rank::Needed);
+            block
+        })
     }
 
-    pub(super) fn keep_block(&self, queue: QueueKey, block: &Arc<Block>) {
-        self.blocks.lock().insert((queue, block.offsets().end), Arc::clone(block), block.memory_bytes());
+    /// Keeps a block that was fetched ahead. A compressed one is unpacked now, because its reader
+    /// may run on a thread that serves sends.
+    pub(super) fn keep_ahead(&self, queue: QueueKey, entry: &BlockEntry, stored: Bytes) {
+        if entry.extent.len != entry.records_len {
+            self.verify_and_keep(queue, entry, stored);
+            return;
+        }
+        let (mut blocks, key, bytes) = (self.blocks.lock(), (queue, entry.end), stored.len());
+        if blocks.rank(&key, Rank::Needed).is_none() {
+            blocks.insert(key, Kept::Unverified(*entry, stored), bytes);
+        }
+    }
+
+    /// Verifies the store's bytes of a block, and keeps the block. Returns `None` if they are
+    /// damaged, and then keeps nothing of the block.
+    pub(super) fn verify_and_keep(&self, queue: QueueKey, entry: &BlockEntry, stored: Bytes) -> Option<Arc<Block>> {
+        let block = Block::decode(entry, stored).map(Arc::new);
+        let (mut blocks, key) = (self.blocks.lock(), (queue, entry.end));
+        match &block {
+            Some(block) => blocks.insert(key, Kept::Verified(Arc::clone(block)), block.memory_bytes()),
+            None => blocks.remove(&key),
+        }
+        block
     }
 
     /// Returns a block's bytes, so that a response can hold slices of them instead of copies.
@@ -99,8 +138,8 @@ impl Cache {
         self.footers.lock().insert(pack.clone(), Arc::clone(footer), footer.memory_bytes());
     }
 
-    /// Returns how many bytes to fetch for a queue. The queues that are being read share half of
-    /// the cache. Otherwise they would displace each other's blocks before those are read.
+    /// Returns how many bytes to fetch for a queue. The queues that are being read share about half
+    /// of the cache. Otherwise they would displace each other's blocks before those are read.
     pub(super) fn ahead_bytes(&self, queue: QueueKey) -> usize {
         let bytes_max = self.blocks.lock().bytes_max;
         let mut recent = self.recent.lock();
@@ -147,10 +186,16 @@ impl<K: Ord + Clone, V: Clone> Lru<K, V> {
         Some(entry.value.clone())
     }
 
-    fn insert(&mut self, key: K, value: V, bytes: usize) {
-        if self.rank(&key, Rank::Needed).is_some() {
-            return;
+    fn remove(&mut self, key: &K) {
+        if let Some(entry) = self.entries.remove(key) {
+            self.order.remove(&entry.place);
+            self.bytes -= entry.bytes;
         }
+    }
+
+    /// Adds or replaces an entry.
+    fn insert(&mut self, key: K, value: V, bytes: usize) {
+        self.remove(&key);
         self.uses += 1;
         let entry = Entry { value, bytes: bytes + ENTRY_BYTES, place: (Rank::Needed, self.uses) };
         self.bytes += entry.bytes;
@@ -179,5 +224,16 @@ mod tests {
         lru.rank(&1, Rank::Needed);
         lru.insert(5, (), 0);
         assert!(lru.entries.keys().eq(&[1, 4, 5]));
+    }
+
+    /// A verified block also holds the borders of its records.
+    #[test]
+    fn a_replaced_entry_counts_with_its_new_size() {
+        let mut lru = Lru::new(3 * ENTRY_BYTES);
+        (1..=3).for_each(|key| lru.insert(key, (), 0));
+        lru.insert(2, (), ENTRY_BYTES);
+        assert!(lru.entries.keys().eq(&[2, 3]));
+        lru.remove(&2);
+        assert_eq!((lru.bytes, lru.order.len()), (ENTRY_BYTES, 1));
     }
 }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ledgermq_dledger::GroupId;
 use ledgermq_state::apply::{HistoryQueue, ListedSection, PackRows};
 use ledgermq_state::command::Pack;
@@ -38,7 +37,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Returns the block with the message at `offset`, if it is in memory. Does not block.
+    /// Returns the block with the message at `offset`, if it is in memory. Does not block, but may
+    /// compute the block's checksum.
     pub fn cached(&self, queue: HistoryQueue, offset: u64) -> Option<Arc<Block>> {
         self.cache.block((self.group, queue), offset)
     }
@@ -108,30 +108,50 @@ impl Reader {
     }
 
     /// Returns the first of a queue's consecutive blocks. The same request fetches further blocks
-    /// into the cache, up to `ahead_bytes` in all.
+    /// into the cache, for about `ahead_bytes` in all.
     fn fetch(&self, pack: &Pack, entries: &[BlockEntry], ahead_bytes: usize) -> Result<Arc<Block>, HistoryError> {
-        let (first, ahead) = entries.split_first().ok_or_else(|| damaged(pack))?;
-        let mut bytes = first.records_len as usize;
+        let entries = of_one_request(entries, ahead_bytes);
+        let parts = entries.iter().map(|entry| Part { name: name_of(&pack.id), bytes: entry.extent.range() });
+        let mut read = entries.iter().zip(self.bucket.read(&Vec::from_iter(parts))?);
+        let (entry, stored) = read.next().ok_or_else(|| damaged(pack))?;
+        let queue = (self.group, entry.history_queue());
+        // The blocks that are needed soonest enter last, and so stay longest.
+        read.rev().for_each(|(later, stored)| self.cache.keep_ahead(queue, later, stored));
+        self.cache.verify_and_keep(queue, entry, stored).ok_or_else(|| damaged(pack))
+    }
+}
+
+/// Returns the first block, and further ones up to `ahead_bytes` in all. A short rest of the
+/// section comes along, because a request of its own would take almost as long as a full one.
+fn of_one_request(entries: &[BlockEntry], ahead_bytes: usize) -> &[BlockEntry] {
+    let count_within = |bytes_max: usize| {
+        let mut bytes = 0;
         let fits = |entry: &&BlockEntry| {
             bytes += entry.records_len as usize;
-            bytes <= ahead_bytes
+            bytes <= bytes_max
         };
-        let entries = &entries[..1 + ahead.iter().take_while(fits).count()];
-        let parts = entries.iter().map(|entry| Part { name: name_of(&pack.id), bytes: entry.extent.range() });
-        let keep = |(entry, stored): (&BlockEntry, Bytes)| {
-            let block = Arc::new(Block::decode(entry, stored)?);
-            self.cache.keep_block((self.group, entry.history_queue()), &block);
-            Some(block)
-        };
-        let mut read = entries.iter().zip(self.bucket.read(&Vec::from_iter(parts))?);
-        let first = read.next();
-        // The blocks that are needed soonest enter last, and so stay longest. Damage in a later
-        // block is reported when a reader gets there.
-        read.rev().for_each(|later| drop(keep(later)));
-        first.and_then(keep).ok_or_else(|| damaged(pack))
+        entries.iter().take_while(fits).count()
+    };
+    if count_within(ahead_bytes + ahead_bytes / 4) == entries.len() {
+        return entries;
     }
+    &entries[..count_within(ahead_bytes).max(1)]
 }
 
 pub(super) fn damaged(pack: &Pack) -> HistoryError {
     HistoryError::Damaged(name_of(&pack.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_takes_a_short_rest_along() {
+        let entries = [BlockEntry { records_len: 100, ..BlockEntry::default() }; 6];
+        for (blocks, ahead_bytes, expected) in [(6, 400, 4), (5, 400, 5), (3, 400, 3), (6, 0, 1), (1, 0, 1), (0, 0, 0)]
+        {
+            assert_eq!(of_one_request(&entries[..blocks], ahead_bytes).len(), expected, "{blocks}, {ahead_bytes}");
+        }
+    }
 }

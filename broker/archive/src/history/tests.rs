@@ -212,6 +212,28 @@ fn a_key_table_of_several_pages_finds_each_position() {
     assert_eq!(rig.search(u64::MAX).unwrap().0.len(), 3_000);
 }
 
+/// The network may damage one response, and the store still has the right bytes.
+#[test]
+fn a_damaged_block_that_was_fetched_ahead_is_fetched_again() {
+    let mut rig = Rig::new(&[("T", "-1")]);
+    let body = String::from_iter((0..100_u32).map(|number| format!("{:08x}", number.wrapping_mul(0x9e37_79b9))));
+    (0..3).for_each(|_| rig.send("T", 0, &body));
+    let Object { name, bytes } = rig.pack_all(PackLimits { block_bytes: 1, ..SMALL }).remove(0);
+    let intact = rig.bucket.read(&[Part { name: name.clone(), bytes: 0..bytes }]).unwrap().remove(0);
+    let (reader, queue) = rig.reader();
+    let pack = reader.rows.pack_of(&reader.rows.section(queue, 0).unwrap().unwrap()).unwrap().unwrap();
+    let mut damaged = intact.to_vec();
+    let second = reader.footers(&[pack]).unwrap()[0].blocks[1];
+    assert_eq!(second.extent.len, second.records_len, "only an uncompressed block waits for its reader");
+    damaged[second.extent.at as usize] ^= 1;
+    rig.bucket.put(&name, vec![damaged.into()]).unwrap();
+    reader.block(queue, 0, Reach::Ahead).unwrap();
+    assert_eq!([0, 1, 2].map(|offset| reader.cached(queue, offset).is_some()), [true, false, true]);
+    assert!(reader.block(queue, 1, Reach::Ahead).unwrap_err().is_damage());
+    rig.bucket.put(&name, vec![intact]).unwrap();
+    assert_eq!(reader.block(queue, 1, Reach::Ahead).unwrap().offsets(), 1..2);
+}
+
 /// One record of a slow client's response keeps its whole block in memory.
 #[test]
 fn loans_take_at_most_a_quarter_of_the_cache() {
