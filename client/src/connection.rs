@@ -43,6 +43,15 @@ const UNIT: usize = 64;
 /// Maximum number of frames in one write call.
 const FRAMES_PER_WRITE: usize = 256;
 
+/// Least size of the buffer for responses.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// Longest frame that gets its memory before its bytes have arrived. A full pull response fits.
+const RESERVE_BYTES_MAX: usize = 2 << 20;
+
+/// Room beyond a frame's end. The next frame begins there, and so tells its length early.
+const NEXT_FRAME_BYTES: usize = 4 << 10;
+
 /// Idle time after which the client closes a connection. Servers close it after 120 s, which could
 /// cut off a request that is just being sent.
 const IDLE_MAX: Duration = Duration::from_secs(100);
@@ -397,7 +406,7 @@ async fn read_answers(
     mut socket: impl AsyncRead + Unpin,
 ) {
     let limits = FrameLimits::default();
-    let mut buf = BytesMut::with_capacity(64 * 1024);
+    let mut buf = BytesMut::with_capacity(READ_BUFFER_BYTES);
     let why = loop {
         match frame::decode(&mut buf, &limits) {
             Ok(Some(command)) if command.is_response() => {
@@ -415,7 +424,7 @@ async fn read_answers(
                 }
                 continue;
             }
-            Ok(None) => {}
+            Ok(None) => make_room(&mut buf, &limits),
             Err(error) => break format!("the peer sent an invalid Remoting frame: {error}"),
         }
         let read = tokio::select! {
@@ -432,6 +441,17 @@ async fn read_answers(
         }
     };
     shared.end(&why);
+}
+
+/// Makes room for the rest of the frame that `buf` begins with. A buffer that grew by itself would
+/// copy a long response several times.
+fn make_room(buf: &mut BytesMut, limits: &FrameLimits) {
+    let Ok(Some(head)) = frame::peek(buf, limits) else { return };
+    if head.frame_len <= RESERVE_BYTES_MAX && !buf.try_reclaim(head.frame_len - buf.len()) {
+        let mut larger = BytesMut::with_capacity(READ_BUFFER_BYTES.max(head.frame_len + NEXT_FRAME_BYTES));
+        larger.extend_from_slice(buf);
+        *buf = larger;
+    }
 }
 
 /// Queues the response to a server's request, so that the server does not wait for its timeout.

@@ -448,7 +448,9 @@ impl Inner {
         };
         let header: PullMessageResponse =
             answer.header().map_err(|error| CallError::Malformed { addr: addr.clone(), why: error.to_string() })?;
-        let mut messages = Vec::new();
+        let scanned = header.next_begin_offset.saturating_sub(offset).clamp(0, PULL_MAX.into()) as usize;
+        // A filter may have dropped most of the scanned messages, so the body limits the guess.
+        let mut messages = Vec::with_capacity(scanned.min(answer.body.len() / size_of::<ReceivedMessage>()));
         let stopped_at = match status {
             PullStatus::Found => self.read_records(queue, offset, &addr, &answer, &mut messages)?,
             _ => None,
@@ -505,12 +507,8 @@ impl Inner {
             }
             let message = ReceivedMessage::new(&record, &answer.body);
             // The broker compares only hashes, so drop messages whose tag merely has the same hash.
-            let wanted = match (&self.tags, message.tag()) {
-                (None, _) => true,
-                (Some(tags), Some(tag)) => tags.iter().any(|wanted| wanted == tag),
-                (Some(_), None) => false,
-            };
-            if wanted {
+            let has_one_of = |tags: &[String]| message.tag().is_some_and(|tag| tags.iter().any(|it| it == tag));
+            if self.tags.as_deref().is_none_or(has_one_of) {
                 messages.push(message);
             }
         }
