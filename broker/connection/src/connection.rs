@@ -442,6 +442,14 @@ impl Connection {
         turn
     }
 
+    /// Calls `respond` during an [`Self::answer_turn`], unless the connection has closed by then.
+    pub async fn respond_in_turn(&self, respond: impl FnOnce()) {
+        let _turn = self.answer_turn().await;
+        if !self.is_closed() {
+            respond();
+        }
+    }
+
     /// Whether the peer has read enough for a large response to be queued: its unread bytes are at
     /// most half of its limit. For a stranger, and while the node's memory budget for responses is
     /// exhausted, they must fit the connection's small guaranteed allowance instead.

@@ -195,8 +195,7 @@ fn detach(wait: impl Future<Output = ()> + Send + 'static) {
 /// can become ready together, and their responses would exceed the limit of unread bytes.
 async fn resume(replica: &Arc<Replica>, pull: Pull, step: Step) {
     let connection = Arc::clone(pull.responder.connection());
-    let _turn = connection.answer_turn().await;
-    serve(replica, pull, step);
+    connection.respond_in_turn(|| serve(replica, pull, step)).await;
 }
 
 /// Runs a pull that has come before its consumer group's first heartbeat.

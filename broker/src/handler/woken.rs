@@ -87,12 +87,7 @@ fn run_pull(replica: &Arc<Replica>, pull: ParkedPull) {
         return pull::run_again(replica, pull);
     }
     let replica = Arc::clone(replica);
-    tokio::spawn(async move {
-        let _turn = connection.answer_turn().await;
-        if !connection.is_closed() {
-            pull::run_again(&replica, pull);
-        }
-    });
+    tokio::spawn(async move { connection.respond_in_turn(|| pull::run_again(&replica, pull)).await });
 }
 
 fn run_pops(replica: &Arc<Replica>) {

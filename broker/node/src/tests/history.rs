@@ -204,10 +204,16 @@ async fn pulls_that_waited_for_the_store_also_wait_for_their_client() {
     scene.fill_segments().await;
     await_that("the log loses the message", || scene.topic().remote_offsets(0) == (0..7)).await;
     let pulls = vec![pull_request(&pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION)); 64];
+    scene.client.beat("reader", "g", "T", "*", 1).await;
+    let (_, connection) = scene.leader.clients.consumers.members("g", &Default::default()).remove(0);
     let last = scene.client.send_together(pulls).await;
-    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    await_that("the responses pile up", || !connection.has_room() || connection.is_closed()).await;
     for _ in 0..64 {
-        let answer = scene.client.next().await;
+        let mut answer = scene.client.next().await;
+        // The broker also tells the group's member about the change of members.
+        while !answer.is_response() {
+            answer = scene.client.next().await;
+        }
         assert!(answer.opaque > last - 64 && bodies(&answer) == [body.as_str()], "{:?}", answer.remark);
     }
     scene.stop().await;
