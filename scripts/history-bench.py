@@ -10,7 +10,7 @@ cost, that is a cluster without a store, beside which curl uploads as many bytes
 the rate at which the store and the consumer alone would use up the processors.
 
 Each cluster has three nodes and one Raft group. The bodies are 1 KiB of random bytes. A full run takes
-12 to 18 minutes after its build, and needs an idle machine and 20 GiB of free disk.
+18 to 26 minutes after its build, and needs an idle machine and 30 GiB of free disk.
 
   scripts/history-bench.py                                measures everything
   scripts/history-bench.py --program PATH --shrink 16     tries the script with any build
@@ -32,7 +32,7 @@ from xml.etree import ElementTree
 import clusters
 from comparison import machine, programs
 from processes import Figures, processor_s
-from shapes import PORTS_PER_CLUSTER, Lab, Row, alternate, measure, row, spread_leaders
+from shapes import PORTS_PER_CLUSTER, TURNS, Lab, Row, alternate, measure, row, spread_leaders
 
 MIB = 1 << 20
 BODY_BYTES = 1024
@@ -41,11 +41,6 @@ TOPIC = "kept"
 # The README's loads, with the number of messages in one turn.
 BATCHES = "--in-flight 16 --batch 32"
 LOADS = {"64 × 1": ("--in-flight 64", 220_000), "16 × 32": (BATCHES, 660_000)}
-
-TURNS = 3
-
-# Starts and replays are short and vary widely, so they get more turns.
-SHORT_TURNS = 5
 
 # The default size of a segment. Smaller segments give smaller packs, and shorter reads.
 SEGMENT_MIB = 64
@@ -202,7 +197,6 @@ def cost(lab: Lab) -> Iterator[Row]:
             partial(send, stored, load, count),
             partial(send, plain, load, count),
             partial(send_beside_uploads, plain, bucket, load, count, each_bytes),
-            count=TURNS,
         )
         for figure in ("node µs", "messages/s"):
             yield row(f"{name}: backup and history, no store", figure, case, base)
@@ -236,7 +230,7 @@ def restart(cluster: clusters.LedgerMq, number: int) -> Figures:
 def measure_nodes(cluster: clusters.LedgerMq) -> list[Figures]:
     """Restarts one node after the other several times, and returns the figures of each start."""
     loaded = {number: {"MiB after the load": heap_mib(node)} for number, node in enumerate(nodes(cluster), 1)}
-    figures = [loaded[number] | restart(cluster, number) for _ in range(SHORT_TURNS) for number in loaded]
+    figures = [loaded[number] | restart(cluster, number) for _ in range(TURNS) for number in loaded]
     spread_leaders(cluster)
     return figures
 
@@ -281,7 +275,7 @@ def growth(lab: Lab) -> Iterator[Row]:
         yield row("The same, for each node's first start", "start ms", large[:first_round], small[:first_round])
     push_out_of_log(stored, log_mib * MIB // lab.args.shrink, 10 * count)
     replays = [partial(replay, stored, bucket, 10 * count, batch) for batch in (PULL_BATCH, SMALL_PULL_BATCH)]
-    turns, small_pulls, ranged = alternate(*replays, bucket.read_packs, count=SHORT_TURNS)
+    turns, small_pulls, ranged = alternate(*replays, bucket.read_packs)
     what = f"A replay of {clusters.QUEUES} queues in pulls of {PULL_BATCH}, as many concurrent reads of 4 MiB"
     yield row(what, "MB/s", turns, ranged)
     for figure, name in (("fetched", "in bytes from the store"), ("bound", "if the nodes took no processor time")):
