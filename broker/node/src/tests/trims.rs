@@ -228,7 +228,9 @@ async fn a_retention_beyond_that_of_the_group_is_refused() {
 async fn a_forecast_counts_no_message_that_a_new_history_saves() {
     let folder = tempfile::tempdir().unwrap();
     let store = StoreConfig::new(folder.path().to_str().unwrap());
-    let cluster = Cluster::start_with(1, |config| config.store = Some(store.clone())).await;
+    // The log outlasts the topic's retention, so that no history begins during the test.
+    let cluster =
+        Cluster::start_with(1, |config| (config.store, config.retention_ms) = (Some(store.clone()), 7_200_000)).await;
     let (mut client, replica) = (cluster.leader_client().await, &cluster.nodes[0].replicas[0]);
     for _ in 0..35 {
         client.produce("T", 0, &"x".repeat(SMALL_SEGMENT_BYTES as usize / 10), "").await;
