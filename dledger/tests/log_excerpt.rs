@@ -62,3 +62,19 @@ fn a_range_that_cannot_be_mapped_is_copied() {
     disk.fail_read(1, "");
     assert_eq!(read(&view, 1..2).unwrap(), [view.frame_at(LogPos(0)).unwrap()]);
 }
+
+/// The backup reads the whole log, and page tables must not grow with it.
+#[test]
+fn a_dropped_excerpt_leaves_no_page_mapped() {
+    let folder = tempfile::tempdir().unwrap();
+    let view = written(&Bed::create(Arc::new(OsFs), folder.path(), 2 << 20), 40, 40_000);
+    let mapped_kib = || -> u64 {
+        let smaps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let rss_kib = |entry: &str| entry.split_once("Rss:")?.1.split_whitespace().next()?.parse::<u64>().ok();
+        smaps.split(folder.path().to_str().unwrap()).skip(1).map(|entry| rss_kib(entry).unwrap()).sum()
+    };
+    let frames = read(&view, 1..41).unwrap();
+    assert!(mapped_kib() > 4_000);
+    drop(frames);
+    assert_eq!(mapped_kib(), 0);
+}

@@ -1,11 +1,13 @@
 //! Reads a range of frames as the bytes that the segment holds, for the backup and the history.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 
-use super::super::scan::{FrameMismatch, intact_prefix};
+use super::super::scan::{FrameMismatch, SegmentSource, intact_prefix};
 use super::{HEADER_LEN, Header, ITER_BYTES, LogView, ViewError};
+use crate::fs::File;
 use crate::fs::pace::with_rest;
 use crate::types::{Frame, FramePos, LogPos};
 
@@ -16,6 +18,20 @@ pub struct Excerpt {
     pub bytes: Bytes,
     /// The last of the frames.
     pub last: FramePos,
+}
+
+/// The mapping of one excerpt. The segment's mapping would keep the page tables until the segment
+/// is deleted, which is 2 MiB for each GiB of log.
+struct OwnMapping {
+    bytes: Bytes,
+    /// A segment is not recycled while a reader has its file.
+    _file: Arc<dyn File>,
+}
+
+impl AsRef<[u8]> for OwnMapping {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl LogView {
@@ -80,9 +96,10 @@ impl LogView {
     /// the error.
     fn mapped(&self, pos: LogPos, len: usize) -> Option<Bytes> {
         let base = self.layout().base_of(pos);
-        let mapping = self.shared.inner.read().segments.get(&base)?.mapping.clone();
-        let at = pos.0 - base.0;
-        mapping.load(at, len).and_then(|()| mapping.slice(at, len)).ok()
+        let (file, at) = (self.shared.file(base)?, pos.0 - base.0);
+        let mapping = file.map(at + len as u64).ok()?;
+        let bytes = mapping.load(at, len).and_then(|()| mapping.slice(at, len)).ok()?;
+        Some(Bytes::from_owner(OwnMapping { bytes, _file: file }))
     }
 }
 
