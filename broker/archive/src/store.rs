@@ -130,8 +130,10 @@ impl Store {
         let whole = first.start..last.end;
         let timeout = BULK_TIMEOUT.min(READ_TIMEOUT + transfer_time(whole.end.saturating_sub(whole.start)));
         let read = |objects: Objects, path| async move {
-            let response = objects.get_opts(&path, GetOptions::new().with_range(Some(whole))).await?;
-            cut::into_ranges(response, ranges).await
+            match objects.get_opts(&path, GetOptions::new().with_range(Some(whole))).await {
+                Err(error) if error::is_beyond_end(&error) => Ok(vec![Bytes::new(); ranges.len()]),
+                response => cut::into_ranges(response?, ranges).await,
+            }
         };
         let read = self.request(Operation::Get, name, timeout, read).await;
         self.finish_read(read, |buffers| buffers.iter().map(Bytes::len).sum()).await

@@ -85,7 +85,7 @@ impl Rig {
 
     /// Verifies all packs, as `admin backup verify --history` does. Returns the problems.
     fn verify(&self) -> Vec<String> {
-        let (mut next_pos, mut problems) = (Some(u64::MAX), Vec::new());
+        let (mut next_pos, mut problems) = (Some(u64::MAX), history_problems(&self.reader().0));
         while let Some(pos) = next_pos {
             let report = verify_packs(&*self.bucket, &self.machine.packs(), pos, || pos == u64::MAX).unwrap();
             problems.extend(report.problems);
@@ -159,7 +159,7 @@ fn no_damaged_byte_of_a_pack_goes_unnoticed() {
         let flipped = vec![intact.slice(..at), Bytes::from(vec![intact[at] ^ 1]), intact.slice(at + 1..)];
         for parts in [flipped, vec![intact.slice(..at)]] {
             rig.bucket.put(&name, parts).unwrap();
-            assert!(rig.search(u64::MAX).is_err(), "byte {at}");
+            assert!(rig.search(u64::MAX).unwrap_err().is_damage(), "byte {at}");
             assert!(matches!(&rig.verify()[..], [problem] if problem.contains(&name)), "byte {at}");
         }
     }

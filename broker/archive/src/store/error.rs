@@ -74,6 +74,13 @@ impl StoreError {
     }
 }
 
+/// Whether a read has failed because the object ends before the range. `object_store` has no public
+/// type for that, so the reason of a bucket or a folder decides.
+pub(super) fn is_beyond_end(error: &object_store::Error) -> bool {
+    let reason = reason(error);
+    reason.starts_with("InvalidRange") || reason.starts_with("Wanted range starting at")
+}
+
 /// Returns the first cause of an error. Of an S3 answer, only the code and the message remain,
 /// because the rest may repeat the request with its session token.
 pub(super) fn reason(error: &(dyn Error + 'static)) -> String {

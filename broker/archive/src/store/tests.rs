@@ -18,6 +18,7 @@ fn a_blocking_thread_puts_reads_lists_and_deletes() {
         store.put("a/b", vec!["he".into(), "llo".into()]).await.unwrap();
         assert_eq!(std::fs::read(folder.path().join("a/b")).unwrap(), b"hello");
         assert_eq!(store.get_ranges("a/b", vec![3..4, 4..9]).await.unwrap(), ["l", "o"]);
+        assert_eq!(store.get_ranges("a/b", vec![5..6, 6..9]).await.unwrap(), ["", ""]);
         assert_eq!(store.list("a").await.unwrap(), [Object { name: "a/b".to_owned(), bytes: 5 }]);
         store.delete("a/b").await.unwrap();
         store.delete("a/b").await.unwrap();
