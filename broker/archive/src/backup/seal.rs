@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
+use ledgermq_net::blocking;
 
 use super::error::BackupError;
 use crate::store::{Store, StoreError};
@@ -15,7 +16,9 @@ pub(crate) const PARALLEL_MAX: usize = 4;
 /// Stores the concatenated `parts` with a seal.
 pub(crate) async fn put(store: &Store, name: &str, mut parts: Vec<Bytes>) -> Result<(), StoreError> {
     parts.push(Bytes::from_static(&MAGIC));
-    parts.push(checksum(name, &parts).to_vec().into());
+    let (sealed_name, sealed_parts) = (name.to_owned(), parts.clone());
+    // A mapped part may wait for the disk, and the caller's thread serves sends.
+    parts.push(blocking::run(move || checksum(&sealed_name, &sealed_parts)).await.to_vec().into());
     store.put(name, parts).await
 }
 
