@@ -100,6 +100,12 @@ impl Store {
         &self.shared.address
     }
 
+    /// Whether a put can keep its bytes beyond its time limit. A call to a hanging folder cannot be
+    /// cancelled.
+    pub(crate) fn may_hold_puts(&self) -> bool {
+        self.shared.is_folder
+    }
+
     /// Returns the counters of this connection's requests.
     pub fn traffic(&self) -> &Traffic {
         &self.shared.traffic

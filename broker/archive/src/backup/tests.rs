@@ -4,6 +4,7 @@ mod scene;
 
 use std::sync::atomic::Ordering;
 
+use ledgermq_bootstrap::config::StoreConfig;
 use ledgermq_protocol::backup::BackupQuery;
 
 use self::scene::{GROUP, Scene, state_files};
@@ -11,6 +12,7 @@ use super::tail::Tail;
 use super::uploader::OBJECT_BYTES;
 use super::{BackupError, Card, check, expiry, oldest_restorable_index, seal};
 use crate::restore::RestoreError;
+use crate::store::Store;
 
 async fn problems(scene: &Scene, verify: bool) -> String {
     check(&scene.store, GROUP, BackupQuery { verify, ..BackupQuery::default() }).await.problems.join("; ")
@@ -193,5 +195,22 @@ async fn a_group_that_has_gone_back_in_time_uploads_nothing() {
         other.append(count).await;
         other.truncate().await;
         assert!(matches!(Tail::new(2).round(&other.uploader).await, Err(BackupError::Diverged(_))));
+    }
+}
+
+/// A put to a bucket ends at its time limit, but a put to a folder can hang for hours.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_piece_for_a_bucket_keeps_its_deleted_segment() {
+    let folder = tempfile::tempdir().unwrap();
+    let in_folder = Store::open(&StoreConfig::new(folder.path().to_str().unwrap())).unwrap();
+    for (scene, is_kept) in [(Scene::start().await, true), (Scene::on(in_folder).await, false)] {
+        let (last, _) = scene.append(12).await;
+        let piece = scene.uploader.read_piece(1, last).await.unwrap();
+        let frames = piece.bytes.to_vec();
+        scene.truncate().await;
+        // These entries would overwrite a recycled segment.
+        scene.append(30).await;
+        assert!(piece.bytes == frames);
+        assert_eq!(scene.maps_deleted_segment(), is_kept);
     }
 }

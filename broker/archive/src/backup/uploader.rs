@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use ledgermq_dledger::log::view::Excerpt;
 use ledgermq_dledger::{Export, GroupHandle, Stamper};
 use ledgermq_net::blocking;
 use parking_lot::Mutex;
@@ -73,8 +74,7 @@ impl<S: Stamper> Uploader<S> {
             if first > last {
                 return Ok::<_, BackupError>(None);
             }
-            let view = self.log.reader().clone();
-            let excerpt = blocking::run(move || view.excerpt(first, last, OBJECT_BYTES)).await?;
+            let excerpt = self.read_piece(first, last).await?;
             Ok(Some((self.put_piece(term, first, excerpt.last.index, excerpt.bytes), excerpt.last.index + 1)))
         };
         let mut puts = stream::try_unfold(first, cut).try_buffered(PARALLEL_MAX).boxed();
@@ -82,6 +82,20 @@ impl<S: Stamper> Uploader<S> {
             done(piece);
         }
         Ok(())
+    }
+
+    /// Reads the frames of the piece that begins with the entry `first`.
+    pub(super) async fn read_piece(&self, first: u64, last: u64) -> Result<Excerpt, BackupError> {
+        let (view, needs_copy) = (self.log.reader().clone(), self.store.may_hold_puts());
+        blocking::run(move || {
+            let mut excerpt = view.excerpt(first, last, OBJECT_BYTES)?;
+            if needs_copy {
+                // A hanging put of mapped bytes would keep the disk space of a deleted segment.
+                excerpt.bytes = Bytes::copy_from_slice(&excerpt.bytes);
+            }
+            Ok(excerpt)
+        })
+        .await
     }
 
     async fn put_piece(&self, term: u64, first: u64, last: u64, frames: Bytes) -> Result<Piece, BackupError> {

@@ -99,6 +99,12 @@ impl Scene {
         }
     }
 
+    /// Whether a mapping keeps the disk space of a deleted segment.
+    pub(super) fn maps_deleted_segment(&self) -> bool {
+        let (maps, dir) = (std::fs::read_to_string("/proc/self/maps").unwrap(), self.dir.path().to_str().unwrap());
+        maps.lines().any(|line| line.contains(dir) && line.ends_with("(deleted)"))
+    }
+
     pub(super) fn change_leader(&mut self) {
         self.term += 1;
         self.tail = Tail::new(self.term);
