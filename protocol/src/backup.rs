@@ -40,6 +40,9 @@ pub struct BackupReport {
     pub checkpoints: u64,
     /// Size of the backup.
     pub bytes: u64,
+    /// Whether the group is a rehearsal's copy, which reads a history but has no backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
     /// What is missing or damaged, one sentence each.
     #[serde(deserialize_with = "bounded_vec::<_, _, MAX_PROBLEMS>")]
     pub problems: Vec<String>,

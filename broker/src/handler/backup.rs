@@ -34,7 +34,7 @@ pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     let later = Arc::downgrade(&replica);
     // A long check must not keep a closed replica's files open.
     drop(replica);
-    let none = |why: &str| BackupReport { problems: vec![why.to_owned()], ..BackupReport::default() };
+    let none = |why: &str| BackupReport { problems: vec![why.to_owned()], is_copy, ..BackupReport::default() };
     let mut report = match store {
         None => none("the leader has no store: set store.url in the config of every node"),
         Some(_) if is_copy => none("the group is a rehearsal's copy, which makes no backup"),

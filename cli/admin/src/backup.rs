@@ -53,9 +53,10 @@ async fn check_group(admin: &Admin, name: &str, depth: Depth) -> Result<BackupRe
     while let Some(next) = &report.next {
         report = admin.check_backup(name, next).await?;
     }
-    // A report without a checkpoint has a problem already, such as a missing store.
+    // Any other report has a problem already, such as a missing store.
+    let can_read_history = report.checkpoints > 0 || report.is_copy;
     let all_packs = BackupQuery { history_pos: Some(u64::MAX), ..BackupQuery::default() };
-    let mut next = Some(all_packs).filter(|_| depth == Depth::History && report.checkpoints > 0);
+    let mut next = Some(all_packs).filter(|_| depth == Depth::History && can_read_history);
     while let Some(query) = next {
         if report.problems.len() >= MAX_DAMAGED {
             report.problems.push("there are too many problems, so the older history is not verified".to_owned());

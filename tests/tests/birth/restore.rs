@@ -24,6 +24,15 @@ fn files(folder: impl AsRef<Path>) -> Result<Vec<String>> {
     Ok(paths)
 }
 
+/// Sends `count` messages of 1,000 bytes to the topic `Orders`.
+fn send_fillers(site: &Site, count: usize) -> Result<()> {
+    let input = site.path(1, "input");
+    std::fs::write(&input, format!("{:1000}\n", "filler").repeat(count))?;
+    let output = site.command(&["produce", "-t", "Orders"])?.stdin(std::fs::File::open(&input)?).output()?;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
 #[test]
 fn one_command_on_each_seed_restores_a_lost_cluster() -> Result<()> {
     let store = TestStore::folder()?;
@@ -107,13 +116,7 @@ fn a_backup_that_retention_has_overtaken_is_restored_with_its_queue_starts() -> 
     let store = TestStore::folder()?;
     let lines = format!("{}\nretention_bytes = '8MiB'\n{}", super::ONE_GROUP, store_lines(&store, ""));
     let mut old = Site::founded(&lines)?;
-    let input = old.path(1, "input");
-    std::fs::write(&input, format!("{:1000}\n", "filler").repeat(20_000))?;
-    let send = || {
-        let output = old.command(&["produce", "-t", "Orders"])?.stdin(std::fs::File::open(&input)?).output()?;
-        anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
-    };
+    let send = || send_fillers(&old, 20_000);
     await_backup(&old)?;
     store.cut_off()?;
     send()?;
@@ -170,4 +173,31 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     let is_gone = |path: &String| path.ends_with("/cluster") || path.contains('#') || !Path::new(path).is_file();
     await_that("the replaced backup expires", PATIENCE, || Ok(objects.iter().all(is_gone)))?;
     await_output(&new, &["admin", "backup", "verify"], |_| true)
+}
+
+/// A copy makes no backup, but its consumers read the original's history.
+#[test]
+#[ignore = "drill: runs two clusters, and fills a segment in each Raft group"]
+fn a_copy_verifies_the_history() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = store_lines(&store, "");
+    let old = Site::founded(&lines)?;
+    old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
+    send_fillers(&old, 20_000)?;
+    let pack = || anyhow::Ok(files(store.url())?.into_iter().find(|it| it.contains("/packs/") && !it.contains('#')));
+    await_that("a pack is uploaded", PATIENCE, || Ok(pack()?.is_some()))?;
+    let pack = pack()?.unwrap();
+    let mut bytes = std::fs::read(&pack)?;
+    bytes[0] ^= 1;
+    std::fs::write(&pack, bytes)?;
+    let names_pack = |site: &Site| {
+        let output = program::output(&mut site.command(&["admin", "backup", "verify", "--history"])?)?;
+        anyhow::Ok(program::words(&output).contains(&pack[store.url().len() + 1..]))
+    };
+    await_that("the original lists the pack", PATIENCE, || names_pack(&old))?;
+    await_backup(&old)?;
+
+    let mut copy = empty_site(THREE, &lines)?;
+    restore(&mut copy, THREE, &["--rehearsal"])?;
+    await_that("the copy finds the damage", PATIENCE, || names_pack(&copy)).map(drop)
 }

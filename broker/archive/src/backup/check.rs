@@ -40,7 +40,15 @@ async fn report(store: &Store, group: GroupId, mut query: BackupQuery) -> Result
     }
     let (from_ms, until_ms) = inventory.window(u64::MAX).map(|window| (window.from_ms, window.until_ms)).unzip();
     let (checkpoints, bytes) = (inventory.checkpoints.len() as u64, inventory.bytes);
-    Ok(BackupReport { from_ms, until_ms, checkpoints, bytes, problems, next: has_more.then_some(query) })
+    Ok(BackupReport {
+        from_ms,
+        until_ms,
+        checkpoints,
+        bytes,
+        is_copy: false,
+        problems,
+        next: has_more.then_some(query),
+    })
 }
 
 /// Reads the next objects, and records the progress in `query`. Returns whether to go on.
