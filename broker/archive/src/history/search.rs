@@ -21,6 +21,9 @@ const PACKS_MAX: usize = 256;
 /// Number of packs whose key tables are read at the same time.
 const PACKS_AT_A_TIME: usize = 16;
 
+/// A pack, and the blocks that its key table lists under a hash.
+type Hits<'a> = (&'a Pack, Vec<BlockEntry>);
+
 /// A search for the messages with a key.
 #[derive(Debug, Clone)]
 pub struct KeyQuery<'a> {
@@ -49,17 +52,24 @@ impl Reader {
             );
             if is_near { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        for packs in packs.chunks(PACKS_AT_A_TIME) {
-            for (pack, entries) in self.blocks_with(packs, position_hash(pos))? {
-                for entry in entries.iter().filter(|entry| histories.contains(&entry.history)) {
-                    let block = self.block_of(pack, entry)?;
-                    if let Some((_, bytes)) = block.decoded().find(|(it, _)| it.physical_offset() as u64 == pos) {
-                        return Ok(Some(Bytes::copy_from_slice(bytes)));
-                    }
+        // The packs of other topics cover the same positions, so their damage ends no search.
+        let mut not_found = Ok(None);
+        for hits in self.hits(&packs, position_hash(pos)) {
+            let (pack, entries) = match hits {
+                Err(damage) if damage.is_damage() => {
+                    not_found = Err(damage);
+                    continue;
+                }
+                hits => hits?,
+            };
+            for entry in entries.iter().filter(|entry| histories.contains(&entry.history)) {
+                let block = self.block_of(pack, entry)?;
+                if let Some((_, bytes)) = block.decoded().find(|(it, _)| it.physical_offset() as u64 == pos) {
+                    return Ok(Some(Bytes::copy_from_slice(bytes)));
                 }
             }
         }
-        Ok(None)
+        not_found
     }
 
     /// Visits the records that match `query`, newest first, until `visit` breaks. If too many packs
@@ -81,11 +91,10 @@ impl Reader {
         })?;
         let unsearched_ms = packs.get(PACKS_MAX).map(|pack| pack.last_ms);
         packs.truncate(PACKS_MAX);
-        for packs in packs.chunks(PACKS_AT_A_TIME) {
-            for (pack, entries) in self.blocks_with(packs, key_hash(query.key))? {
-                if self.search_blocks(pack, entries, query, visit)?.is_break() {
-                    return Ok(None);
-                }
+        for hits in self.hits(&packs, key_hash(query.key)) {
+            let (pack, entries) = hits?;
+            if self.search_blocks(pack, entries, query, visit)?.is_break() {
+                return Ok(None);
             }
         }
         Ok(unsearched_ms)
@@ -120,8 +129,26 @@ impl Reader {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Returns the blocks that the key tables of `packs` list under `hash`.
-    fn blocks_with<'a>(&self, packs: &'a [Pack], hash: u32) -> Result<Vec<(&'a Pack, Vec<BlockEntry>)>, HistoryError> {
+    /// Iterates over the hits of `hash`, in the order of `packs`. A damaged pack gives an error in
+    /// its own place, and hides no other pack of its batch.
+    fn hits<'a>(&self, packs: &'a [Pack], hash: u32) -> impl Iterator<Item = Result<Hits<'a>, HistoryError>> {
+        let mut batches = Vec::from_iter(packs.chunks(PACKS_AT_A_TIME).rev());
+        let mut found = Vec::new().into_iter();
+        std::iter::from_fn(move || {
+            while found.len() == 0 {
+                let batch = batches.pop()?;
+                match self.hits_of_batch(batch, hash) {
+                    Ok(hits) => found = hits.into_iter(),
+                    Err(error) if error.is_damage() && batch.len() > 1 => batches.extend(batch.chunks(1).rev()),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            found.next().map(Ok)
+        })
+    }
+
+    /// Reads the key tables of `packs` at the same time.
+    fn hits_of_batch<'a>(&self, packs: &'a [Pack], hash: u32) -> Result<Vec<Hits<'a>>, HistoryError> {
         let footers = packs.iter().zip(self.footers(packs)?);
         let pages: Vec<_> = footers.filter_map(|(pack, footer)| Some((pack, footer.page_of(hash)?, footer))).collect();
         let parts = pages.iter().map(|(pack, page, _)| Part { name: name_of(&pack.id), bytes: page.range() });

@@ -189,6 +189,38 @@ fn a_long_search_says_where_to_continue() {
 }
 
 #[test]
+fn a_damaged_pack_hides_no_newer_match_of_a_key() {
+    let mut rig = Rig::new(&[("T", "-1")]);
+    (0..5).for_each(|_| rig.send("T", 0, "m"));
+    let packs = rig.pack_all(PackLimits { pack_bytes: 1, ..SMALL });
+    rig.bucket.put(&packs[1].name, Vec::new()).unwrap();
+    let ((reader, queue), mut offsets) = (rig.reader(), Vec::new());
+    let query = KeyQuery { history: queue.history, key: "k", stored_ms: 0..=u64::MAX, end_pos: u64::MAX };
+    let searched = reader.with_key(&query, &mut |record| {
+        offsets.push(RecordRef::decode(&record).unwrap().queue_offset());
+        ControlFlow::Continue(())
+    });
+    assert!(searched.unwrap_err().to_string().contains(&packs[1].name));
+    assert_eq!(offsets, [4, 3, 2]);
+}
+
+/// A retry finds its message by the log position.
+#[test]
+fn a_missing_pack_hides_no_position_of_another_topic() {
+    for missing in 0..2 {
+        let mut rig = Rig::new(&[("Ever", "-1"), ("Week", "604800000")]);
+        ["Ever", "Week", "Ever", "Week"].iter().for_each(|topic| rig.send(topic, 0, "m"));
+        let packs = rig.pack_all(SMALL);
+        rig.bucket.delete(&packs[missing].name).unwrap();
+        let histories = Vec::from_iter(rig.machine.tables().histories().iter().map(|(_, history)| history.id));
+        for (at, record) in rig.log.records().enumerate() {
+            let found = rig.reader().0.at_position(&histories, record.physical_offset() as u64);
+            assert_eq!(found.map(|record| record.is_some()).ok(), (at % 2 != missing).then_some(true), "record {at}");
+        }
+    }
+}
+
+#[test]
 fn a_pack_in_the_buffers_of_an_earlier_one_has_only_its_own_records() {
     let mut rig = Rig::new(&[("T", "-1")]);
     // The bodies must not shrink, or no buffer would go into the pack.
