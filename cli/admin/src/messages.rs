@@ -26,9 +26,9 @@ pub async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<FoundMess
 /// Returns the messages of `topic` with this id or key, newest first, and whether there may be
 /// more.
 pub async fn by_id_or_key(cluster: &Cluster, topic: &str, text: &str, max: u32) -> Result<(Vec<FoundMessage>, bool)> {
-    let (found, is_cut) = cluster.admin.search_key(topic, text, 0..=i64::MAX, max).await?;
+    let (found, omissions) = cluster.admin.search_key(topic, text, 0..=i64::MAX, max).await?;
     if !found.is_empty() || parse_offset_id(text).is_err() {
-        return Ok((found, is_cut));
+        return Ok((found, !omissions.is_empty()));
     }
     match cluster.admin.message(topic, text).await {
         Ok(found) => Ok((vec![found], false)),

@@ -81,8 +81,8 @@ impl Admin {
         Ok(self.search_key(topic, key, stored_ms, max).await?.0)
     }
 
-    /// Like [`Self::messages_with_key`], and also returns whether further messages may have the
-    /// key. A broker limits the size of its response too.
+    /// Like [`Self::messages_with_key`], and also returns each reason why further messages may have
+    /// the key: a limit, or a history that a broker cannot read.
     ///
     /// # Errors
     /// As [`Self::messages_with_key`].
@@ -92,7 +92,7 @@ impl Admin {
         key: &str,
         stored_ms: RangeInclusive<i64>,
         max: u32,
-    ) -> Result<(Vec<FoundMessage>, bool), CallError> {
+    ) -> Result<(Vec<FoundMessage>, Vec<String>), CallError> {
         let query = QueryMessage {
             topic: topic.to_owned(),
             key: key.to_owned(),
@@ -103,41 +103,48 @@ impl Admin {
             index_type: None,
             last_key: None,
         };
-        let (mut found, mut is_cut) = (Vec::new(), false);
+        let (mut found, mut omissions) = (Vec::new(), Vec::new());
         for name in self.broker_names(topic).await? {
-            let (of_name, is_name_cut) = self.search_in(&name, query.clone()).await?;
+            let (of_name, omission) = self.search_in(&name, query.clone()).await?;
             found.extend(of_name);
-            is_cut |= is_name_cut;
+            omissions.extend(omission.map(|why| format!("{name}: {why}")));
         }
         found.sort_by_key(|it| Reverse(it.message.store_timestamp_ms()));
-        is_cut |= found.len() >= max as usize;
+        if found.len() >= max as usize {
+            omissions.push(format!("the search has reached its limit of {max}"));
+        }
         found.truncate(max as usize);
-        Ok((found, is_cut))
+        Ok((found, omissions))
     }
 
-    /// Runs a query on one broker name. A long history takes several requests.
-    async fn search_in(&self, name: &str, mut query: QueryMessage) -> Result<(Vec<FoundMessage>, bool), CallError> {
+    /// Runs a query on one broker name. A long history takes several requests. Also returns the
+    /// broker's reason if it has left messages out.
+    async fn search_in(
+        &self,
+        name: &str,
+        mut query: QueryMessage,
+    ) -> Result<(Vec<FoundMessage>, Option<String>), CallError> {
         let mut found: Vec<FoundMessage> = Vec::new();
         loop {
             let request = RemotingCommand::request(RequestCode::QUERY_MESSAGE, 0).with_header(&query);
-            let (end_ms, is_cut) = match self.query_leader(name, &request).await {
+            let omission = match self.query_leader(name, &request).await {
                 Ok((addr, answer)) => {
                     // Two requests share the messages of one millisecond.
                     let mut older = messages(name, addr, &answer)?;
                     older.retain(|message| !found.contains(message));
                     found.extend(older);
-                    let remark = answer.remark.unwrap_or_default();
-                    (unsearched_ms(&remark), !remark.is_empty())
+                    answer.remark.filter(|remark| !remark.is_empty())
                 }
                 Err(CallError::Refused { code: ResponseCode::QUERY_NOT_FOUND, remark, .. }) => {
-                    (unsearched_ms(&remark), unsearched_ms(&remark).is_some())
+                    unsearched_ms(&remark).is_some().then_some(remark)
                 }
                 Err(error) => return Err(error),
             };
+            let end_ms = omission.as_deref().and_then(unsearched_ms);
             let has_room = found.len() < FOUND_MAX.min(query.max_num.unsigned_abs() as usize);
             match end_ms.filter(|end_ms| has_room && *end_ms < query.end_timestamp_ms) {
                 Some(end_ms) => query.end_timestamp_ms = end_ms,
-                None => return Ok((found, is_cut)),
+                None => return Ok((found, omission)),
             }
         }
     }

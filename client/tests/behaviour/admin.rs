@@ -299,6 +299,19 @@ async fn a_search_goes_on_where_the_broker_has_stopped() {
     .await;
     let namesrv = namesrv(&Routes::new(&broker.addr, &[], false)).await;
     let client = client(&[&namesrv]);
-    let (found, is_cut) = client.admin().search_key("TopicTest", "k", 0..=99, 9).await.unwrap();
-    assert_eq!((found, is_cut), (vec![client.admin().message("TopicTest", "id").await.unwrap()], false));
+    let (found, omissions) = client.admin().search_key("TopicTest", "k", 0..=99, 9).await.unwrap();
+    assert_eq!((found, omissions), (vec![client.admin().message("TopicTest", "id").await.unwrap()], vec![]));
+}
+
+/// An operator must not conclude that the older messages do not exist.
+#[tokio::test]
+async fn a_search_gives_the_brokers_reason_for_an_omission() {
+    let broker = Fake::start(|_| {
+        let found = answer(ResponseCode::SUCCESS).with_body(crate::transactions::record_with("", 5, 0, b"new"));
+        Reply::Answer(found.with_remark("the store is away"))
+    })
+    .await;
+    let namesrv = namesrv(&Routes::new(&broker.addr, &[], false)).await;
+    let (found, omissions) = client(&[&namesrv]).admin().search_key("TopicTest", "k", 0..=99, 9).await.unwrap();
+    assert_eq!(omissions, [format!("{}: the store is away", found[0].broker_name)]);
 }

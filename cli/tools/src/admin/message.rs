@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::session::Session;
 use super::shown::{self, BodyAs};
 use super::{resend, trace};
-use crate::terminal::{say, show_table};
+use crate::terminal::{note, say, show_table};
 
 /// Subcommands of `admin message`.
 #[derive(Debug, Clone, Subcommand)]
@@ -132,8 +132,9 @@ async fn find(session: &Session, args: &FindArgs) -> Result<()> {
     let now_ms = moment::now_ms();
     let time = |text: &Option<String>, without| text.as_ref().map_or(Ok(without), |text| moment::parse(text, now_ms));
     let stored_ms = time(&args.from, 0)?..=time(&args.to, i64::MAX)?;
-    let found = session.cluster.admin.messages_with_key(&args.topic, &args.key, stored_ms, args.max).await?;
+    let (found, omissions) = session.cluster.admin.search_key(&args.topic, &args.key, stored_ms, args.max).await?;
     report(session, &found, args.body);
+    omissions.iter().for_each(|why| note(format_args!("warning: further messages may have this key: {why}")));
     Ok(())
 }
 
