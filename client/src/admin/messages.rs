@@ -106,6 +106,9 @@ impl Admin {
         let (mut found, mut omissions) = (Vec::new(), Vec::new());
         for name in self.broker_names(topic).await? {
             let (of_name, omission) = self.search_in(&name, query.clone()).await?;
+            // A broker has no remark for its own limit.
+            let is_capped = (FOUND_MAX..max as usize).contains(&of_name.len());
+            let omission = omission.or(is_capped.then(|| format!("a search ends after {FOUND_MAX} messages")));
             found.extend(of_name);
             omissions.extend(omission.map(|why| format!("{name}: {why}")));
         }

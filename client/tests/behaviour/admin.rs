@@ -315,3 +315,15 @@ async fn a_search_gives_the_brokers_reason_for_an_omission() {
     let (found, omissions) = client(&[&namesrv]).admin().search_key("TopicTest", "k", 0..=99, 9).await.unwrap();
     assert_eq!(omissions, [format!("{}: the store is away", found[0].broker_name)]);
 }
+
+#[tokio::test]
+async fn a_search_names_the_brokers_limit_if_the_caller_wants_more() {
+    let broker = Fake::start(|_| {
+        let records = Vec::from_iter((0..64).flat_map(|at| crate::transactions::record_with("", at, 0, b"m")));
+        Reply::Answer(answer(ResponseCode::SUCCESS).with_body(records))
+    })
+    .await;
+    let namesrv = namesrv(&Routes::new(&broker.addr, &[], false)).await;
+    let (found, omissions) = client(&[&namesrv]).admin().search_key("TopicTest", "k", 0..=99, 100).await.unwrap();
+    assert_eq!(omissions, [format!("{}: a search ends after 64 messages", found[0].broker_name)]);
+}
