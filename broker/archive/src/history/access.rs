@@ -84,7 +84,7 @@ impl HistoryAccess {
             let age_s = at.elapsed().as_secs();
             format!(
                 "a read of the history failed {age_s} s ago. Nothing needs repair if `ledgermq admin backup verify \
-                 --history` names no object. The error was: {why}"
+                 --history` passes, or only notes a rehearsal's copy. The error was: {why}"
             )
         });
         no_store.into_iter().chain(failure).chain(damage).chain(endless).take(max).collect()
