@@ -100,8 +100,8 @@ impl Store {
         &self.shared.address
     }
 
-    /// Whether a put can keep its bytes beyond its time limit. A call to a hanging folder cannot be
-    /// cancelled.
+    /// Whether this store may still hold an upload's buffers after the upload has timed out. A
+    /// folder may, because a write to a hanging file system cannot be cancelled.
     pub(crate) fn may_hold_puts(&self) -> bool {
         self.shared.is_folder
     }

@@ -53,7 +53,7 @@ async fn check_group(admin: &Admin, name: &str, depth: Depth) -> Result<BackupRe
     while let Some(next) = &report.next {
         report = admin.check_backup(name, next).await?;
     }
-    // Any other report has a problem already, such as a missing store.
+    // A copy never has a checkpoint. Another group without one has reported its problem already.
     let can_read_history = report.checkpoints > 0 || report.is_copy;
     let all_packs = BackupQuery { history_pos: Some(u64::MAX), ..BackupQuery::default() };
     let mut next = Some(all_packs).filter(|_| depth == Depth::History && can_read_history);
