@@ -125,6 +125,23 @@ fn wrong_names_are_called_wrong() {
     assert!(words.contains("Orders is deleted"), "{words}");
 }
 
+/// A part of the matches must not look like all of them.
+#[test]
+fn a_search_by_key_warns_when_it_leaves_messages_out() {
+    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    expect(&mut admin(&cluster, "topic create Traces"), 0, "Traces has 8 queues");
+    for (key, count) in [("few", 3), ("many", 70)] {
+        let mut produce = ledgermq(&format!("produce -n {} -t Traces --key {key}", cluster.namesrv()));
+        expect(produce.args(vec![format!("Pub\u{1}1\u{1}\u{1}shop\u{1}Orders\u{1}{key}\u{2}"); count]), 0, "");
+    }
+    for (search, in_row) in [("find --max 100 -t Traces", "broker-a"), ("trace --trace-topic Traces", "shop")] {
+        let search = |key: &str| admin(&cluster, &format!("message {search} {key}"));
+        await_answer(&mut search("many"), 0, &["warning", "ends after 64 messages"]);
+        let complete = expect(&mut search("few"), 0, in_row);
+        assert!(!complete.contains("warning"), "{complete}");
+    }
+}
+
 /// No command may report a failing cluster as healthy, because alerts rely on `admin health`.
 #[test]
 fn no_command_calls_a_dead_cluster_well() {

@@ -35,14 +35,15 @@ pub struct Step {
     request: String,
 }
 
-/// Returns the traced events of the message with the unique key `id`, in time order.
-pub async fn steps(cluster: &Cluster, trace_topic: &str, id: &str) -> Result<Vec<Step>> {
-    let found = cluster.admin.messages_with_key(trace_topic, id, 0..=i64::MAX, TRACES_MAX).await?;
+/// Returns the traced events of the message with the unique key `id`, in time order. Also returns
+/// each reason why further events may exist.
+pub async fn steps(cluster: &Cluster, trace_topic: &str, id: &str) -> Result<(Vec<Step>, Vec<String>)> {
+    let (found, omissions) = cluster.admin.search_key(trace_topic, id, 0..=i64::MAX, TRACES_MAX).await?;
     let mut traces = Vec::new();
     for trace in &found {
         traces.push(String::from_utf8_lossy(&trace.message.body()?).into_owned());
     }
-    Ok(steps_of(id, traces.iter().map(String::as_str)))
+    Ok((steps_of(id, traces.iter().map(String::as_str)), omissions))
 }
 
 impl Step {

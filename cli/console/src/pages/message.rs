@@ -272,6 +272,8 @@ impl Page for Message {
             journey(visit, &found, query.group.as_deref()),
             trace::steps(visit.reader(), names::TRACE_TOPIC, &id)
         );
+        // Most clusters have no traces, and most users no right to them.
+        let (steps, _omissions) = steps.unwrap_or_default();
         let step = |it: trace::Step| {
             shortened(
                 &format!(
@@ -293,8 +295,7 @@ impl Page for Message {
             stored_bytes: message.stored_body().len() as u64,
             body: Body::of(message, query.body).into(),
             journey: visit.part("journey", journey),
-            // Most clusters have no traces, and most users no right to them.
-            trace: steps.unwrap_or_default().into_iter().take(TRACE_STEPS_MAX).map(step).collect(),
+            trace: steps.into_iter().take(TRACE_STEPS_MAX).map(step).collect(),
         })
     }
 

@@ -9,7 +9,7 @@ use ledgermq_protocol::names;
 use serde_json::json;
 
 use super::session::Session;
-use crate::terminal::{Spare, say, show_narrow};
+use crate::terminal::{Spare, note, say, show_narrow};
 
 /// Arguments of `admin message trace`.
 #[derive(Debug, Clone, Args)]
@@ -23,7 +23,8 @@ pub(super) struct TraceArgs {
 
 /// Runs the subcommand.
 pub(super) async fn run(session: &Session, args: &TraceArgs) -> Result<()> {
-    let steps = trace::steps(&session.cluster, &args.trace_topic, &args.id).await?;
+    let (steps, omissions) = trace::steps(&session.cluster, &args.trace_topic, &args.id).await?;
+    omissions.iter().for_each(|why| note(format_args!("warning: the trace may lack older events: {why}")));
     if session.json {
         say(json!(steps));
         return Ok(());
