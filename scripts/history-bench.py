@@ -9,8 +9,11 @@ The store shares the processors with the nodes, so each part also shows what thi
 cost, that is a cluster without a store, beside which curl uploads as many bytes. For the replay, that is
 the rate at which the store and the consumer alone would use up the processors.
 
+A shared machine's speed can drift between two turns by more than the store costs. The part `cost` therefore
+also loads both clusters at once. The drift and the store's own work then slow both down alike.
+
 Each cluster has three nodes and one Raft group. The bodies are 1 KiB of random bytes. A full run takes
-18 to 26 minutes after its build, and needs an idle machine and 30 GiB of free disk.
+about 30 minutes after its build, and needs an idle machine and 40 GiB of free disk.
 
   scripts/history-bench.py                                measures everything
   scripts/history-bench.py --program PATH --shrink 16     tries the script with any build
@@ -184,6 +187,13 @@ def send_beside_uploads(
         return figures | {"node µs": figures["node µs"] + uploads.result() * 1e6 / count}
 
 
+def send_to_both(stored: clusters.LedgerMq, plain: clusters.LedgerMq, load: str, count: int) -> tuple[Figures, Figures]:
+    """Sends to both clusters at once. Adds the nodes' time as a percentage of that without a store."""
+    with ThreadPoolExecutor() as threads:
+        case, base = threads.map(partial(send, load=load, count=count), (stored, plain))
+    return case | {"% per turn": 100 * case["node µs"] / base["node µs"]}, base | {"% per turn": 100}
+
+
 def cost(lab: Lab) -> Iterator[Row]:
     bucket = Bucket(lab)
     stored, plain = (start(lab, LOG_MIB, store) for store in (bucket, None))
@@ -202,6 +212,11 @@ def cost(lab: Lab) -> Iterator[Row]:
             yield row(f"{name}: backup and history, no store", figure, case, base)
             yield row(f"{name}: no store with curl's uploads, no store", figure, bound, base)
         yield row(f"{name}: uploads per message, one body", "bytes", case, [{"bytes": BODY_BYTES}])
+        pairs = [send_to_both(stored, plain, load, count) for _ in range(TURNS)]
+        case, base = ([pair[side] for pair in pairs] for side in (0, 1))
+        for figure in ("node µs", "% per turn"):
+            yield row(f"{name}, both at once: backup and history, no store", figure, case, base)
+        yield row(f"{name}, both at once: uploads per message, one body", "bytes", case, [{"bytes": BODY_BYTES}])
 
 
 def heap_mib(node: Path) -> float:
