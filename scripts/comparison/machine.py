@@ -9,6 +9,9 @@ from pathlib import Path
 
 import clusters
 
+# The place of the steal time among a processor's numbers in /proc/stat.
+STEAL_COLUMN = 7
+
 
 def commit() -> str:
     describe = ["git", "describe", "--always", "--abbrev=8", "--exclude=*", "--dirty= with uncommitted changes"]
@@ -34,6 +37,12 @@ def description(folder: Path) -> str:
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     linux = platform.release().split("-")[0]
     return f"{processors}, {memory_gib:.0f} GiB of memory, {file_system(folder)}, Linux {linux}"
+
+
+def steal_s() -> float:
+    """Returns how long an average virtual processor has waited for its host since the boot."""
+    lines = re.findall(r"^cpu\d+ (.*)$", Path("/proc/stat").read_text(), re.MULTILINE)
+    return sum(int(line.split()[STEAL_COLUMN]) for line in lines) / len(lines) / os.sysconf("SC_CLK_TCK")
 
 
 def java_version() -> str:

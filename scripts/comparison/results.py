@@ -13,7 +13,7 @@ QUEUES = 9
 # for the wait for a turn's last acknowledgement.
 KEEP_UP_SHARE = 0.9
 
-Figure = Literal["per_second", "p50_ms", "p99_ms", "server_us", "client_us", "jit_percent"]
+Figure = Literal["per_second", "p50_ms", "p99_ms", "server_us", "client_us", "jit_percent", "steal_percent"]
 
 
 class Turn(TypedDict):
@@ -27,6 +27,8 @@ class Turn(TypedDict):
     client_us: float
     # The JIT compilers' share of the servers' time. A high share means that the warm-up was too short.
     jit_percent: float
+    # The share of the turn in which the virtual processors waited for their host.
+    steal_percent: float
     # Messages without an acknowledgement.
     failed: int
 

@@ -18,6 +18,7 @@ COLUMNS: dict[Figure, str] = {
     "p99_ms": "p99 ms",
     "server_us": "Server µs",
     "client_us": "Client µs",
+    "steal_percent": "Steal %",
 }
 
 
@@ -127,6 +128,8 @@ def method(run: Run) -> str:
   The system then leaves the ladder.
 - Server µs is the processor time of all nodes and name servers per message. Client µs is that of the Java client.
   Neither includes the JIT compilers. JIT % is the compilers' share of the servers' time.
+- Steal % is the share of a turn in which the virtual processors waited for their host. Compare two systems
+  only if their shares are similar.
 - Failed counts the messages without an acknowledgement, in all turns. Only Kafka's client retries, as its
   default idempotence requires."""
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import clusters
 from processes import Figures, JavaConsole, compiler_threads, processor_s, say, set_niceness
 
-from . import programs
+from . import machine, programs
 from .results import BODY_BYTES, REPLICAS, Plan, Turn, keeps_up, median
 from .systems import Bare, LedgerMq, System
 
@@ -110,7 +110,7 @@ class Generator:
         for system, turns in taken.items():
             say(
                 f"{system.name}, {name}: {median(turns, 'per_second'):,.0f}/s, p50 {median(turns, 'p50_ms'):.2f} ms, "
-                f"servers {median(turns, 'server_us'):.1f} µs per message"
+                f"servers {median(turns, 'server_us'):.1f} µs per message, steal {median(turns, 'steal_percent'):.0f} %"
             )
         return taken
 
@@ -119,7 +119,9 @@ class Generator:
         for pids in (system.pids, [self.java.process.pid]):
             tasks += [[Path(f"/proc/{pid}") for pid in pids], compiler_threads(pids)]
         before_s = [processor_s(part) for part in tasks]
+        began, steal_before_s = time.monotonic(), machine.steal_s()
         window = self.run(system, load, seconds)
+        steal_share = (machine.steal_s() - steal_before_s) / (time.monotonic() - began)
         spent_s = [processor_s(part) - before for part, before in zip(tasks, before_s, strict=True)]
         servers_s, servers_jit_s, client_s, client_jit_s = spent_s
         messages = max(window["messages"], 1)
@@ -131,6 +133,7 @@ class Generator:
             server_us=round((servers_s - servers_jit_s) * 1e6 / messages, 2),
             client_us=round((client_s - client_jit_s) * 1e6 / messages, 2),
             jit_percent=round(100 * servers_jit_s / servers_s, 1) if servers_s else 0,
+            steal_percent=round(100 * steal_share, 1),
             failed=int(window["failed"]),
         )
 
