@@ -17,6 +17,7 @@ pub mod metered;
 pub mod metrics;
 pub mod multiplexed;
 pub mod places;
+pub mod records;
 pub mod request_budget;
 pub mod responder;
 pub mod ticket;

@@ -38,22 +38,6 @@ pub(super) trait Frame: Send + 'static {
     fn message(&mut self) -> Option<&mut pb::Message>;
 }
 
-/// Splits the body of a pop or pull response into its records. Only a record that spans several
-/// slices is copied.
-pub(super) fn records(slices: Vec<Bytes>) -> Vec<Bytes> {
-    let declared_len = |bytes: &[u8]| bytes.first_chunk().map(|size| u32::from_be_bytes(*size) as usize);
-    let (mut records, mut rest) = (Vec::with_capacity(slices.len()), Bytes::new());
-    for slice in slices {
-        rest = if rest.is_empty() { slice } else { [rest, slice].concat().into() };
-        while let Some(len) = declared_len(&rest).filter(|len| (1..=rest.len()).contains(len)) {
-            records.push(rest.split_to(len));
-        }
-    }
-    // An incomplete record is kept, so that decoding it reports the damage.
-    records.extend(Some(rest).filter(|rest| !rest.is_empty()));
-    records
-}
-
 /// Converts a stored record to a message whose body is as stored and has no digest.
 ///
 /// # Errors

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker::connection::records::split_records;
 use ledgermq_broker::reading::filter::has_tag_of;
 use ledgermq_grpc::pb::pull_message_response::Content;
 use ledgermq_grpc::pb::{self, Code};
@@ -74,7 +75,7 @@ pub(super) async fn pull_message(
     } else {
         pb::Status::ok()
     };
-    let mut records = delivery::records(answer.slices);
+    let mut records = split_records(answer.slices);
     // The Remoting pull handler compares only the hashes of tags, so the tags themselves are
     // compared here.
     if expression_type == TYPE_TAG && !tags::is_all(expression) {

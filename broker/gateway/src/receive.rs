@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_broker::connection::records::split_records;
 use ledgermq_broker::consumer::parked::HOLD_MAX;
 use ledgermq_broker::handler::receipts::PopReceipt;
 use ledgermq_broker::members::ANSWER_MAX;
@@ -286,7 +287,7 @@ async fn pop(
     let popped = answer.command.header::<PopMessageResponse>().map_err(|error| Failure::internal(error.to_string()))?;
     let popped_ms = popped.popped_ms.unsigned_abs();
     let expiry_ms = (!request.auto_renew).then_some(popped_ms + invisible_ms);
-    let records = delivery::records(answer.slices);
+    let records = split_records(answer.slices);
     // All messages of a response come from the same topic.
     let first = records.first().and_then(|record| RecordRef::decode(record).ok());
     let is_retry = first.is_some_and(|first| first.topic() != of.topic);

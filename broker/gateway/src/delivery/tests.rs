@@ -104,18 +104,10 @@ fn a_body_that_cannot_be_decompressed_arrives_as_stored() {
     }
 }
 
-/// Records must be found however a response body is split into slices. A forwarded response has all
-/// records in one slice, and a redelivered record spans two slices.
 #[test]
-fn records_are_found_however_the_body_is_sliced() {
-    let all = [record_of("T", b"first", 0, ""), record_of("T", b"second", 0, "a=b")];
-    let body = Bytes::from(all.concat());
-    for at in 0..=body.len() {
-        assert_eq!(records(vec![body.slice(..at), body.slice(at..)]), all, "cut at {at}");
-    }
-    for damaged in [body.slice(..10), Bytes::from_static(&[0; 100])] {
-        let [only] = &records(vec![damaged])[..] else { panic!("the damaged record must be kept") };
-        assert!(stored(only, pb::Resource::default()).is_err());
+fn a_damaged_record_is_an_error() {
+    for damaged in [record_of("T", b"first", 0, "").slice(..10), Bytes::from_static(&[0; 100])] {
+        assert!(stored(&damaged, pb::Resource::default()).is_err());
     }
 }
 
