@@ -16,9 +16,7 @@ pub(crate) const PARALLEL_MAX: usize = 4;
 /// Stores the concatenated `parts` with a seal.
 pub(crate) async fn put(store: &Store, name: &str, mut parts: Vec<Bytes>) -> Result<(), StoreError> {
     parts.push(Bytes::from_static(&MAGIC));
-    let (sealed_name, sealed_parts) = (name.to_owned(), parts.clone());
-    // A mapped part may wait for the disk, and the caller's thread serves sends.
-    parts.push(blocking::run(move || checksum(&sealed_name, &sealed_parts)).await.to_vec().into());
+    parts.push(checksum(name, parts.clone()).await.to_vec().into());
     store.put(name, parts).await
 }
 
@@ -26,7 +24,7 @@ pub(crate) async fn put(store: &Store, name: &str, mut parts: Vec<Bytes>) -> Res
 pub(crate) async fn get(store: &Store, name: &str) -> Result<Bytes, BackupError> {
     let bytes = store.get(name).await?;
     match bytes.len().checked_sub(8) {
-        Some(len) if checksum(name, &[bytes.slice(..len + 4)]) == bytes[len + 4..] => {
+        Some(len) if checksum(name, vec![bytes.slice(..len + 4)]).await == bytes[len + 4..] => {
             if bytes[len..].starts_with(&MAGIC) {
                 Ok(bytes.slice(..len))
             } else {
@@ -37,9 +35,14 @@ pub(crate) async fn get(store: &Store, name: &str) -> Result<Bytes, BackupError>
     }
 }
 
-fn checksum(name: &str, parts: &[Bytes]) -> [u8; 4] {
+/// Runs on another thread, because the caller's thread serves sends. An object has up to several
+/// MiB, and a mapped part may wait for the disk.
+async fn checksum(name: &str, parts: Vec<Bytes>) -> [u8; 4] {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(name.as_bytes());
-    parts.iter().for_each(|part| digest.update(part));
-    (digest.finalize() as u32).to_le_bytes()
+    blocking::run(move || {
+        parts.iter().for_each(|part| digest.update(part));
+        (digest.finalize() as u32).to_le_bytes()
+    })
+    .await
 }
