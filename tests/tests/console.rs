@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use ledgermq_protocol::extension::code::LEDGER_LINK_STAGE;
 use ledgermq_protocol::link::{LinkState, Progress, Stage, Step};
+use ledgermq_protocol::names::TRACE_TOPIC;
 use ledgermq_tests::built_once::built_once;
 use ledgermq_tests::cluster::{Cluster, GROUP, PATIENCE, await_that, http_get};
 use ledgermq_tests::shop::{self, Shop};
@@ -149,4 +150,26 @@ fn the_newest_messages_are_found_among_many_queues() -> Result<()> {
     let bodies = |messages: &Value| Vec::from_iter((0..50).map(|row| messages[row]["preview"].clone()));
     let newest = Vec::from_iter((50..100).rev().map(|n: u32| Value::from(n.to_string())));
     await_view(&cluster, "messages?topic=T", "/result/known/messages", |messages| bodies(messages) == newest)
+}
+
+/// A part of the traced events must not look like all of them.
+#[test]
+fn the_page_of_a_message_says_when_it_leaves_traces_out() -> Result<()> {
+    let cluster = Cluster::start()?;
+    program::run(&mut cluster.admin(&["topic", "create", "T"])?)?;
+    let mut leader = Connection::open(&cluster.await_leading(GROUP)?)?;
+    for (id, count, is_cut) in [("FEW", 3, false), ("MANY", 70, true)] {
+        let (unique, key) = (format!("UNIQ_KEY\u{1}{id}\u{2}"), format!("KEYS\u{1}{id}\u{2}"));
+        leader.call(code::SEND_V2, &send_fields("tests", "T", 0, &unique), b"order")?.success("a send")?;
+        for time_ms in 0..count {
+            let event = format!("Pub\u{1}{time_ms}\u{1}\u{1}shop\u{1}T\u{1}{id}\u{2}");
+            let fields = send_fields("tests", TRACE_TOPIC, 0, &key);
+            leader.call(code::SEND_V2, &fields, event.as_bytes())?.success("a trace")?;
+        }
+        let path = format!("message?topic=T&id={id}");
+        await_view(&cluster, &path, "", |view| view["trace"][2].is_string() && view["is_trace_cut"] == is_cut)?;
+        let page = http_get(url(&cluster)?.trim_start_matches("http://"), &format!("/{path}"))?;
+        assert_eq!(page.contains("may have further events"), is_cut, "{page}");
+    }
+    Ok(())
 }

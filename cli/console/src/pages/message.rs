@@ -42,6 +42,8 @@ pub(crate) struct Message {
     journey: Part<Journey>,
     /// The events that clients with message tracing have recorded.
     trace: Vec<String>,
+    /// Whether `trace` may lack events, because the message has too many.
+    is_trace_cut: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -273,7 +275,7 @@ impl Page for Message {
             trace::steps(visit.reader(), names::TRACE_TOPIC, &id)
         );
         // Most clusters have no traces, and most users no right to them.
-        let (steps, _omissions) = steps.unwrap_or_default();
+        let (steps, omissions) = steps.unwrap_or_default();
         let step = |it: trace::Step| {
             shortened(
                 &format!(
@@ -295,6 +297,7 @@ impl Page for Message {
             stored_bytes: message.stored_body().len() as u64,
             body: Body::of(message, query.body).into(),
             journey: visit.part("journey", journey),
+            is_trace_cut: !omissions.is_empty() || steps.len() > TRACE_STEPS_MAX,
             trace: steps.into_iter().take(TRACE_STEPS_MAX).map(step).collect(),
         })
     }
@@ -322,6 +325,9 @@ impl Page for Message {
                 @if !self.trace.is_empty() {
                     h3 { (l.t("Traced by clients", "客户端记录的轨迹")) }
                     ul { @for step in &self.trace { li { (text(step)) } } }
+                    @if self.is_trace_cut {
+                        p.quiet { (l.t("The message may have further events.", "该消息可能还有更多事件。")) }
+                    }
                 }
             }))
             #lists.grid.two {
