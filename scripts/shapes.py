@@ -293,15 +293,19 @@ def main() -> None:
 def measure(args: argparse.Namespace, parts: Mapping[str, Callable[[Lab], Iterator[Row]]]) -> None:
     """Runs each part in a lab of its own, and prints the table of all rows."""
     rows: list[Row] = []
+    steals: list[str] = []
     try:
         with unwinding_on_signals():
             for name, part in parts.items():
                 say(f"measuring {name}")
+                read_steal = machine.watch_steal()
                 with ExitStack() as cleanup:
                     rows += part(Lab(args, cleanup))
+                steals.append(f"{read_steal():.0f} % during {name}")
     finally:
         # The figures must survive a failure of a later part.
-        print(f"Commit {machine.commit()}. The machine has {machine.description(args.dir)}.\n")
+        print(f"Commit {machine.commit()}. The machine has {machine.description(args.dir)}.")
+        print(f"The host stole processor time: {', '.join(steals) or 'unknown'}.\n")
         print(tables.table(["Load: case, base", "Figure"], ["Case", "Base", "Ratio"], rows))
 
 

@@ -5,6 +5,8 @@ import platform
 import re
 import subprocess
 import sys
+import time
+from collections.abc import Callable
 from pathlib import Path
 
 import clusters
@@ -43,6 +45,12 @@ def steal_s() -> float:
     """Returns how long an average virtual processor has waited for its host since the boot."""
     lines = re.findall(r"^cpu\d+ (.*)$", Path("/proc/stat").read_text(), re.MULTILINE)
     return sum(int(line.split()[STEAL_COLUMN]) for line in lines) / len(lines) / os.sysconf("SC_CLK_TCK")
+
+
+def watch_steal() -> Callable[[], float]:
+    """Returns a function that gives the stolen share of the processors' time since this call, in percent."""
+    began, before_s = time.monotonic(), steal_s()
+    return lambda: 100 * (steal_s() - before_s) / (time.monotonic() - began)
 
 
 def java_version() -> str:

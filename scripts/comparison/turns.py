@@ -119,9 +119,9 @@ class Generator:
         for pids in (system.pids, [self.java.process.pid]):
             tasks += [[Path(f"/proc/{pid}") for pid in pids], compiler_threads(pids)]
         before_s = [processor_s(part) for part in tasks]
-        began, steal_before_s = time.monotonic(), machine.steal_s()
+        read_steal = machine.watch_steal()
         window = self.run(system, load, seconds)
-        steal_share = (machine.steal_s() - steal_before_s) / (time.monotonic() - began)
+        steal_percent = read_steal()
         spent_s = [processor_s(part) - before for part, before in zip(tasks, before_s, strict=True)]
         servers_s, servers_jit_s, client_s, client_jit_s = spent_s
         messages = max(window["messages"], 1)
@@ -133,7 +133,7 @@ class Generator:
             server_us=round((servers_s - servers_jit_s) * 1e6 / messages, 2),
             client_us=round((client_s - client_jit_s) * 1e6 / messages, 2),
             jit_percent=round(100 * servers_jit_s / servers_s, 1) if servers_s else 0,
-            steal_percent=round(100 * steal_share, 1),
+            steal_percent=round(steal_percent, 1),
             failed=int(window["failed"]),
         )
 
