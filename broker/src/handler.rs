@@ -31,7 +31,6 @@ pub mod consumer_list;
 pub mod controller;
 pub mod delayed;
 mod earlier_decision;
-mod empty_body;
 pub mod epochs;
 pub mod faults;
 pub mod grpc_report;

@@ -11,6 +11,7 @@ pub mod answer_budget;
 pub mod audited;
 pub mod budget;
 pub mod call;
+pub mod empty_body;
 pub mod in_process;
 pub mod io;
 pub mod metered;

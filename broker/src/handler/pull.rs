@@ -30,8 +30,11 @@ use super::parse::header;
 use super::permission::require_still_sub;
 use super::pop_moves::note_pull;
 use super::reset_offset::check_reset;
-use super::{empty_body, lent_subscription, offset};
+use super::{lent_subscription, offset};
 use crate::connection::answer_budget::{BacklogRoom, copied_bytes};
+use crate::connection::empty_body;
+use crate::connection::metered::amount_of;
+use crate::connection::records::split_records;
 use crate::connection::responder::Responder;
 use crate::consumer::group::{Commit, Retries};
 use crate::consumer::long_poll::{Parking, QueueKey};
@@ -229,9 +232,8 @@ async fn follow_reset(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
 fn send_messages(replica: &Replica, pull: Pull, checked: &PullSource, mut messages: Messages) {
     let Pull { header, responder, .. } = pull;
     empty_body::make_readable(&mut messages.slices, &responder);
-    let bytes = messages.slices.iter().map(|record| record.len() as u64).sum();
-    let pulled_to = Some((checked.queue, messages.next_offset));
-    let batch = Batch { messages: messages.slices.len() as u64, bytes, pulled_to };
+    let (amount, pulled_to) = (amount_of(&messages.slices), Some((checked.queue, messages.next_offset)));
+    let batch = Batch { messages: amount.messages, bytes: amount.bytes, pulled_to };
     replica.stats.handed_out(&header.consumer_group, &checked.topic, batch, replica.now_ms());
     let answer = answer(&messages, &responder, checked);
     responder.send_slices(answer, messages.slices);
@@ -498,6 +500,7 @@ fn look(replica: &Replica, pull: &PullMessage, checked: &PullSource, reads: Read
         Read::Messages(mut messages) => {
             if let Some(retries) = &checked.retries {
                 let is_for_others = |record: RecordRef<'_>| !retries.includes(record.properties());
+                messages.slices = split_records(messages.slices);
                 messages.slices.retain(|record| !RecordRef::decode(record).is_ok_and(is_for_others));
             }
             PullOutcome::Messages(messages)

@@ -67,6 +67,7 @@ pub(crate) enum Read {
 
 /// The matching messages, and the queue offset at which the next read starts.
 pub(crate) struct Messages {
+    /// Each slice is one record. A slice of a lent block may hold several records.
     pub(crate) slices: Vec<Bytes>,
     pub(crate) next_offset: u64,
 }
@@ -101,17 +102,17 @@ pub(crate) fn read(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope
 fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Result<Read, Refusal> {
     let ReadRequest { topic, queue, filter, from, messages_max, bytes_max } = *wanted;
     let (reader, queue) = (replica.history.reader()?, history::queue_of(replica, topic, queue)?);
-    let (mut messages, mut bytes, mut work) = (Messages { slices: Vec::new(), next_offset: from }, 0, 0);
+    let (mut messages, mut count, mut bytes, mut work) = (Messages { slices: Vec::new(), next_offset: from }, 0, 0, 0);
     while let Some(block) = reader.cached(queue, messages.next_offset) {
         // Without a loan, copies need room in the budget for responses, like records from the disk.
         let loan = if reads == ReadScope::WarmOrLent { reader.cache.lend(&block) } else { None };
         if loan.is_none() && reads != ReadScope::All {
             return Ok(if messages.next_offset == from { Read::Cold } else { Read::Messages(messages) });
         }
+        let mut matching = Vec::new();
         for (offset, record) in block.records_from(messages.next_offset) {
-            let is_full = messages.slices.len() == messages_max || bytes + record.len() > bytes_max;
-            if is_full && !messages.slices.is_empty() || work >= SQL_WORK_MAX {
-                return Ok(Read::Messages(messages));
+            if count == messages_max || count > 0 && bytes + record.len() > bytes_max || work >= SQL_WORK_MAX {
+                break;
             }
             messages.next_offset = offset + 1;
             if !filter.passes_all() {
@@ -121,9 +122,12 @@ fn read_history(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -
                     continue;
                 }
             }
-            bytes += record.len();
-            let slice = loan.as_ref().map_or_else(|| Bytes::copy_from_slice(record), |it| it.slice_ref(record));
-            messages.slices.push(slice);
+            (count, bytes) = (count + 1, bytes + record.len());
+            matching.push(offset);
+        }
+        messages.slices.extend(block.slices(&matching, loan));
+        if messages.next_offset < block.offsets().end {
+            break;
         }
         // A pop reads its redeliveries one by one, and may need the block again at once.
         if messages_max > 1 {

@@ -37,10 +37,22 @@ impl Block {
 
     /// Returns the records from the queue offset `from` on, each with its offset.
     pub fn records_from(&self, from: u64) -> impl Iterator<Item = (u64, &[u8])> {
-        (from.max(self.first)..self.offsets().end).map(|offset| {
-            let at = (offset - self.first) as usize;
-            (offset, &self.bytes[self.borders[at] as usize..self.borders[at + 1] as usize])
-        })
+        (from.max(self.first)..self.offsets().end).map(|offset| (offset, &self.bytes[self.span(&[offset])]))
+    }
+
+    /// Returns the records with these ascending queue `offsets`, for a response. With a `loan` of
+    /// this block, neighbours share one slice of the loan. Without a loan, each record is a copy.
+    pub fn slices(&self, offsets: &[u64], loan: Option<Bytes>) -> Vec<Bytes> {
+        match loan {
+            Some(loan) => offsets.chunk_by(|it, next| it + 1 == *next).map(|run| loan.slice(self.span(run))).collect(),
+            None => offsets.chunks(1).map(|offset| Bytes::copy_from_slice(&self.bytes[self.span(offset)])).collect(),
+        }
+    }
+
+    /// Returns the place in `bytes` of the records with these consecutive queue `offsets`.
+    fn span(&self, offsets: &[u64]) -> Range<usize> {
+        let at = (offsets[0] - self.first) as usize;
+        self.borders[at] as usize..self.borders[at + offsets.len()] as usize
     }
 
     /// Returns all records, each with its bytes. The packer has decoded the same bytes before.

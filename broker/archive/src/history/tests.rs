@@ -281,6 +281,20 @@ fn loans_take_at_most_a_quarter_of_the_cache() {
     assert!(cache.lend(&block).is_some());
 }
 
+/// A slice per record would cost a replay two atomic operations and one `iovec` per message.
+#[test]
+fn neighbours_in_a_lent_block_share_a_slice() {
+    let mut rig = Rig::new(&[("T", "-1")]);
+    (0..5).for_each(|number| rig.send("T", 0, &"m".repeat(number + 1)));
+    rig.pack_all(PackLimits::default());
+    let (reader, queue) = rig.reader();
+    let block = reader.block(queue, 0, Reach::Ahead).unwrap();
+    let records = Vec::from_iter(block.records_from(0).map(|(_, record)| record));
+    assert_eq!(block.slices(&[1, 2, 4], reader.cache.lend(&block)), [&records[1..3].concat(), records[4]]);
+    assert_eq!(block.slices(&[1, 2, 4], None), [records[1], records[2], records[4]]);
+    assert!(block.slices(&[], reader.cache.lend(&block)).is_empty());
+}
+
 /// Packs stay for years, so every later release must read these bytes.
 #[test]
 fn golden_bytes_of_a_footer() {

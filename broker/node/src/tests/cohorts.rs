@@ -31,7 +31,7 @@ fn beat(client_id: &str, topics: &[(&str, &str)]) -> RemotingCommand {
     RemotingCommand { language: Language::Java, ..beat_of(client_id, MessageModel::Clustering, topics) }
 }
 
-async fn member(cluster: &Cluster, client_id: &str, topics: &[(&str, &str)]) -> Client {
+pub(super) async fn member(cluster: &Cluster, client_id: &str, topics: &[(&str, &str)]) -> Client {
     let mut client = cluster.leader_client().await;
     assert_eq!(client.ask(beat(client_id, topics)).await.code, 0);
     client.group_exists(cluster, "g").await;

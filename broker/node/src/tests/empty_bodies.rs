@@ -14,10 +14,10 @@ use super::batches::batch_request;
 use super::fixture::*;
 use super::grpc_consumer::{at_once, group, receive, with_messages};
 
-const JAVA_5_3_1: (Language, i32) = (Language::Java, 475);
+pub(super) const JAVA_5_3_1: (Language, i32) = (Language::Java, 475);
 
 /// The output of Java's `Deflater` for empty input.
-const EMPTY_ZLIB_STREAM: &[u8] = b"\x78\x9C\x03\0\0\0\0\x01";
+pub(super) const EMPTY_ZLIB_STREAM: &[u8] = b"\x78\x9C\x03\0\0\0\0\x01";
 
 async fn pull_as(client: &mut Client, (language, version): (Language, i32), topic: &str) -> RemotingCommand {
     let pull = pull_request(&pull_header("g", topic, 0, 0, FLAG_SUBSCRIPTION | FLAG_SUSPEND));

@@ -18,7 +18,11 @@ use ledgermq_state::apply::HistoryQueue;
 use ledgermq_state::tables::{GroupQueue, Topic};
 use tempfile::TempDir;
 
+use super::batches::batch_request;
+use super::cohorts::member;
+use super::empty_bodies::{EMPTY_ZLIB_STREAM, JAVA_5_3_1};
 use super::fixture::*;
+use super::measures::{figure, page};
 use super::trims::{old_messages, pull, purge, put_topic, request};
 use super::*;
 
@@ -192,6 +196,56 @@ async fn only_pulls_borrow_blocks_and_they_copy_when_the_loans_are_used_up() {
     let loans = Vec::from_iter(std::iter::from_fn(|| reader.cache.lend(&block)));
     assert_eq!(read_all(&mut scene.client, "*").await, "012345");
     drop(loans);
+    scene.stop().await;
+}
+
+/// The records of a lent block share a slice. Limits, counters and changes still apply to each one.
+#[tokio::test]
+async fn a_pull_of_the_history_treats_each_record_by_itself() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    let answer = scene.client.ask(batch_request(RequestCode::SEND_BATCH_MESSAGE, &["a", "", "c", "d"])).await;
+    assert_eq!(answer.code, 0, "{answer:?}");
+    scene.fill_segments().await;
+    await_that("the log loses the messages", || scene.topic().remote_offsets(0) == (0..10)).await;
+    assert_eq!(read_all(&mut scene.client, "*").await, "012345acd");
+    let delivered = figure(&page(&scene.cluster).await, "ledgermq_delivered_messages_total{broker_name=\"broker-a\"}");
+    assert_eq!(delivered, 10);
+
+    let limited = |offset, max_msg_nums, max_msg_bytes| {
+        pull_request(&PullMessage {
+            max_msg_nums,
+            max_msg_bytes,
+            ..pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION)
+        })
+    };
+    for (pull, expected, next) in [(limited(1, 4, None), "1234", 5), (limited(1, 4, Some(1)), "1", 2)] {
+        let answer = scene.client.ask(pull).await;
+        assert_eq!((bodies(&answer).concat().as_str(), field(&answer, "nextBeginOffset")), (expected, next));
+    }
+    let (language, version) = JAVA_5_3_1;
+    let answer = scene.client.ask(RemotingCommand { language, version, ..limited(6, 3, None) }).await;
+    assert_eq!(Vec::from_iter(records(&answer).iter().map(|it| it.body())), [b"a", EMPTY_ZLIB_STREAM, b"c"]);
+    scene.stop().await;
+}
+
+/// The first record of a shared slice must not decide for its neighbours.
+#[tokio::test]
+async fn a_retry_from_the_history_goes_to_the_cohort_that_wants_it() {
+    let mut scene = Scene::start(1, 3_600_000).await;
+    let mut a = member(&scene.cluster, "a", &[("T", "A")]).await;
+    let mut b = member(&scene.cluster, "b", &[("T", "B")]).await;
+    assert_eq!(scene.client.ask(put_topic("%RETRY%g", "+retention.ms=-1")).await.code, 0);
+    for tag in ["A", "B", "A"] {
+        let properties = format!("RETRY_TOPIC\u{1}T\u{2}TAGS\u{1}{tag}\u{2}");
+        assert_eq!(a.ask(send_request("%RETRY%g", 0, tag.as_bytes(), &properties)).await.code, 0);
+    }
+    scene.fill_segments().await;
+    let retries = scene.leader.tables().topic("%RETRY%g").unwrap();
+    await_that("the log loses the retries", || retries.remote_offsets(0) == (0..3)).await;
+    for (client, expected) in [(&mut a, "AA"), (&mut b, "B")] {
+        let answer = client.ask(pull_request(&pull_header("g", "%RETRY%g", 0, 0, 0))).await;
+        assert_eq!(bodies(&answer).concat(), expected);
+    }
     scene.stop().await;
 }
 

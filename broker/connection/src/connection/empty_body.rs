@@ -9,7 +9,8 @@ use ledgermq_protocol::message::record::{self, Message, RecordRef};
 use ledgermq_protocol::message::sys_flag;
 use ledgermq_protocol::remoting::command::Language;
 
-use crate::connection::responder::Responder;
+use super::records::split_records;
+use super::responder::Responder;
 
 /// Version ordinal of Java client 5.3.2, the first that can read a message with an empty body.
 const JAVA_5_3_2: i32 = 477;
@@ -19,10 +20,11 @@ const EMPTY_ZLIB_STREAM: [u8; 8] = [0x78, 0x9C, 0x03, 0x00, 0x00, 0x00, 0x00, 0x
 
 /// Gives the empty messages in a response a compressed body, if the client cannot read empty
 /// bodies.
-pub(super) fn make_readable(records: &mut [Bytes], responder: &Responder) {
+pub fn make_readable(records: &mut Vec<Bytes>, responder: &Responder) {
     if !matches!(responder.library(), (Language::Java, ..JAVA_5_3_2)) {
         return;
     }
+    *records = split_records(std::mem::take(records));
     for record in records.iter_mut().filter(|record| may_be_empty(record)) {
         if let Some(readable) = with_compressed_body(record) {
             *record = readable;
