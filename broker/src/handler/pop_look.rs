@@ -346,7 +346,7 @@ pub(super) async fn look(
     queue: u32,
     messages_max: usize,
 ) -> Result<QueueFindings, Refusal> {
-    for _ in 0..=history::FETCHES_MAX {
+    for fetches in 0..=history::FETCHES_MAX {
         let pass = match look_at(replica, asked, queue, messages_max, ReadScope::WarmOnly)? {
             // Check the memory budget for responses before committing the pop: a response that is
             // rejected afterwards wastes one delivery attempt.
@@ -359,6 +359,7 @@ pub(super) async fn look(
         match pass {
             Pass::Found(found) => return Ok(found),
             Pass::Cold => unreachable!("a read of the whole log is never cold"),
+            Pass::Remote(..) if fetches == history::FETCHES_MAX => break,
             // Boxing this rare work keeps the task of every other pop small.
             Pass::Remote(offset, reach) => {
                 Box::pin(history::fetch(replica, &asked.topic, (queue, offset), reach)).await?
