@@ -346,7 +346,8 @@ pub(super) async fn look(
     queue: u32,
     messages_max: usize,
 ) -> Result<QueueFindings, Refusal> {
-    for fetches in 0..=history::FETCHES_MAX {
+    let mut fetches = 0;
+    loop {
         let pass = match look_at(replica, asked, queue, messages_max, ReadScope::WarmOnly)? {
             // Check the memory budget for responses before committing the pop: a response that is
             // rejected afterwards wastes one delivery attempt.
@@ -359,14 +360,14 @@ pub(super) async fn look(
         match pass {
             Pass::Found(found) => return Ok(found),
             Pass::Cold => unreachable!("a read of the whole log is never cold"),
-            Pass::Remote(..) if fetches == history::FETCHES_MAX => break,
+            Pass::Remote(..) if fetches == history::FETCHES_MAX => return Err(store_busy()),
             // Boxing this rare work keeps the task of every other pop small.
             Pass::Remote(offset, reach) => {
                 Box::pin(history::fetch(replica, &asked.topic, (queue, offset), reach)).await?
             }
         }
+        fetches += 1;
     }
-    Err(store_busy())
 }
 
 async fn look_cold(
