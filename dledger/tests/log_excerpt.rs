@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ledgermq_dledger::fs::OsFs;
 use ledgermq_dledger::log::segment::segment_path;
-use ledgermq_dledger::log::{LogView, ViewError};
+use ledgermq_dledger::log::{LogView, ViewError, payload_crc};
 use ledgermq_dledger::{Frame, LogPos};
 
 use crate::log_support::{Bed, Entry, SMALL, append};
@@ -22,10 +22,10 @@ fn read(view: &LogView, indexes: Range<u64>) -> Result<Vec<Frame>, ViewError> {
     view.committed_frames(indexes).collect()
 }
 
-/// The larger segments need several excerpts each.
+/// The larger segments need two mappings each.
 #[test]
 fn excerpts_give_the_same_frames_as_copies() {
-    for (segment_bytes, step_bytes) in [(SMALL, 500), (2 << 20, 40_000)] {
+    for (segment_bytes, step_bytes) in [(SMALL, 500), (12 << 20, 240_000)] {
         let folder = tempfile::tempdir().unwrap();
         let view = written(&Bed::create(Arc::new(OsFs), folder.path(), segment_bytes), 40, step_bytes);
         let all: Vec<Frame> = view.iter(1).map(Result::unwrap).collect();
@@ -34,6 +34,16 @@ fn excerpts_give_the_same_frames_as_copies() {
             assert!(read(&view, 1..at).unwrap() == all[..at as usize - 1], "before {at}");
             assert!(read(&view, at..41).unwrap() == all[at as usize - 1..], "from {at}");
         }
+    }
+}
+
+#[test]
+fn an_excerpt_has_the_checksum_of_its_whole_frames() {
+    let (_disk, bed) = Bed::sim(SMALL);
+    let view = written(&bed, 40, 500);
+    for (to, bytes_max, last) in [(40, 1, 2), (4, u64::MAX, 4), (40, 2_000, 3)] {
+        let excerpt = view.excerpt(2, to, bytes_max).unwrap();
+        assert_eq!((excerpt.last.index, excerpt.crc), (last, payload_crc(&excerpt.bytes)));
     }
 }
 

@@ -4,7 +4,9 @@ mod scene;
 
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use ledgermq_bootstrap::config::StoreConfig;
+use ledgermq_dledger::log::payload_crc;
 use ledgermq_protocol::backup::BackupQuery;
 
 use self::scene::{GROUP, Scene, state_files};
@@ -212,5 +214,20 @@ async fn only_a_piece_for_a_bucket_keeps_its_deleted_segment() {
         scene.append(30).await;
         assert!(piece.bytes == frames);
         assert_eq!(scene.maps_deleted_segment(), is_kept);
+    }
+}
+
+/// A round trip would hide a mistake that the writer and the reader share.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seal_is_the_checksum_of_the_name_and_the_content() {
+    let scene = Scene::start().await;
+    let (last, _) = scene.append(3).await;
+    let (frames, rest) = (scene.uploader.read_piece(1, last).await.unwrap(), Bytes::from("ticks"));
+    let sealed = [&frames.bytes[..], &rest, b"LMB\x01"].concat();
+    seal::put(&scene.store, "parts", vec![frames.bytes.clone(), rest.clone()]).await.unwrap();
+    seal::put_frames(&scene.store, "frames", frames, rest).await.unwrap();
+    for name in ["parts", "frames"] {
+        let crc = payload_crc(&[name.as_bytes(), &sealed].concat());
+        assert!(scene.store.get(name).await.unwrap() == [&sealed[..], &crc.to_le_bytes()].concat(), "{name}");
     }
 }

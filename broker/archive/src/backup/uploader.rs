@@ -75,7 +75,8 @@ impl<S: Stamper> Uploader<S> {
                 return Ok::<_, BackupError>(None);
             }
             let excerpt = self.read_piece(first, last).await?;
-            Ok(Some((self.put_piece(term, first, excerpt.last.index, excerpt.bytes), excerpt.last.index + 1)))
+            let next = excerpt.last.index + 1;
+            Ok(Some((self.put_piece(term, first, excerpt), next)))
         };
         let mut puts = stream::try_unfold(first, cut).try_buffered(PARALLEL_MAX).boxed();
         while let Some(piece) = puts.next().await.transpose()? {
@@ -98,10 +99,11 @@ impl<S: Stamper> Uploader<S> {
         .await
     }
 
-    async fn put_piece(&self, term: u64, first: u64, last: u64, frames: Bytes) -> Result<Piece, BackupError> {
+    async fn put_piece(&self, term: u64, first: u64, frames: Excerpt) -> Result<Piece, BackupError> {
+        let last = frames.last.index;
         let ticks = self.timeline.lock().of(first, last);
         let piece = Piece { first, last, term, ms: ticks.last().expect("each noted entry has a tick").by_ms };
-        seal::put(&self.store, &piece.name(self.log.group()), vec![frames, timeline::encode(&ticks)]).await?;
+        seal::put_frames(&self.store, &piece.name(self.log.group()), frames, timeline::encode(&ticks)).await?;
         Ok(piece)
     }
 
