@@ -17,6 +17,9 @@ const PAGE_ENTRIES: usize = 2_048;
 /// encrypt their bodies, and further tries would only cost processor time.
 const PLAIN_BLOCKS: u32 = 15;
 
+/// Bytes at the start of a block that show whether a queue's records shrink.
+const SAMPLE_BYTES: usize = 32 << 10;
+
 /// A pack that is being filled.
 pub(super) struct PackBuilder {
     block_bytes: usize,
@@ -37,6 +40,8 @@ struct QueueBlocks {
     /// The hashes of the keys and positions, each with its block's number within the queue.
     hashes: Vec<(u32, u32)>,
     plain_blocks_left: u32,
+    /// Whether the last block was compressed. The next block then needs no sample.
+    shrinks: bool,
 }
 
 impl PackBuilder {
@@ -127,20 +132,26 @@ impl QueueBlocks {
         self.sealed.push((entry, stored.into()));
     }
 
-    /// Compresses the open block, if that saves a quarter. The records' headers alone save less.
+    /// Compresses the open block, if that seems worth its time.
     fn compressed(&mut self) -> Option<Vec<u8>> {
         if self.plain_blocks_left > 0 {
             self.plain_blocks_left -= 1;
             return None;
         }
-        let mut compressed = lz4_flex::compress(&self.open);
-        if compressed.len() > self.open.len() / 4 * 3 {
-            self.plain_blocks_left = PLAIN_BLOCKS;
-            return None;
-        }
-        compressed.shrink_to_fit();
-        Some(compressed)
+        let is_promising =
+            self.shrinks || self.open.len() <= SAMPLE_BYTES || shrunk(&self.open[..SAMPLE_BYTES]).is_some();
+        let compressed = if is_promising { shrunk(&self.open) } else { None };
+        self.shrinks = compressed.is_some();
+        self.plain_blocks_left = if self.shrinks { 0 } else { PLAIN_BLOCKS };
+        compressed
     }
+}
+
+/// Compresses records, if that saves a quarter. The records' headers alone save less.
+fn shrunk(records: &[u8]) -> Option<Vec<u8>> {
+    let mut compressed = Some(lz4_flex::compress(records)).filter(|it| it.len() <= records.len() / 4 * 3)?;
+    compressed.shrink_to_fit();
+    Some(compressed)
 }
 
 /// Sorts the key table, and cuts it into pages. Returns each page with its first hash.
@@ -156,4 +167,30 @@ fn pages(mut keys: Vec<u64>) -> Vec<(u32, Bytes)> {
         pages.push((hash_of(first), page.iter().flat_map(|entry| entry.to_be_bytes()).collect()));
     }
     pages
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn noise(len: usize) -> Vec<u8> {
+        (0..len as u32 / 4).flat_map(|at| payload_crc(&(at * at).to_le_bytes()).to_le_bytes()).collect()
+    }
+
+    #[test]
+    fn a_queue_is_compressed_while_its_records_shrink() {
+        let mut blocks = QueueBlocks::default();
+        let mut is_compressed = |records: Vec<u8>| {
+            blocks.open = records;
+            blocks.compressed().is_some()
+        };
+        let (text, noisy_start) =
+            (vec![b'a'; 8 * SAMPLE_BYTES], [noise(SAMPLE_BYTES), vec![0; 7 * SAMPLE_BYTES]].concat());
+        assert!(!is_compressed(noisy_start.clone()), "the sample decides about a first block");
+        assert!((0..PLAIN_BLOCKS).all(|_| !is_compressed(text.clone())));
+        assert!(is_compressed(text.clone()));
+        assert!(is_compressed(noisy_start), "a queue that shrinks needs no sample");
+        assert!(!is_compressed(noise(4 * SAMPLE_BYTES)));
+        assert!(!is_compressed(text));
+    }
 }
