@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ledgermq_archive::backup::oldest_restorable_index;
-use ledgermq_archive::history::{HistoryError, PackLimits, Packer, Reader, Sweeper, beginnings, endings, group_of};
+use ledgermq_archive::history::{
+    HistoryError, PackLimits, Packer, Reader, Spares, Sweeper, beginnings, endings, group_of,
+};
 use ledgermq_archive::store::Store;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
@@ -20,14 +22,19 @@ use tokio::sync::Semaphore;
 /// Pause after a failed upload or proposal.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Time after its last pack at which a packer frees its memory.
-const REST_AFTER: Duration = Duration::from_secs(4);
+/// Time for which the buffers of a pack wait for the next pack. A load of 2 MiB/s fills a default
+/// segment within this time, so only a lighter load pays for fresh pages with each pack.
+const SPARES_LIFETIME: Duration = Duration::from_secs(35);
 
 /// Longest pause between two searches for packs to delete.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Limits the packs that the process holds in memory.
 static UPLOADS: Semaphore = Semaphore::const_new(2);
+
+/// The buffers of the process's last pack, and the time at which they are freed. All groups share
+/// them, so the memory does not grow with the number of groups.
+static SPARES: Mutex<Option<(Spares, Instant)>> = Mutex::new(None);
 
 /// Begins and ends the histories, before each retention pass.
 #[derive(Default)]
@@ -81,11 +88,8 @@ fn may_write(replica: &Replica, term: u64) -> bool {
 async fn upload(replica: &Replica, reader: &Reader, term: u64) {
     let (tables, log) = (Arc::clone(&replica.applied.tables), replica.log.handle.reader().clone());
     let packer = Packer::new(Arc::clone(&reader.bucket), (reader.group, term), tables, log, PackLimits::default());
-    let (packer, mut packed_at) = (Arc::new(Mutex::new(packer)), Instant::now());
+    let packer = Arc::new(Mutex::new(packer));
     loop {
-        if packed_at.elapsed() > REST_AFTER {
-            packer.lock().rest();
-        }
         let end_index = packer.lock().end_index();
         if replica.tables().lowest_mark() >= end_index || !replica.serves() {
             *replica.history.failure.lock() = None;
@@ -93,7 +97,6 @@ async fn upload(replica: &Replica, reader: &Reader, term: u64) {
             continue;
         }
         if let Some(step) = upload_pack(replica, &packer, term, end_index).await {
-            packed_at = Instant::now();
             // A second upload would leave an orphan, so the step is repeated until the term ends.
             while !propose(replica, step.clone()).await {
                 beat::pause(RETRY_PAUSE).await;
@@ -113,14 +116,10 @@ async fn upload_pack(replica: &Replica, packer: &Arc<Mutex<Packer>>, term: u64, 
     if !may_write(replica, term) {
         return None;
     }
-    // A packer that waits for a hanging store must not add its memory to that of the uploads.
-    if UPLOADS.available_permits() == 0 {
-        packer.lock().rest();
-    }
     let turn = UPLOADS.acquire().await;
     let packed = on_thread(packer, move |packer| {
         let _turn = turn;
-        packer.pack(end_index)
+        with_spares(|spares| packer.pack(end_index, spares))
     })
     .await;
     let failure = packed.as_ref().err().map(ToString::to_string);
@@ -130,6 +129,19 @@ async fn upload_pack(replica: &Replica, packer: &Arc<Mutex<Packer>>, term: u64, 
         tracing::warn!(%broker_name, %error, "the history cannot be uploaded: the log keeps its messages");
     }
     packed.ok()?
+}
+
+/// Lends [`SPARES`] to `pack`, and keeps the buffers that `pack` leaves for a while.
+fn with_spares<T>(pack: impl FnOnce(&mut Spares) -> T) -> T {
+    let mut spares = SPARES.lock().take().map(|(spares, _)| spares).unwrap_or_default();
+    let packed = pack(&mut spares);
+    let until = Instant::now() + SPARES_LIFETIME;
+    *SPARES.lock() = Some((spares, until));
+    tokio::spawn(async move {
+        tokio::time::sleep_until(until.into()).await;
+        SPARES.lock().take_if(|(_, last_until)| *last_until <= until);
+    });
+    packed
 }
 
 async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {

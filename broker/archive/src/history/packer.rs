@@ -45,6 +45,21 @@ impl Default for PackLimits {
     }
 }
 
+/// The buffers of one pack's blocks, which any packer can use for its next pack. Fresh pages would
+/// double the cost of that pack.
+#[derive(Default)]
+pub struct Spares(Vec<Vec<u8>>);
+
+impl Spares {
+    fn of(parts: Vec<Bytes>, PackLimits { pack_bytes, block_bytes }: PackLimits) -> Spares {
+        let buffers = parts.into_iter().filter(Bytes::is_unique).map(Vec::from);
+        let mut whole =
+            Vec::from_iter(buffers.filter(|it| it.capacity() == block_bytes).take(pack_bytes / block_bytes));
+        whole.iter_mut().for_each(Vec::clear);
+        Spares(whole)
+    }
+}
+
 /// Writes the packs of one leadership. A term must have only one packer, or names would repeat.
 pub struct Packer {
     bucket: Arc<dyn Bucket>,
@@ -54,8 +69,6 @@ pub struct Packer {
     last_id: PackId,
     /// The name of a pack whose upload has failed, and which may exist nonetheless.
     failed: Option<String>,
-    /// The buffers of the last pack's blocks. Fresh pages would double the cost of the next pack.
-    spares: Vec<Vec<u8>>,
 }
 
 /// The histories that share the next pack, by topic name. Each has its mark.
@@ -71,7 +84,7 @@ impl Packer {
         limits: PackLimits,
     ) -> Packer {
         let last_id = PackId { group: group.0.as_bytes().to_vec(), term, number: 0, first_pos: 0 };
-        Packer { bucket, tables, log, limits, last_id, failed: None, spares: Vec::new() }
+        Packer { bucket, tables, log, limits, last_id, failed: None }
     }
 
     /// Returns the Raft index after the last full and applied segment. This call does not block.
@@ -81,11 +94,12 @@ impl Packer {
     }
 
     /// Uploads the next pack with messages before the applied entry `end_index`. Returns the step
-    /// that lists the pack, or `None` if nothing is left to pack.
+    /// that lists the pack, or `None` if nothing is left to pack. The pack is built in `spares`,
+    /// and leaves its own buffers there.
     ///
     /// # Errors
     /// The log cannot be read, or the store has not confirmed the upload.
-    pub fn pack(&mut self, end_index: u64) -> Result<Option<HistoryStep>, HistoryError> {
+    pub fn pack(&mut self, end_index: u64, spares: &mut Spares) -> Result<Option<HistoryStep>, HistoryError> {
         // This request also spares the log a read for each try while the store is down.
         if let Some(name) = &self.failed {
             self.bucket.delete(name)?;
@@ -94,7 +108,7 @@ impl Packer {
         let chosen = self.choose(end_index);
         let Some(mut index) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
         self.last_id.number += 1;
-        let mut builder = PackBuilder::new(self.last_id.clone(), self.limits.block_bytes, take(&mut self.spares));
+        let mut builder = PackBuilder::new(self.last_id.clone(), self.limits.block_bytes, take(&mut spares.0));
         let mut from_pos = None;
         for frame in self.log.committed_frames(index..end_index) {
             let frame = frame?;
@@ -112,7 +126,7 @@ impl Packer {
         if let Some((pack, parts)) = builder.finish() {
             let name = name_of(&pack.id);
             self.bucket.put(&name, parts.clone()).inspect_err(|_| self.failed = Some(name))?;
-            self.keep_spares(parts);
+            *spares = Spares::of(parts, self.limits);
             add.pack = Some(pack);
         }
         Ok(Some(HistoryStep::Add(add)))
@@ -136,18 +150,6 @@ impl Packer {
             index += 1;
         }
         Ok((index > mark).then(|| HistoryStep::Add(moving_marks(chosen, index, |_| Vec::new()))))
-    }
-
-    /// Frees the memory that waits for the next pack.
-    pub fn rest(&mut self) {
-        self.spares = Vec::new();
-    }
-
-    fn keep_spares(&mut self, parts: Vec<Bytes>) {
-        let PackLimits { pack_bytes, block_bytes } = self.limits;
-        let buffers = parts.into_iter().filter(Bytes::is_unique).map(Vec::from);
-        self.spares = buffers.filter(|it| it.capacity() == block_bytes).take(pack_bytes / block_bytes).collect();
-        self.spares.iter_mut().for_each(Vec::clear);
     }
 
     /// The last frame's sections come on top of both lists. Each is shorter than its record.

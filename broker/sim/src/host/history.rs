@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ledgermq_archive::history::{Block, Cache, KeyQuery, PackLimits, Packer, Reach, Reader, Sweeper, unsound_packs};
+use ledgermq_archive::history::{
+    Block, Cache, KeyQuery, PackLimits, Packer, Reach, Reader, Spares, Sweeper, unsound_packs,
+};
 use ledgermq_dledger::RaftId;
 use ledgermq_dledger_sim::{Operation, Place, Plan, Violation};
 use ledgermq_protocol::message::record::RecordRef;
@@ -73,10 +75,12 @@ impl Archive {
                 let packer = packer.as_ref()?;
                 (packer.pass_deleted(packer.end_index()).ok()??, Some("deleted messages passed"))
             }
-            9..40 | 52..100 => match packer.as_mut().map(|packer| packer.pack(packer.end_index()))? {
-                Ok(step) => (step?, Some("pack uploaded")),
-                Err(_) => return Some("upload failed"),
-            },
+            9..40 | 52..100 => {
+                match packer.as_mut().map(|packer| packer.pack(packer.end_index(), &mut Spares::default()))? {
+                    Ok(step) => (step?, Some("pack uploaded")),
+                    Err(_) => return Some("upload failed"),
+                }
+            }
             40..44 => (sweeper.retirements().ok()?.pop()?, Some("pack retired")),
             44..48 => (sweeper.delete_dead(|_| true).ok()?.pop()?, Some("dead pack deleted")),
             48..52 => return (sweeper.delete_orphans(reader.group).ok()? > 0).then_some("orphan deleted"),
