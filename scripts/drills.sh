@@ -38,7 +38,7 @@ done
 
 # Prints a digest of all files of the project except the manual.
 digest_of_sources() {
-    git ls-files -z --cached --others --exclude-standard -- . ':!*.md' | sort -zu |
+    git ls-files -z --cached --others --exclude-standard -- . ':!*.md' ':!docs' | sort -zu |
         { xargs -0 sha256sum 2>/dev/null || true; } | sha256sum | cut -c 1-16
 }
 
