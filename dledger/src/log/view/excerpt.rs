@@ -30,8 +30,8 @@ pub struct Excerpt {
     pub crc: u32,
 }
 
-/// A range of one segment, whose frames are verified one at a time. The caller thus finds each
-/// frame in the processor's cache.
+/// A window holds a range of one segment. The window verifies each frame just before the caller
+/// uses it, so that frame is still in the processor's cache.
 struct Window {
     layout: Layout,
     bytes: Bytes,
