@@ -29,7 +29,8 @@ pub mod writer;
 pub use costs::{LogCosts, LogCounters, Reader};
 pub use doubts::Doubts;
 pub use frame::{
-    Blank, FrameBytes, FrameError, HEADER_LEN, Header, Layout, Placement, frame_len, make_header, payload_crc,
+    Blank, FrameBytes, FrameError, HEADER_LEN, Header, Layout, Placement, chained_crc, frame_len, make_header,
+    payload_crc,
 };
 pub use index::SparseIndex;
 pub use lineage::{Lineage, Origin};

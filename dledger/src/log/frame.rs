@@ -49,7 +49,7 @@ pub fn payload_crc(payload: &[u8]) -> u32 {
 
 /// Returns the CRC-32C of `bytes`, continued from the checksum `seed`. Seed 0 gives the plain
 /// CRC-32C.
-fn chained_crc(seed: u32, bytes: &[u8]) -> u32 {
+pub fn chained_crc(seed: u32, bytes: &[u8]) -> u32 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!seed));
     digest.update(bytes);
     digest.finalize() as u32

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use ledgermq_dledger::log::ViewError;
 use ledgermq_dledger::{FramePos, LogPos, Stamper};
 use ledgermq_net::blocking;
@@ -86,7 +87,7 @@ impl Tail {
         if heads.last().is_none_or(|head| head.index < index || ms.abs_diff(head.ms) >= IDLE_HEAD_INTERVAL_MS) {
             let head = Head { group, index, term, ms, chain: last.chain.into() };
             let card = serde_json::to_vec(&(uploader.card)()).expect("a card serializes to JSON");
-            seal::put(store, &head.name(), vec![card.into()]).await?;
+            seal::put(store, &head.name(), card.into()).await?;
             heads.push(head);
         }
         while heads.len() > HEADS_KEPT {
@@ -108,7 +109,7 @@ async fn start_of<S: Stamper>(uploader: &Uploader<S>, head: Option<&Head>, commi
         return Ok(head.index);
     }
     match uploader.store.get(&marker).await {
-        Err(StoreError::Missing(_)) if has_diverged => seal::put(&uploader.store, &marker, Vec::new()).await?,
+        Err(StoreError::Missing(_)) if has_diverged => seal::put(&uploader.store, &marker, Bytes::new()).await?,
         Err(StoreError::Missing(_)) => return Ok(head.index),
         marked => drop(marked?),
     }

@@ -116,10 +116,10 @@ async fn nonsense_with_a_right_checksum_is_an_error() {
     for name in scene.inventory().await.names().iter().filter(|name| name.starts_with("groups")) {
         let intact = seal::get(&scene.store, name).await.unwrap();
         for wrong in [intact.slice(..0), intact.slice(1..), intact.slice(..intact.len() / 2), vec![0xff; 99].into()] {
-            seal::put(&scene.store, name, vec![wrong]).await.unwrap();
+            seal::put(&scene.store, name, wrong).await.unwrap();
             assert!(scene.restore(None).await.unwrap_err().to_string().contains("the object groups/"), "{name}");
         }
-        seal::put(&scene.store, name, vec![intact]).await.unwrap();
+        seal::put(&scene.store, name, intact).await.unwrap();
     }
 }
 
@@ -224,9 +224,9 @@ async fn a_seal_is_the_checksum_of_the_name_and_the_content() {
     let (last, _) = scene.append(3).await;
     let (frames, rest) = (scene.uploader.read_piece(1, last).await.unwrap(), Bytes::from("ticks"));
     let sealed = [&frames.bytes[..], &rest, b"LMB\x01"].concat();
-    seal::put(&scene.store, "parts", vec![frames.bytes.clone(), rest.clone()]).await.unwrap();
+    seal::put(&scene.store, "whole", [&frames.bytes[..], &rest].concat().into()).await.unwrap();
     seal::put_frames(&scene.store, "frames", frames, rest).await.unwrap();
-    for name in ["parts", "frames"] {
+    for name in ["whole", "frames"] {
         let crc = payload_crc(&[name.as_bytes(), &sealed].concat());
         assert!(scene.store.get(name).await.unwrap() == [&sealed[..], &crc.to_le_bytes()].concat(), "{name}");
     }

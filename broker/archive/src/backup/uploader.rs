@@ -121,11 +121,11 @@ impl<S: Stamper> Uploader<S> {
             let (content, export) =
                 blocking::run(move || export.read(OBJECT_BYTES as usize).map(|it| (it, export))).await?;
             let name = checkpoint.part_name(group, part);
-            let put = async move { Ok(seal::put(&self.store, &name, vec![content.into()]).await?) };
+            let put = async move { Ok(seal::put(&self.store, &name, content.into()).await?) };
             Ok(Some((put, (export, part + 1))))
         };
         stream::try_unfold((export, 0), read).try_buffered(PARALLEL_MAX / 2).try_collect::<()>().boxed().await?;
-        seal::put(&self.store, &checkpoint.name(group), vec![encoded]).await?;
+        seal::put(&self.store, &checkpoint.name(group), encoded).await?;
         tracing::info!(%group, index, bytes, "uploaded a checkpoint");
         Ok(checkpoint)
     }
