@@ -35,7 +35,7 @@ pub use self::check::{history_problems, missing_history, unsound_packs, verify_p
 pub use self::choice::{beginnings, endings};
 pub use self::error::HistoryError;
 pub use self::name::group_of;
-pub use self::packer::{PackLimits, Packer, Spares};
+pub use self::packer::{PackBuffers, PackLimits, Packer};
 pub use self::reader::{Reach, Reader};
 pub use self::search::KeyQuery;
 pub use self::sweeper::Sweeper;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ledgermq_archive::backup::oldest_restorable_index;
 use ledgermq_archive::history::{
-    HistoryError, PackLimits, Packer, Reader, Spares, Sweeper, beginnings, endings, group_of,
+    HistoryError, PackBuffers, PackLimits, Packer, Reader, Sweeper, beginnings, endings, group_of,
 };
 use ledgermq_archive::store::Store;
 use ledgermq_broker::replica::Replica;
@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Time for which the buffers of a pack wait for the next pack. A load of 2 MiB/s fills a default
 /// segment within this time, so only a lighter load pays for fresh pages with each pack.
-const SPARES_LIFETIME: Duration = Duration::from_secs(35);
+const BUFFERS_LIFETIME: Duration = Duration::from_secs(35);
 
 /// Longest pause between two searches for packs to delete.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ static UPLOADS: Semaphore = Semaphore::const_new(2);
 
 /// The buffers of the process's last pack, and the time at which they are freed. All groups share
 /// them, so the memory does not grow with the number of groups.
-static SPARES: Mutex<Option<(Spares, Instant)>> = Mutex::new(None);
+static BUFFERS: Mutex<Option<(PackBuffers, Instant)>> = Mutex::new(None);
 
 /// Begins and ends the histories, before each retention pass.
 #[derive(Default)]
@@ -119,7 +119,7 @@ async fn upload_pack(replica: &Replica, packer: &Arc<Mutex<Packer>>, term: u64, 
     let turn = UPLOADS.acquire().await;
     let packed = on_thread(packer, move |packer| {
         let _turn = turn;
-        with_spares(|spares| packer.pack(end_index, spares))
+        with_buffers(|buffers| packer.pack(end_index, buffers))
     })
     .await;
     let failure = packed.as_ref().err().map(ToString::to_string);
@@ -131,15 +131,15 @@ async fn upload_pack(replica: &Replica, packer: &Arc<Mutex<Packer>>, term: u64, 
     packed.ok()?
 }
 
-/// Lends [`SPARES`] to `pack`, and keeps the buffers that `pack` leaves for a while.
-fn with_spares<T>(pack: impl FnOnce(&mut Spares) -> T) -> T {
-    let mut spares = SPARES.lock().take().map(|(spares, _)| spares).unwrap_or_default();
-    let packed = pack(&mut spares);
-    let until = Instant::now() + SPARES_LIFETIME;
-    *SPARES.lock() = Some((spares, until));
+/// Lends [`BUFFERS`] to `pack`, and keeps the buffers that `pack` leaves for a while.
+fn with_buffers<T>(pack: impl FnOnce(&mut PackBuffers) -> T) -> T {
+    let mut buffers = BUFFERS.lock().take().map(|(buffers, _)| buffers).unwrap_or_default();
+    let packed = pack(&mut buffers);
+    let until = Instant::now() + BUFFERS_LIFETIME;
+    *BUFFERS.lock() = Some((buffers, until));
     tokio::spawn(async move {
         tokio::time::sleep_until(until.into()).await;
-        SPARES.lock().take_if(|(_, last_until)| *last_until <= until);
+        BUFFERS.lock().take_if(|(_, last_until)| *last_until <= until);
     });
     packed
 }

@@ -28,7 +28,7 @@ pub(super) struct PackBuilder {
     pack: Pack,
     records_bytes: usize,
     /// Empty buffers for blocks, which an earlier pack has left.
-    spares: Vec<Vec<u8>>,
+    buffers: Vec<Vec<u8>>,
 }
 
 /// One queue's part of the pack.
@@ -45,9 +45,9 @@ struct QueueBlocks {
 }
 
 impl PackBuilder {
-    pub(super) fn new(id: PackId, block_bytes: usize, spares: Vec<Vec<u8>>) -> PackBuilder {
+    pub(super) fn new(id: PackId, block_bytes: usize, buffers: Vec<Vec<u8>>) -> PackBuilder {
         let pack = Pack { id: PackId { first_pos: u64::MAX, ..id }, first_ms: u64::MAX, ..Pack::default() };
-        PackBuilder { block_bytes, queues: BTreeMap::new(), pack, records_bytes: 0, spares }
+        PackBuilder { block_bytes, queues: BTreeMap::new(), pack, records_bytes: 0, buffers }
     }
 
     /// Adds a record, whose bytes are `bytes`. Its queue's section must begin at the offset
@@ -65,7 +65,7 @@ impl PackBuilder {
         if blocks.open.capacity() == 0 {
             // Most queues may have few records, so only a full block earns a whole buffer.
             let bytes = if blocks.sealed.is_empty() { 0 } else { self.block_bytes };
-            blocks.open = self.spares.pop().unwrap_or_else(|| Vec::with_capacity(bytes));
+            blocks.open = self.buffers.pop().unwrap_or_else(|| Vec::with_capacity(bytes));
         }
         blocks.open.extend_from_slice(bytes);
         (blocks.section.end, blocks.section.last_ms) = (blocks.section.end + 1, store_ms);

@@ -48,15 +48,15 @@ impl Default for PackLimits {
 /// The buffers of one pack's blocks, which any packer can use for its next pack. Fresh pages would
 /// double the cost of that pack.
 #[derive(Default)]
-pub struct Spares(Vec<Vec<u8>>);
+pub struct PackBuffers(Vec<Vec<u8>>);
 
-impl Spares {
-    fn of(parts: Vec<Bytes>, PackLimits { pack_bytes, block_bytes }: PackLimits) -> Spares {
+impl PackBuffers {
+    fn of(parts: Vec<Bytes>, PackLimits { pack_bytes, block_bytes }: PackLimits) -> PackBuffers {
         let buffers = parts.into_iter().filter(Bytes::is_unique).map(Vec::from);
         let mut whole =
             Vec::from_iter(buffers.filter(|it| it.capacity() == block_bytes).take(pack_bytes / block_bytes));
         whole.iter_mut().for_each(Vec::clear);
-        Spares(whole)
+        PackBuffers(whole)
     }
 }
 
@@ -94,12 +94,12 @@ impl Packer {
     }
 
     /// Uploads the next pack with messages before the applied entry `end_index`. Returns the step
-    /// that lists the pack, or `None` if nothing is left to pack. The pack is built in `spares`,
+    /// that lists the pack, or `None` if nothing is left to pack. The pack is built in `buffers`,
     /// and leaves its own buffers there.
     ///
     /// # Errors
     /// The log cannot be read, or the store has not confirmed the upload.
-    pub fn pack(&mut self, end_index: u64, spares: &mut Spares) -> Result<Option<HistoryStep>, HistoryError> {
+    pub fn pack(&mut self, end_index: u64, buffers: &mut PackBuffers) -> Result<Option<HistoryStep>, HistoryError> {
         // This request also spares the log a read for each try while the store is down.
         if let Some(name) = &self.failed {
             self.bucket.delete(name)?;
@@ -108,7 +108,7 @@ impl Packer {
         let chosen = self.choose(end_index);
         let Some(mut index) = chosen.values().map(|(mark, _)| *mark).min() else { return Ok(None) };
         self.last_id.number += 1;
-        let mut builder = PackBuilder::new(self.last_id.clone(), self.limits.block_bytes, take(&mut spares.0));
+        let mut builder = PackBuilder::new(self.last_id.clone(), self.limits.block_bytes, take(&mut buffers.0));
         let mut from_pos = None;
         for frame in self.log.committed_frames(index..end_index) {
             let frame = frame?;
@@ -126,7 +126,7 @@ impl Packer {
         if let Some((pack, parts)) = builder.finish() {
             let name = name_of(&pack.id);
             self.bucket.put(&name, parts.clone()).inspect_err(|_| self.failed = Some(name))?;
-            *spares = Spares::of(parts, self.limits);
+            *buffers = PackBuffers::of(parts, self.limits);
             add.pack = Some(pack);
         }
         Ok(Some(HistoryStep::Add(add)))

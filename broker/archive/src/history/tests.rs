@@ -62,8 +62,8 @@ impl Rig {
 
     fn pack_all(&mut self, limits: PackLimits) -> Vec<Object> {
         let (mut packer, end_index) = (self.packer(limits), self.log.last_index() + 1);
-        let mut spares = Spares::default();
-        while let Some(step) = packer.pack(end_index, &mut spares).unwrap() {
+        let mut buffers = PackBuffers::default();
+        while let Some(step) = packer.pack(end_index, &mut buffers).unwrap() {
             self.command(step);
         }
         self.bucket.list("groups").unwrap()
@@ -128,7 +128,7 @@ fn only_unpacked_messages_of_a_history_hold_the_log_back() {
 fn a_pack_of_an_earlier_term_is_an_orphan() {
     let mut rig = Rig::new(&[("T", "-1")]);
     rig.send("T", 0, "m");
-    let step = rig.packer(SMALL).pack(rig.log.last_index() + 1, &mut Spares::default()).unwrap().unwrap();
+    let step = rig.packer(SMALL).pack(rig.log.last_index() + 1, &mut PackBuffers::default()).unwrap().unwrap();
     let sweeper = Sweeper::new(Arc::clone(&rig.bucket), rig.machine.tables(), rig.machine.packs());
     assert_eq!(sweeper.delete_orphans(GROUP).unwrap(), 0);
     rig.log.lead(&mut rig.machine);

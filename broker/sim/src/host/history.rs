@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use ledgermq_archive::history::{
-    Block, Cache, KeyQuery, PackLimits, Packer, Reach, Reader, Spares, Sweeper, unsound_packs,
+    Block, Cache, KeyQuery, PackBuffers, PackLimits, Packer, Reach, Reader, Sweeper, unsound_packs,
 };
 use ledgermq_dledger::RaftId;
 use ledgermq_dledger_sim::{Operation, Place, Plan, Violation};
@@ -43,6 +43,7 @@ struct Member {
     reader: Reader,
     sweeper: Sweeper,
     packer: Option<Packer>,
+    buffers: PackBuffers,
 }
 
 /// The messages of one queue that only the history has.
@@ -57,7 +58,7 @@ impl Archive {
         let (group, cache) = (place.meta.identity.group, Arc::new(Cache::new(self.rng.random_range(0..8_000))));
         let reader = Reader { group, bucket: self.bucket.clone(), rows: machine.packs(), cache };
         let sweeper = Sweeper::new(self.bucket.clone(), machine.tables(), machine.packs());
-        self.members.insert(place.node, Member { reader, sweeper, packer: None });
+        self.members.insert(place.node, Member { reader, sweeper, packer: None, buffers: PackBuffers::default() });
     }
 
     pub(super) fn close(&mut self, node: RaftId) {
@@ -66,7 +67,7 @@ impl Archive {
 
     /// Does a random piece of a leader's work. Returns the name of an event to count.
     fn work(&mut self, node: RaftId) -> Option<&'static str> {
-        let Member { reader, sweeper, packer } = self.members.get_mut(&node)?;
+        let Member { reader, sweeper, packer, buffers } = self.members.get_mut(&node)?;
         let topic = TOPICS.choose(&mut self.rng)?.to_string();
         let (step, event) = match self.rng.random_range(0..200) {
             0..8 => (HistoryStep::Begin(topic), None),
@@ -75,12 +76,10 @@ impl Archive {
                 let packer = packer.as_ref()?;
                 (packer.pass_deleted(packer.end_index()).ok()??, Some("deleted messages passed"))
             }
-            9..40 | 52..100 => {
-                match packer.as_mut().map(|packer| packer.pack(packer.end_index(), &mut Spares::default()))? {
-                    Ok(step) => (step?, Some("pack uploaded")),
-                    Err(_) => return Some("upload failed"),
-                }
-            }
+            9..40 | 52..100 => match packer.as_mut().map(|packer| packer.pack(packer.end_index(), buffers))? {
+                Ok(step) => (step?, Some("pack uploaded")),
+                Err(_) => return Some("upload failed"),
+            },
             40..44 => (sweeper.retirements().ok()?.pop()?, Some("pack retired")),
             44..48 => (sweeper.delete_dead(|_| true).ok()?.pop()?, Some("dead pack deleted")),
             48..52 => return (sweeper.delete_orphans(reader.group).ok()? > 0).then_some("orphan deleted"),
