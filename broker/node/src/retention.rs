@@ -60,6 +60,10 @@ async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: w
         let mut next = plan(&replica, &planner, first_step).await;
         age_clock.send_replace(planner.lock().steady_ms().filter(|_| !is_paused));
         while let Some(step) = next {
+            // A topic may have got a longer retention since the start of the pass.
+            if !histories.settle(&replica, own_ms).await {
+                break;
+            }
             let early = planner.lock().early_part(&step);
             let committed = propose(&replica, step, early).await;
             planner.lock().ended(committed);
