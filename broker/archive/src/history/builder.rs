@@ -13,6 +13,9 @@ use super::footer::{BlockEntry, Extent, Footer, PageEntry, key_hash, position_ha
 /// Entries after which a page of the key table ends. A look-up reads one page of 16 KiB.
 const PAGE_ENTRIES: usize = 2_048;
 
+/// Memory that an entry of the key table takes while the table is sorted.
+const HASH_BYTES: usize = 16;
+
 /// Blocks of a queue that stay uncompressed after one has not shrunk. Producers often compress or
 /// encrypt their bodies, and further tries would only cost processor time.
 const PLAIN_BLOCKS: u32 = 15;
@@ -27,6 +30,7 @@ pub(super) struct PackBuilder {
     /// The pack's positions and times so far.
     pack: Pack,
     records_bytes: usize,
+    hash_count: usize,
     /// Empty buffers for blocks, which an earlier pack has left.
     buffers: Vec<Vec<u8>>,
 }
@@ -47,7 +51,7 @@ struct QueueBlocks {
 impl PackBuilder {
     pub(super) fn new(id: PackId, block_bytes: usize, buffers: Vec<Vec<u8>>) -> PackBuilder {
         let pack = Pack { id: PackId { first_pos: u64::MAX, ..id }, first_ms: u64::MAX, ..Pack::default() };
-        PackBuilder { block_bytes, queues: BTreeMap::new(), pack, records_bytes: 0, buffers }
+        PackBuilder { block_bytes, queues: BTreeMap::new(), pack, records_bytes: 0, hash_count: 0, buffers }
     }
 
     /// Adds a record, whose bytes are `bytes`. Its queue's section must begin at the offset
@@ -69,8 +73,9 @@ impl PackBuilder {
         }
         blocks.open.extend_from_slice(bytes);
         (blocks.section.end, blocks.section.last_ms) = (blocks.section.end + 1, store_ms);
-        let number = blocks.sealed.len() as u32;
+        let (number, earlier_hashes) = (blocks.sealed.len() as u32, blocks.hashes.len());
         blocks.hashes.extend(indexed_keys(record).map(key_hash).chain([position_hash(pos)]).map(|hash| (hash, number)));
+        self.hash_count += blocks.hashes.len() - earlier_hashes;
         let pack = &mut self.pack;
         (pack.id.first_pos, pack.last_pos) = (pack.id.first_pos.min(pos), pos);
         (pack.first_ms, pack.last_ms) = (pack.first_ms.min(store_ms), pack.last_ms.max(store_ms));
@@ -78,8 +83,10 @@ impl PackBuilder {
         true
     }
 
-    pub(super) fn records_bytes(&self) -> usize {
-        self.records_bytes
+    /// Whether the records or their key table take `bytes` of memory. The table is the larger part
+    /// if short messages have many keys.
+    pub(super) fn has_reached(&self, bytes: usize) -> bool {
+        self.records_bytes.max(self.hash_count * HASH_BYTES) >= bytes
     }
 
     pub(super) fn section_count(&self) -> usize {

@@ -33,7 +33,7 @@ const DAY_MS: u64 = 86_400_000;
 /// The sizes of a pack. Readers do not depend on them.
 #[derive(Debug, Clone, Copy)]
 pub struct PackLimits {
-    /// Bytes of records after which a pack ends. The pack is built in memory.
+    /// Bytes of records, or of the key table, after which a pack ends. The pack is built in memory.
     pub pack_bytes: usize,
     /// Most bytes of a block with several records. A block is the least that a reader fetches.
     pub block_bytes: usize,
@@ -113,7 +113,7 @@ impl Packer {
         for frame in self.log.committed_frames(index..end_index) {
             let frame = frame?;
             if frame.at.end().0 - *from_pos.get_or_insert(frame.at.pos.0) > SPAN_BYTES_MAX
-                || builder.records_bytes() >= self.limits.pack_bytes
+                || builder.has_reached(self.limits.pack_bytes)
                 || builder.section_count() * ITEM_BYTES_MAX >= self.list_bytes_max()
             {
                 break;

@@ -137,6 +137,20 @@ fn a_pack_of_an_earlier_term_is_an_orphan() {
     assert_ne!(rig.machine.tables().lowest_mark(), u64::MAX);
 }
 
+/// The key table of short messages with many keys takes several times the memory of their records.
+#[test]
+fn a_large_key_table_ends_a_pack() {
+    let words = Vec::from_iter((0..=u8::MAX).map(|number| format!("{number:02x}"))).join(" ");
+    for (property, expected_packs) in [("NOTE", 1), ("KEYS", 4)] {
+        let mut rig = Rig::new(&[("T", "-1")]);
+        for _ in 0..8 {
+            rig.log.propose(vec![send("T", 0, &["m"], &format!("{property}\u{1}{words}\u{2}"), from_template(2))]);
+            rig.log.apply_all(&mut rig.machine);
+        }
+        assert_eq!(rig.pack_all(PackLimits { pack_bytes: 8_000, ..SMALL }).len(), expected_packs, "{property}");
+    }
+}
+
 /// A week of messages must not stay for ever because it shares a pack.
 #[test]
 fn only_similar_retentions_share_a_pack() {
