@@ -102,7 +102,7 @@ every_test_file_is_a_module() {
 # The Python clients' packages have no type information, hence --ignore-missing-imports.
 python_lints() {
     local typed=(tests/python tests/grpc/python scripts/draw-texts.py scripts/clusters.py scripts/grpc-compare.py)
-    typed+=(scripts/alerts-test.py scripts/notices.py scripts/lib/targets.py)
+    typed+=(scripts/alerts-test.py scripts/notices.py scripts/lib/targets.py scripts/lib/side_by_side.py)
     typed+=(scripts/processes.py scripts/compare.py scripts/comparison scripts/shapes.py scripts/console-bench.py)
     typed+=(scripts/migration-bench.py scripts/history-bench.py)
     setup_python_linters &&

@@ -17,8 +17,11 @@ pub struct Alone {
 }
 
 /// Waits for the machine-wide test lock and takes it exclusively: no other test runs a cluster
-/// while it is held.
+/// while it is held. Under `scripts/drills.sh --side-by-side`, the lock is only shared.
 pub fn hold() -> Result<Alone> {
+    if std::env::var_os("LEDGERMQ_TEST_SIDE_BY_SIDE").is_some() {
+        return share();
+    }
     lock(FlockOperation::LockExclusive)
 }
 
