@@ -5,7 +5,7 @@
 //! all seeds:        compare the options -- take the first seed's plan -- download -- compare the logs
 //! each seed alone:  move the replicas into place
 //! ```
-//! The command only reads the store. docs/internals/backup.md explains why the steps are safe.
+//! A rehearsal only reads the store. docs/internals/backup.md explains why the steps are safe.
 
 mod original;
 mod plan;
@@ -20,6 +20,7 @@ use clap::{ArgGroup, Args};
 use ledgermq_admin::backup::BackupQuery;
 use ledgermq_admin::moment;
 use ledgermq_archive::backup::check;
+use ledgermq_archive::history::mark_replaced;
 use ledgermq_archive::restore::{Source, find_sources};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, NodeSettings, SeededConfig};
@@ -127,7 +128,14 @@ async fn restore(args: &RestoreArgs, seeded: &SeededConfig, store: &Store, time_
     } else {
         original::require_end(&seeded.shared, store, &sources).await?;
     }
+    let old_ids = Vec::from_iter(sources.iter().flat_map(|source| &source.all_ids).copied().map(GroupId));
     let plan = Plan::make(store, sources, time_ms, args.rehearsal).await?;
+    // A full store must not prevent a restore. The new leaders repeat this step.
+    if args.take_over
+        && let Err(error) = mark_replaced(store, &old_ids).await
+    {
+        note(format_args!("warning: keep the old machines off, because they could still delete history: {error}"));
+    }
     let terms = BTreeMap::from([
         ("--rehearsal", args.rehearsal.to_string()),
         ("--time", args.time.clone().unwrap_or_default()),

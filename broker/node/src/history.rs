@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use ledgermq_archive::backup::oldest_restorable_index;
 use ledgermq_archive::history::{
-    HistoryError, PackBuffers, PackLimits, Packer, Reader, Sweeper, beginnings, endings, group_of,
+    HistoryError, PackBuffers, PackLimits, Packer, Reader, Sweeper, beginnings, check_not_replaced, endings, group_of,
+    mark_replaced,
 };
 use ledgermq_archive::store::Store;
 use ledgermq_broker::replica::Replica;
-use ledgermq_dledger::Outcome;
+use ledgermq_dledger::{GroupId, Outcome};
 use ledgermq_net::{beat, blocking};
 use ledgermq_state::apply::DeadPack;
 use ledgermq_state::command::{HISTORY_LEVEL, HistoryStep};
@@ -76,6 +77,7 @@ pub(super) async fn keep(replica: Arc<Replica>) {
             _ = roles.wait_for(|role| role.term != term) => {}
         }
         *replica.history.failure.lock() = None;
+        *replica.history.deletion_obstacle.lock() = None;
     }
 }
 
@@ -146,24 +148,49 @@ fn with_buffers<T>(pack: impl FnOnce(&mut PackBuffers) -> T) -> T {
 
 async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {
     let sweeper = Sweeper::new(Arc::clone(&reader.bucket), Arc::clone(&replica.applied.tables), reader.rows.clone());
-    let (sweeper, group) = (Arc::new(Mutex::new(sweeper)), reader.group);
+    let sweeper = Arc::new(Mutex::new(sweeper));
     // Dead packs become free as checkpoints expire.
     let interval_ms = replica.config().now().store.map_or(u64::MAX, |store| store.checkpoint_interval_ms);
-    let mut has_orphans = true;
+    let mut is_first = true;
     loop {
         beat::pause(SWEEP_INTERVAL_MAX.min(Duration::from_millis(interval_ms))).await;
         if !may_write(replica, term) {
             continue;
         }
-        let mut swept = delete_dead(replica, &sweeper, store).await;
-        if has_orphans && swept.is_ok() {
-            swept = on_thread(&sweeper, move |sweeper| sweeper.delete_orphans(group)).await.map(drop);
-            has_orphans = swept.is_err();
-        }
-        if let Err(error) = swept {
-            tracing::warn!(broker_name = replica.identity().broker_name, %error, "unused packs stay for now");
+        let swept = sweep_once(replica, &sweeper, store, is_first).await;
+        // A failed request needs no operator, and the backup reports a store that stays away.
+        let obstacle = swept.as_ref().err().filter(|error| matches!(error, HistoryError::Replaced(_)));
+        *replica.history.deletion_obstacle.lock() = obstacle.map(ToString::to_string);
+        match swept {
+            Ok(()) => is_first = false,
+            Err(error) => {
+                tracing::warn!(broker_name = replica.identity().broker_name, %error, "unused packs stay for now");
+            }
         }
     }
+}
+
+/// Deletes unused packs. `is_first` holds until a sweep of this term has succeeded.
+async fn sweep_once(
+    replica: &Replica,
+    sweeper: &Arc<Mutex<Sweeper>>,
+    store: &Store,
+    is_first: bool,
+) -> Result<(), HistoryError> {
+    let group = replica.log.handle.group();
+    check_not_replaced(store, group).await?;
+    delete_dead(replica, sweeper, store).await?;
+    if is_first {
+        on_thread(sweeper, move |sweeper| sweeper.delete_orphans(group)).await?;
+        // A forced recovery runs without the store. The put is last, as a full store fails it.
+        mark_replaced(store, &earlier_ids(replica)).await?;
+    }
+    Ok(())
+}
+
+/// Returns the ids that the group had before restores and forced recoveries.
+fn earlier_ids(replica: &Replica) -> Vec<GroupId> {
+    replica.log.handle.lineage().origin().iter().flat_map(|origin| &origin.replaces).copied().collect()
 }
 
 /// Retires the packs without messages, and deletes the dead packs that no backup lists.
@@ -179,7 +206,7 @@ async fn delete_dead(replica: &Replica, sweeper: &Arc<Mutex<Sweeper>>, store: &S
     // The first checkpoint may be on its way, and may list any pack.
     let Some(oldest_index) = oldest_restorable_index(store, own).await? else { return Ok(()) };
     // A backup under an earlier id of the group can list every pack from before the recovery.
-    groups.extend(replica.log.handle.lineage().origin().iter().flat_map(|origin| &origin.replaces));
+    groups.extend(earlier_ids(replica));
     groups.remove(&own);
     let mut has_earlier_backup = false;
     for earlier in groups {

@@ -12,9 +12,10 @@ use ledgermq_tests::program;
 use ledgermq_tests::store::TestStore;
 
 use self::steps::{
-    THREE, await_backup, await_output, destroy, empty_site, restore, restore_command, store_lines, together,
+    THREE, await_backup, await_output, destroy, empty_site, restore, restore_command, restore_folders, start_restored,
+    store_lines, together,
 };
-use super::site::Site;
+use super::site::{NAMESRV, Site};
 
 /// Returns the sorted paths of the files below `folder`.
 fn files(folder: impl AsRef<Path>) -> Result<Vec<String>> {
@@ -173,6 +174,47 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     let is_gone = |path: &String| path.ends_with("/cluster") || path.contains('#') || !Path::new(path).is_file();
     await_that("the replaced backup expires", PATIENCE, || Ok(objects.iter().all(is_gone)))?;
     await_output(&new, &["admin", "backup", "verify"], |_| true)
+}
+
+/// The old machines have deleted a topic. They return before the restored nodes have ever run.
+#[test]
+#[ignore = "drill: runs two clusters, and fills a segment in each Raft group"]
+fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> {
+    let store = TestStore::folder()?;
+    let objects = |part: &str| {
+        anyhow::Ok(Vec::from_iter(files(store.url())?.into_iter().filter(|it| it.contains(part) && !it.contains('#'))))
+    };
+    let lines = store_lines(&store, "checkpoint_interval_ms = 1000");
+    let mut old = Site::founded(&lines)?;
+    old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
+    send_fillers(&old, 20_000)?;
+    await_that("a pack is uploaded", PATIENCE, || Ok(objects("/packs/").is_ok_and(|packs| !packs.is_empty())))?;
+    let before_ms = await_backup(&old)?;
+    old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
+    await_backup(&old)?;
+    [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| old.kill(machine))?;
+    let mut new = empty_site(THREE, &lines)?;
+    restore_folders(&new, THREE, &["--take-over", "--time", &before_ms.to_string()])?;
+    let (packs, markers) = (objects("/packs/")?, objects("/replaced")?);
+    assert_eq!(markers.len(), 3);
+
+    for &machine in THREE {
+        old.configure(machine, THREE, &format!("{lines}\nbackup_keep_ms = 1000"))?;
+        old.start(machine)?;
+    }
+    old.start_namesrv(Some(1))?;
+    await_output(&old, &["admin", "health"], |said| said.contains("has replaced this group"))?;
+    // The checkpoints from before the deletion expire within this time.
+    std::thread::sleep(std::time::Duration::from_secs(15));
+    destroy(&mut old, THREE)?;
+    assert_eq!(objects("/packs/")?, packs);
+
+    // After a forced recovery, only the new leaders can write the markers.
+    markers.iter().try_for_each(std::fs::remove_file)?;
+    start_restored(&mut new, THREE)?;
+    await_that("the markers return", PATIENCE, || Ok(markers.iter().all(|it| Path::new(it).is_file())))?;
+    await_output(&new, &["admin", "backup", "verify", "--history"], |_| true)?;
+    await_output(&new, &["consume", "-t", "Orders"], |read| read.matches("filler").count() == 20_000)
 }
 
 /// A copy makes no backup, but its consumers read the original's history.

@@ -30,6 +30,8 @@ pub struct HistoryAccess {
     reader: Option<Reader>,
     /// Why this replica's last pack as leader has failed.
     pub failure: Mutex<Option<String>>,
+    /// What keeps this replica as leader from deleting packs until an operator acts.
+    pub deletion_obstacle: Mutex<Option<String>>,
     /// When a reader has last met a missing or damaged pack, and the error.
     damage: Mutex<Option<(Instant, String)>>,
 }
@@ -39,7 +41,8 @@ impl HistoryAccess {
     pub fn new(group: GroupId, rows: PackRows, store: Option<Store>, cache: &Arc<Cache>) -> HistoryAccess {
         let bucket = store.map(|store| Arc::new(BlockingStore::new(store)));
         let reader = bucket.map(|bucket| Reader { group, bucket, rows: rows.clone(), cache: Arc::clone(cache) });
-        HistoryAccess { rows, reader, failure: Mutex::default(), damage: Mutex::default() }
+        let (failure, deletion_obstacle, damage) = Default::default();
+        HistoryAccess { rows, reader, failure, deletion_obstacle, damage }
     }
 
     /// Returns the reader of the packs.
@@ -68,6 +71,7 @@ impl HistoryAccess {
         let no_store = (self.reader.is_none() && tables.has_histories()).then(|| NO_STORE.to_owned());
         let failure = self.failure.lock().clone();
         let failure = failure.map(|why| format!("the history cannot be uploaded, so the log keeps growing: {why}"));
+        let obstacle = self.deletion_obstacle.lock().clone();
         let topics = tables.histories().into_iter().filter_map(|(key, _)| tables.topic(&key.name));
         let endless =
             topics.filter(|it| topic_retention_ms(&it.settings().attributes).is_none() && it.remote_messages() > 0);
@@ -87,6 +91,6 @@ impl HistoryAccess {
                  --history` passes, or only notes a rehearsal's copy. The error was: {why}"
             )
         });
-        no_store.into_iter().chain(failure).chain(damage).chain(endless).take(max).collect()
+        no_store.into_iter().chain(failure).chain(obstacle).chain(damage).chain(endless).take(max).collect()
     }
 }

@@ -26,6 +26,12 @@ pub enum HistoryError {
         /// The offset after the queue's last message in the pack.
         end: u64,
     },
+    /// The object of this name says that another group has taken over the packs.
+    #[error(
+        "a restore or a forced recovery has replaced this group, which therefore deletes no history. If the new group \
+         is in use, stop this node. If you have given the new group up, delete the object {0} in the store"
+    )]
+    Replaced(String),
     /// The message was deleted during the read.
     #[error("no pack holds the message at offset {0} any more: try again")]
     Unlisted(u64),

@@ -1,7 +1,9 @@
 //! The history of a topic as clients see it, in a folder that is the cluster's store.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use ledgermq_archive::backup::ROUND_INTERVAL;
+use ledgermq_archive::history::mark_replaced;
 use ledgermq_archive::store::group_folder;
 use ledgermq_bootstrap::config::StoreConfig;
 use ledgermq_broker::reading::lane::Lane;
@@ -98,6 +100,25 @@ impl Scene {
         self.client.produce("Filler", 0, "x", "").await;
         let until_ms = self.leader.log.time_ms() + 250;
         await_that("time passes", || self.leader.log.time_ms() > until_ms).await;
+    }
+
+    async fn tick_until(&mut self, what: &str, holds: impl Fn(&Scene) -> bool) {
+        let deadline_ms = self.leader.log.time_ms() + 300_000;
+        while !holds(self) {
+            assert!(self.leader.log.time_ms() < deadline_ms, "timed out waiting until: {what}");
+            self.tick().await;
+        }
+    }
+
+    /// Restarts a cluster of one node, and creates `files` while that node is down.
+    async fn restart_with(mut self, files: &[&Path]) -> Scene {
+        drop(self.leader);
+        self.cluster.nodes.remove(0).stop().await.unwrap();
+        files.iter().for_each(|file| std::fs::write(file, "x").unwrap());
+        self.cluster.nodes.push(BrokerNode::start(self.cluster.configs[0].clone()).await.unwrap());
+        self.client = self.cluster.leader_client().await;
+        self.leader = Arc::clone(&self.cluster.nodes[0].replicas[0]);
+        self
     }
 
     async fn stop(self) {
@@ -369,11 +390,7 @@ async fn a_purge_deletes_the_packs_without_messages() {
     assert_eq!(scene.client.ask(put_topic("T", "-retention.ms")).await.code, 0);
     let (old, packs) = (old_messages(&mut scene.client, Cutoff::BeforeMs(scene.sent[4].1)).await, scene.packs());
     assert_eq!((old.messages, purge(&mut scene.client, &old.purge).await), (4, 0));
-    for _ in 0..400 {
-        if scene.packs() == packs {
-            scene.tick().await;
-        }
-    }
+    scene.tick_until("a pack goes", |scene| scene.packs() != packs).await;
     assert_eq!(scene.packs(), packs[1..]);
     assert_eq!(read_all(&mut scene.client, "*").await, "45");
     assert_eq!(bodies(&scene.client.ask(query("all")).await).concat(), "54");
@@ -403,18 +420,34 @@ async fn the_packs_of_a_deleted_topic_stay_only_for_the_backup() {
     scene.stop().await;
 }
 
+/// A restore has undone the deletion of a topic, and the old machines run again.
+#[tokio::test]
+async fn a_replaced_group_deletes_no_pack() {
+    let mut scene = Scene::start(1, 1_000).await;
+    let (store, group) = (scene.leader.store.clone().unwrap(), scene.leader.log.handle.group());
+    mark_replaced(&store, &[group]).await.unwrap();
+    let orphan = scene.packs()[0].with_file_name("1-99");
+    scene = scene.restart_with(&[&orphan]).await;
+    assert_eq!(scene.client.ask(request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")])).await.code, 0);
+    let marker = format!("{}/replaced", group_folder(group));
+    let is_reported = |it: &Scene| it.leader.history.problems(it.leader.tables(), 9).concat().contains(&marker);
+    scene.tick_until("the leader reports its replacement", is_reported).await;
+    // The checkpoints from before the deletion expire within this time.
+    let until_ms = scene.leader.log.time_ms() + 3 * ROUND_INTERVAL.as_millis() as u64;
+    scene.tick_until("time passes", |it| it.leader.log.time_ms() > until_ms).await;
+    assert_eq!(scene.packs().len(), 3);
+    store.delete(&marker).await.unwrap();
+    scene.tick_until("the packs and the report go", |it| it.packs().is_empty() && !is_reported(it)).await;
+    scene.stop().await;
+}
+
 /// A group that starts from old copies of its folders does not know the later packs of its backup.
 #[tokio::test]
 async fn a_group_behind_its_backup_touches_no_pack() {
     let mut scene = Scene::start(1, 3_600_000).await;
     let (later_pack, group) = (scene.packs()[0].with_file_name("1-99"), scene.leader.log.handle.group());
     let head = scene.folder.path().join(format!("store/heads/{}_{:020}-1-1-1", group.0, 1_000_000));
-    drop(scene.leader);
-    scene.cluster.nodes.remove(0).stop().await.unwrap();
-    [&later_pack, &head].into_iter().for_each(|file| std::fs::write(file, "x").unwrap());
-    scene.cluster.nodes.push(BrokerNode::start(scene.cluster.configs[0].clone()).await.unwrap());
-    (scene.client, scene.leader) =
-        (scene.cluster.leader_client().await, Arc::clone(&scene.cluster.nodes[0].replicas[0]));
+    scene = scene.restart_with(&[&later_pack, &head]).await;
     assert_eq!(read_all(&mut scene.client, "*").await, "012345");
     for _ in 0..16 {
         scene.tick().await;

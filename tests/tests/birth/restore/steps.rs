@@ -68,13 +68,24 @@ pub(super) fn together(commands: impl Iterator<Item = Result<Command>>) -> Resul
     threads.into_iter().map(|thread| thread.join().expect("running a command does not panic")).collect()
 }
 
-/// Restores all seeds, starts them, and waits until each is a healthy voter of every group.
+/// Restores all seeds, and starts them.
 pub(super) fn restore(site: &mut Site, seeds: &[u16], options: &[&str]) -> Result<()> {
+    restore_folders(site, seeds, options)?;
+    start_restored(site, seeds)
+}
+
+pub(super) fn restore_folders(site: &Site, seeds: &[u16], options: &[&str]) -> Result<()> {
     for output in together(seeds.iter().map(|machine| restore_command(site, *machine, options)))? {
         let words = program::words(&output);
         println!("{words}");
         ensure!(output.status.success() && words.contains("retention is paused"), "{words}");
+        ensure!(!words.contains("keep the old machines off"), "{words}");
     }
+    Ok(())
+}
+
+/// Starts the seeds, and waits until each is a healthy voter of every group.
+pub(super) fn start_restored(site: &mut Site, seeds: &[u16]) -> Result<()> {
     seeds.iter().try_for_each(|machine| site.start(*machine))?;
     site.start_namesrv(Some(seeds[0]))?;
     site.await_whole()?;
