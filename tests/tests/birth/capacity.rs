@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Result;
-use ledgermq_tests::cluster::report;
+use ledgermq_tests::cluster::{PATIENCE, await_that, report};
 use ledgermq_tests::program;
 use serde_json::Value;
 
@@ -35,12 +35,17 @@ fn relieve(groups: u64, kept_percent_max: u64) -> Result<()> {
     let began = Instant::now();
     (4..=6).try_for_each(|machine| join(&mut site, machine).map(drop))?;
     site.run(&["admin", "balance", "--wait"])?;
-    let after = [disk_mib(&site, 1)?, disk_mib(&site, 2)?, disk_mib(&site, 3)?];
+    // The deletion of a moved replica's files goes on after the move.
+    let mut after = before;
+    let relieved = await_that("the old disks have room", PATIENCE, || {
+        after = [disk_mib(&site, 1)?, disk_mib(&site, 2)?, disk_mib(&site, 3)?];
+        Ok(before.iter().zip(after).all(|(before, after)| after * 100 <= before * kept_percent_max))
+    });
     report(&format!(
         "drill: {groups} groups from 3 to 6 machines in {:.0?}: the old disks held {before:?} MiB, and hold {after:?}",
         began.elapsed()
     ));
-    assert!(before.iter().zip(after).all(|(before, after)| after * 100 <= before * kept_percent_max));
+    relieved?;
     site.await_whole()
 }
 
