@@ -25,8 +25,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("stored {} messages from offset {} on", batch.len(), receipt.queue_offset);
 
     let consumer = client.pull_consumer(PullConsumerConfig::new("audit"))?;
-    let pulled = consumer.pull(&receipt.queue, receipt.queue_offset, 32, Duration::from_secs(5)).await?;
-    println!("read {} messages again", pulled.messages.len());
+    // A pull may return only a part of the batch.
+    let (mut offset, mut count) = (receipt.queue_offset, 0);
+    while count < batch.len() {
+        let pulled = consumer.pull(&receipt.queue, offset, 32, Duration::from_secs(5)).await?;
+        offset = pulled.next_offset;
+        count += pulled.messages.len();
+    }
+    println!("read {count} messages again");
     client.shutdown(Duration::from_secs(5)).await;
     Ok(())
 }
