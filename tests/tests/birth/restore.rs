@@ -12,17 +12,38 @@ use ledgermq_tests::program;
 use ledgermq_tests::store::TestStore;
 
 use self::steps::{
-    THREE, await_backup, await_output, destroy, empty_site, restore, restore_command, restore_folders, start_restored,
-    store_lines, together,
+    THREE, await_backup, await_output, destroy, empty_site, now_ms, restore, restore_command, restore_folders,
+    start_restored, store_lines, together,
 };
 use super::site::{NAMESRV, Site};
 
 /// Returns the sorted paths of the files below `folder`.
 fn files(folder: impl AsRef<Path>) -> Result<Vec<String>> {
-    let found = program::run(Command::new("find").arg(folder.as_ref()).args(["-type", "f"]))?;
+    let found = program::run(Command::new("find").arg(folder.as_ref()).args(["-ignore_readdir_race", "-type", "f"]))?;
     let mut paths = Vec::from_iter(String::from_utf8(found.stdout)?.lines().map(str::to_owned));
     paths.sort();
     Ok(paths)
+}
+
+/// Returns the sorted paths of the complete objects whose path contains `part`.
+fn objects(store: &TestStore, part: &str) -> Result<Vec<String>> {
+    // The file of a running upload has a `#` in its name.
+    Ok(files(store.url())?.into_iter().filter(|path| path.contains(part) && !path.contains('#')).collect())
+}
+
+fn await_pack(store: &TestStore) -> Result<()> {
+    await_that("a pack is uploaded", PATIENCE, || Ok(!objects(store, "/packs/")?.is_empty())).map(drop)
+}
+
+/// Waits until all present checkpoints have expired. Only a growing log gets new ones.
+fn await_expiry(site: &Site, store: &TestStore) -> Result<()> {
+    let checkpoints = objects(store, "/checkpoints/")?;
+    assert!(!checkpoints.is_empty());
+    await_that("the checkpoints expire", PATIENCE, || {
+        site.run(&["admin", "topic", "create", &format!("Tick{}", now_ms())])?;
+        Ok(!checkpoints.iter().any(|path| Path::new(path).exists()))
+    })
+    .map(drop)
 }
 
 /// Sends `count` messages of 1,000 bytes to the topic `Orders`.
@@ -56,8 +77,7 @@ fn one_command_on_each_seed_restores_a_lost_cluster() -> Result<()> {
     std::fs::write(secret, right)?;
     destroy(&mut old, THREE)?;
 
-    let pieces =
-        Vec::from_iter(files(store.url())?.into_iter().filter(|path| path.contains("/log/") && !path.contains('#')));
+    let pieces = objects(&store, "/log/")?;
     let (piece, intact) = (&pieces[0], std::fs::read(&pieces[0])?);
     std::fs::write(piece, &intact[1..])?;
     let said = new.fail(&["restore", "-c", &config, "--dry-run", "--verify"])?;
@@ -161,18 +181,18 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     old.await_stored(&["before", "beside"])?;
     destroy(&mut old, THREE)?;
     assert_eq!(std::fs::read_dir(Path::new(store.url()).join("groups"))?.count(), 3);
-    let objects = files(store.url())?;
+    let before = files(store.url())?;
     copy.run(&["admin", "topic", "create", "Rehearsed"])?;
     // A leader would upload within this time.
     std::thread::sleep(std::time::Duration::from_secs(7));
-    assert_eq!(files(store.url())?, objects);
+    assert_eq!(files(store.url())?, before);
 
     let mut new = empty_site(&[1], &brief)?;
     restore(&mut new, &[1], &["--take-over"])?;
     new.await_stored(&["before", "beside"])?;
     assert!(!new.run(&["admin", "topic", "list"])?.contains("Rehearsed"));
     let is_gone = |path: &String| path.ends_with("/cluster") || path.contains('#') || !Path::new(path).is_file();
-    await_that("the replaced backup expires", PATIENCE, || Ok(objects.iter().all(is_gone)))?;
+    await_that("the replaced backup expires", PATIENCE, || Ok(before.iter().all(is_gone)))?;
     await_output(&new, &["admin", "backup", "verify"], |_| true)
 }
 
@@ -181,21 +201,18 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
 #[ignore = "drill: runs two clusters, and fills a segment in each Raft group"]
 fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> {
     let store = TestStore::folder()?;
-    let objects = |part: &str| {
-        anyhow::Ok(Vec::from_iter(files(store.url())?.into_iter().filter(|it| it.contains(part) && !it.contains('#'))))
-    };
     let lines = store_lines(&store, "checkpoint_interval_ms = 1000");
     let mut old = Site::founded(&lines)?;
     old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
     send_fillers(&old, 20_000)?;
-    await_that("a pack is uploaded", PATIENCE, || Ok(objects("/packs/").is_ok_and(|packs| !packs.is_empty())))?;
+    await_pack(&store)?;
     let before_ms = await_backup(&old)?;
     old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
     await_backup(&old)?;
     [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| old.kill(machine))?;
     let mut new = empty_site(THREE, &lines)?;
     restore_folders(&new, THREE, &["--take-over", "--time", &before_ms.to_string()])?;
-    let (packs, markers) = (objects("/packs/")?, objects("/replaced")?);
+    let (packs, markers) = (objects(&store, "/packs/")?, objects(&store, "/replaced")?);
     assert_eq!(markers.len(), 3);
 
     for &machine in THREE {
@@ -203,11 +220,14 @@ fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> 
         old.start(machine)?;
     }
     old.start_namesrv(Some(1))?;
+    old.await_whole()?;
+    // Without the markers, the packs would be retired, leave the backup, and be deleted.
+    for _ in 0..3 {
+        await_expiry(&old, &store)?;
+    }
+    assert_eq!(objects(&store, "/packs/")?, packs);
     await_output(&old, &["admin", "health"], |said| said.contains("has replaced this group"))?;
-    // The checkpoints from before the deletion expire within this time.
-    std::thread::sleep(std::time::Duration::from_secs(15));
     destroy(&mut old, THREE)?;
-    assert_eq!(objects("/packs/")?, packs);
 
     // After a forced recovery, only the new leaders can write the markers.
     markers.iter().try_for_each(std::fs::remove_file)?;
@@ -226,9 +246,8 @@ fn a_copy_verifies_the_history() -> Result<()> {
     let old = Site::founded(&lines)?;
     old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
     send_fillers(&old, 20_000)?;
-    let pack = || anyhow::Ok(files(store.url())?.into_iter().find(|it| it.contains("/packs/") && !it.contains('#')));
-    await_that("a pack is uploaded", PATIENCE, || Ok(pack()?.is_some()))?;
-    let pack = pack()?.unwrap();
+    await_pack(&store)?;
+    let pack = objects(&store, "/packs/")?.remove(0);
     let mut bytes = std::fs::read(&pack)?;
     bytes[0] ^= 1;
     std::fs::write(&pack, bytes)?;

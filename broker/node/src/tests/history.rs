@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ledgermq_archive::backup::ROUND_INTERVAL;
+use ledgermq_archive::backup::oldest_restorable_index;
 use ledgermq_archive::history::mark_replaced;
 use ledgermq_archive::store::group_folder;
 use ledgermq_bootstrap::config::StoreConfig;
@@ -102,12 +102,14 @@ impl Scene {
         await_that("time passes", || self.leader.log.time_ms() > until_ms).await;
     }
 
-    async fn tick_until(&mut self, what: &str, holds: impl Fn(&Scene) -> bool) {
-        let deadline_ms = self.leader.log.time_ms() + 300_000;
-        while !holds(self) {
-            assert!(self.leader.log.time_ms() < deadline_ms, "timed out waiting until: {what}");
+    async fn tick_until(&mut self, what: &str, holds: impl AsyncFn(&Scene) -> bool) {
+        for _ in 0..400 {
+            if holds(self).await {
+                return;
+            }
             self.tick().await;
         }
+        panic!("timed out waiting until: {what}");
     }
 
     /// Restarts a cluster of one node, and creates `files` while that node is down.
@@ -390,7 +392,7 @@ async fn a_purge_deletes_the_packs_without_messages() {
     assert_eq!(scene.client.ask(put_topic("T", "-retention.ms")).await.code, 0);
     let (old, packs) = (old_messages(&mut scene.client, Cutoff::BeforeMs(scene.sent[4].1)).await, scene.packs());
     assert_eq!((old.messages, purge(&mut scene.client, &old.purge).await), (4, 0));
-    scene.tick_until("a pack goes", |scene| scene.packs() != packs).await;
+    scene.tick_until("a pack goes", async |scene| scene.packs() != packs).await;
     assert_eq!(scene.packs(), packs[1..]);
     assert_eq!(read_all(&mut scene.client, "*").await, "45");
     assert_eq!(bodies(&scene.client.ask(query("all")).await).concat(), "54");
@@ -431,13 +433,17 @@ async fn a_replaced_group_deletes_no_pack() {
     assert_eq!(scene.client.ask(request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")])).await.code, 0);
     let marker = format!("{}/replaced", group_folder(group));
     let is_reported = |it: &Scene| it.leader.history.problems(it.leader.tables(), 9).concat().contains(&marker);
-    scene.tick_until("the leader reports its replacement", is_reported).await;
-    // The checkpoints from before the deletion expire within this time.
-    let until_ms = scene.leader.log.time_ms() + 3 * ROUND_INTERVAL.as_millis() as u64;
-    scene.tick_until("time passes", |it| it.leader.log.time_ms() > until_ms).await;
+    // One sweep would retire the packs. Another would delete them once no checkpoint lists them.
+    for _ in 0..2 {
+        let index = scene.leader.tables().applied_index();
+        let have_expired = async |_: &Scene| oldest_restorable_index(&store, group).await.unwrap() > Some(index);
+        scene.tick_until("the checkpoints expire", have_expired).await;
+        *scene.leader.history.deletion_obstacle.lock() = None;
+        scene.tick_until("a sweep reports the replacement", async |it| is_reported(it)).await;
+    }
     assert_eq!(scene.packs().len(), 3);
     store.delete(&marker).await.unwrap();
-    scene.tick_until("the packs and the report go", |it| it.packs().is_empty() && !is_reported(it)).await;
+    scene.tick_until("the packs and the report go", async |it| it.packs().is_empty() && !is_reported(it)).await;
     scene.stop().await;
 }
 
