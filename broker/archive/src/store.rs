@@ -128,6 +128,14 @@ impl Store {
         self.finish_read(self.request(Operation::Get, name, BULK_TIMEOUT, read_whole).await, Bytes::len).await
     }
 
+    /// Returns whether an object exists. The call reads the object, which must therefore be small.
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, StoreError> {
+        match self.get(name).await {
+            Err(StoreError::Missing(_)) => Ok(false),
+            read => read.map(|_| true),
+        }
+    }
+
     /// Reads adjacent ranges of an object with one request. Each range gets a buffer of its own. A
     /// buffer is shorter than its range if the object ends early.
     pub async fn get_ranges(&self, name: &str, ranges: Vec<Range<u64>>) -> Result<Vec<Bytes>, StoreError> {

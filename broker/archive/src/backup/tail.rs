@@ -13,7 +13,7 @@ use super::error::BackupError;
 use super::names::Head;
 use super::seal;
 use super::uploader::{OBJECT_BYTES, Uploader};
-use crate::store::{StoreError, group_folder};
+use crate::store::group_folder;
 
 /// Longest time between two uploads of a group that changes. Two such times and an election fit
 /// into the 15 s that a restore may lose.
@@ -108,10 +108,11 @@ async fn start_of<S: Stamper>(uploader: &Uploader<S>, head: Option<&Head>, commi
     if own.is_some() && !has_diverged {
         return Ok(head.index);
     }
-    match uploader.store.get(&marker).await {
-        Err(StoreError::Missing(_)) if has_diverged => seal::put(&uploader.store, &marker, Bytes::new()).await?,
-        Err(StoreError::Missing(_)) => return Ok(head.index),
-        marked => drop(marked?),
+    if !uploader.store.exists(&marker).await? {
+        if !has_diverged {
+            return Ok(head.index);
+        }
+        seal::put(&uploader.store, &marker, Bytes::new()).await?;
     }
     Err(BackupError::Diverged(head.group.0))
 }

@@ -19,9 +19,9 @@ pub async fn mark_replaced(store: &Store, groups: &[GroupId]) -> Result<(), Stor
     for group in groups {
         let name = marker_of(*group);
         // The seeds of a restore write at the same time, and some servers fail a competing put.
-        if !exists(store, &name).await?
+        if !store.exists(&name).await?
             && let Err(error) = store.put(&name, vec![CONTENT.into()]).await
-            && !exists(store, &name).await?
+            && !store.exists(&name).await?
         {
             return Err(error);
         }
@@ -35,16 +35,9 @@ pub async fn mark_replaced(store: &Store, groups: &[GroupId]) -> Result<(), Stor
 /// [`HistoryError::Replaced`], or the store cannot be read.
 pub async fn check_not_replaced(store: &Store, group: GroupId) -> Result<(), HistoryError> {
     let name = marker_of(group);
-    if exists(store, &name).await? { Err(HistoryError::Replaced(name)) } else { Ok(()) }
+    if store.exists(&name).await? { Err(HistoryError::Replaced(name)) } else { Ok(()) }
 }
 
 fn marker_of(group: GroupId) -> String {
     format!("{}/replaced", group_folder(group))
-}
-
-async fn exists(store: &Store, name: &str) -> Result<bool, StoreError> {
-    match store.get(name).await {
-        Err(StoreError::Missing(_)) => Ok(false),
-        read => read.map(|_| true),
-    }
 }
