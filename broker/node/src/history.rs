@@ -157,11 +157,7 @@ async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {
         if !may_write(replica, term) {
             continue;
         }
-        let swept = sweep_once(replica, &sweeper, store, is_first).await;
-        // A failed request needs no operator, and the backup reports a store that stays away.
-        let obstacle = swept.as_ref().err().filter(|error| matches!(error, HistoryError::Replaced(_)));
-        *replica.history.deletion_obstacle.lock() = obstacle.map(ToString::to_string);
-        match swept {
+        match sweep_once(replica, &sweeper, store, is_first).await {
             Ok(()) => is_first = false,
             Err(error) => {
                 tracing::warn!(broker_name = replica.identity().broker_name, %error, "unused packs stay for now");
@@ -178,7 +174,12 @@ async fn sweep_once(
     is_first: bool,
 ) -> Result<(), HistoryError> {
     let group = replica.log.handle.group();
-    check_not_replaced(store, group).await?;
+    let checked = check_not_replaced(store, group).await;
+    // A failed request says nothing about the marker, so the last finding stands.
+    if matches!(checked, Ok(()) | Err(HistoryError::Replaced(_))) {
+        *replica.history.deletion_obstacle.lock() = checked.as_ref().err().map(ToString::to_string);
+    }
+    checked?;
     delete_dead(replica, sweeper, store).await?;
     if is_first {
         on_thread(sweeper, move |sweeper| sweeper.delete_orphans(group)).await?;

@@ -442,6 +442,12 @@ async fn a_replaced_group_deletes_no_pack() {
         scene.tick_until("a sweep reports the replacement", async |it| is_reported(it)).await;
     }
     assert_eq!(scene.packs().len(), 3);
+    scene.move_store("objects", "away");
+    for _ in 0..16 {
+        scene.tick().await;
+        assert!(is_reported(&scene), "an absent store has ended the report");
+    }
+    scene.move_store("away", "objects");
     store.delete(&marker).await.unwrap();
     scene.tick_until("the packs and the report go", async |it| it.packs().is_empty() && !is_reported(it)).await;
     scene.stop().await;
