@@ -180,13 +180,13 @@ async fn sweep_once(
         *replica.history.deletion_obstacle.lock() = checked.as_ref().err().map(ToString::to_string);
     }
     checked?;
+    // A forced recovery runs without the store. A full store fails this put, and needs the deletions.
+    let marked = if is_first { mark_replaced(store, &earlier_ids(replica)).await } else { Ok(()) };
     delete_dead(replica, sweeper, store).await?;
     if is_first {
         on_thread(sweeper, move |sweeper| sweeper.delete_orphans(group)).await?;
-        // A forced recovery runs without the store. The put is last, as a full store fails it.
-        mark_replaced(store, &earlier_ids(replica)).await?;
     }
-    Ok(())
+    Ok(marked?)
 }
 
 /// Returns the ids that the group had before restores and forced recoveries.
