@@ -128,9 +128,12 @@ async fn restore(args: &RestoreArgs, seeded: &SeededConfig, store: &Store, time_
     } else {
         original::require_end(&seeded.shared, store, &sources).await?;
     }
-    let old_ids = Vec::from_iter(sources.iter().flat_map(|source| &source.all_ids).copied().map(GroupId));
+    // A group whose backup is left out by its id can share packs with the restored one.
+    let rejected_ids = args.without.iter().filter_map(|word| word.parse().ok());
+    let replaced_ids = sources.iter().flat_map(|source| &source.all_ids).copied();
+    let old_ids = Vec::from_iter(replaced_ids.chain(rejected_ids).map(GroupId));
     let plan = Plan::make(store, sources, time_ms, args.rehearsal).await?;
-    // A full store must not prevent a restore. The new leaders repeat this step.
+    // A full store must not prevent a restore. The new leaders mark their earlier ids again.
     if args.take_over
         && let Err(error) = mark_replaced(store, &old_ids).await
     {

@@ -237,6 +237,31 @@ fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> 
     await_output(&new, &["consume", "-t", "Orders"], |read| read.matches("filler").count() == 20_000)
 }
 
+/// The rejected groups have the same ancestors as the restored ones, and could delete their packs.
+#[test]
+#[ignore = "drill: restores a cluster twice"]
+fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = store_lines(&store, "");
+    let mut old = Site::founded(&lines)?;
+    await_backup(&old)?;
+    destroy(&mut old, THREE)?;
+    let mut rejected = empty_site(THREE, &lines)?;
+    restore(&mut rejected, THREE, &["--take-over"])?;
+    await_backup(&rejected)?;
+    destroy(&mut rejected, THREE)?;
+
+    let unmarked_ids = || {
+        let folders = std::fs::read_dir(Path::new(&store.url()).join("groups")).unwrap().map(Result::unwrap);
+        let unmarked = folders.filter(|folder| !folder.path().join("replaced").exists());
+        Vec::from_iter(unmarked.map(|folder| folder.file_name().into_string().unwrap()))
+    };
+    assert_eq!(unmarked_ids().len(), 3);
+    restore_folders(&empty_site(THREE, &lines)?, THREE, &["--take-over", "--without", &unmarked_ids().join(",")])?;
+    assert_eq!(unmarked_ids().len(), 0);
+    Ok(())
+}
+
 /// A copy makes no backup, but its consumers read the original's history.
 #[test]
 #[ignore = "drill: runs two clusters, and fills a segment in each Raft group"]
