@@ -1,7 +1,7 @@
 //! The eight bytes that end every object of a backup: the format's version, and a checksum. The
 //! checksum covers the name too, so that no object passes for another.
 //!
-//! All checksums run on another thread, because the caller's thread serves sends.
+//! The checksum of the content runs on another thread, because the caller's thread serves sends.
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum_combine};
