@@ -20,7 +20,7 @@ pub(super) async fn upload(replica: Arc<Replica>) {
     Uploader::new(store, replica.log.handle.clone(), schedule, move || card(&described)).run(&replica.backup).await;
 }
 
-fn card(replica: &Replica) -> Card {
+pub(super) fn card(replica: &Replica) -> Card {
     let (origin, membership) = (replica.log.handle.lineage().origin(), replica.log.handle.membership());
     let layout = StoredLayout::of(replica.tables()).decode().ok().flatten().unwrap_or_default();
     let (retired, living): (Vec<_>, _) = layout.groups.into_iter().partition(|(_, it)| it.state == GroupState::Retired);

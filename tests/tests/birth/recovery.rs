@@ -10,10 +10,10 @@ use serde_json::json;
 
 use super::site::{NAMESRV, Site};
 
-const GROUPS: [&str; 3] = ["broker-a", "broker-b", "broker-c"];
+pub(super) const GROUPS: [&str; 3] = ["broker-a", "broker-b", "broker-c"];
 
 /// Recovers these groups on a stopped machine, and returns what the last command has said.
-fn recover(site: &Site, machine: u16, groups: &[&str]) -> Result<String> {
+pub(super) fn recover(site: &Site, machine: u16, groups: &[&str]) -> Result<String> {
     let config = site.config(machine);
     let each = |_, group: &&str| site.run(&["admin", "raft", "unsafe-recover", "--yes", "-c", &config, "-g", group]);
     groups.iter().try_fold(String::new(), each)

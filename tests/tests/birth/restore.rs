@@ -1,6 +1,7 @@
 //! `ledgermq restore` on empty machines with other addresses. `disaster` has the drill under load.
 
 mod disaster;
+mod replaced;
 mod steps;
 
 use std::path::Path;
@@ -12,10 +13,9 @@ use ledgermq_tests::program;
 use ledgermq_tests::store::TestStore;
 
 use self::steps::{
-    THREE, await_backup, await_output, destroy, empty_site, now_ms, restore, restore_command, restore_folders,
-    start_restored, store_lines, together,
+    THREE, await_backup, await_output, destroy, empty_site, restore, restore_command, store_lines, together,
 };
-use super::site::{NAMESRV, Site};
+use super::site::Site;
 
 /// Returns the sorted paths of the files below `folder`.
 fn files(folder: impl AsRef<Path>) -> Result<Vec<String>> {
@@ -33,17 +33,6 @@ fn objects(store: &TestStore, part: &str) -> Result<Vec<String>> {
 
 fn await_pack(store: &TestStore) -> Result<()> {
     await_that("a pack is uploaded", PATIENCE, || Ok(!objects(store, "/packs/")?.is_empty())).map(drop)
-}
-
-/// Waits until all present checkpoints have expired. Only a growing log gets new ones.
-fn await_expiry(site: &Site, store: &TestStore) -> Result<()> {
-    let checkpoints = objects(store, "/checkpoints/")?;
-    assert!(!checkpoints.is_empty());
-    await_that("the checkpoints expire", PATIENCE, || {
-        site.run(&["admin", "topic", "create", &format!("Tick{}", now_ms())])?;
-        Ok(!checkpoints.iter().any(|path| Path::new(path).exists()))
-    })
-    .map(drop)
 }
 
 /// Sends `count` messages of 1,000 bytes to the topic `Orders`.
@@ -194,72 +183,6 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     let is_gone = |path: &String| path.ends_with("/cluster") || path.contains('#') || !Path::new(path).is_file();
     await_that("the replaced backup expires", PATIENCE, || Ok(before.iter().all(is_gone)))?;
     await_output(&new, &["admin", "backup", "verify"], |_| true)
-}
-
-/// The old machines have deleted a topic. They return before the restored nodes have ever run.
-#[test]
-#[ignore = "drill: runs two clusters, and fills a segment in each Raft group"]
-fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> {
-    let store = TestStore::folder()?;
-    let lines = store_lines(&store, "checkpoint_interval_ms = 1000");
-    let mut old = Site::founded(&lines)?;
-    old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
-    send_fillers(&old, 20_000)?;
-    await_pack(&store)?;
-    let before_ms = await_backup(&old)?;
-    old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
-    await_backup(&old)?;
-    [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| old.kill(machine))?;
-    let mut new = empty_site(THREE, &lines)?;
-    restore_folders(&new, THREE, &["--take-over", "--time", &before_ms.to_string()])?;
-    let (packs, markers) = (objects(&store, "/packs/")?, objects(&store, "/replaced")?);
-    assert_eq!(markers.len(), 3);
-
-    for &machine in THREE {
-        old.configure(machine, THREE, &format!("{lines}\nbackup_keep_ms = 1000"))?;
-        old.start(machine)?;
-    }
-    old.start_namesrv(Some(1))?;
-    old.await_whole()?;
-    // Without the markers, the packs would be retired, leave the backup, and be deleted.
-    for _ in 0..3 {
-        await_expiry(&old, &store)?;
-    }
-    assert_eq!(objects(&store, "/packs/")?, packs);
-    await_output(&old, &["admin", "health"], |said| said.contains("has replaced this group"))?;
-    destroy(&mut old, THREE)?;
-
-    // After a forced recovery, only the new leaders can write the markers.
-    markers.iter().try_for_each(std::fs::remove_file)?;
-    start_restored(&mut new, THREE)?;
-    await_that("the markers return", PATIENCE, || Ok(markers.iter().all(|it| Path::new(it).is_file())))?;
-    await_output(&new, &["admin", "backup", "verify", "--history"], |_| true)?;
-    await_output(&new, &["consume", "-t", "Orders"], |read| read.matches("filler").count() == 20_000)
-}
-
-/// The rejected groups have the same ancestors as the restored ones, and could delete their packs.
-#[test]
-#[ignore = "drill: restores a cluster twice"]
-fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
-    let store = TestStore::folder()?;
-    let lines = store_lines(&store, "");
-    let mut old = Site::founded(&lines)?;
-    await_backup(&old)?;
-    destroy(&mut old, THREE)?;
-    let mut rejected = empty_site(THREE, &lines)?;
-    restore(&mut rejected, THREE, &["--take-over"])?;
-    await_backup(&rejected)?;
-    destroy(&mut rejected, THREE)?;
-
-    let unmarked_ids = || {
-        let folders = std::fs::read_dir(Path::new(&store.url()).join("groups")).unwrap().map(Result::unwrap);
-        let unmarked = folders.filter(|folder| !folder.path().join("replaced").exists());
-        Vec::from_iter(unmarked.map(|folder| folder.file_name().into_string().unwrap()))
-    };
-    assert_eq!(unmarked_ids().len(), 3);
-    restore_folders(&empty_site(THREE, &lines)?, THREE, &["--take-over", "--without", &unmarked_ids().join(",")])?;
-    assert_eq!(unmarked_ids().len(), 0);
-    Ok(())
 }
 
 /// A copy makes no backup, but its consumers read the original's history.

@@ -3,6 +3,7 @@
 use ledgermq_dledger::log::ViewError;
 use ledgermq_state::store::KvError;
 
+use crate::backup::BackupError;
 use crate::store::StoreError;
 
 /// Why a history cannot be written or read now.
@@ -26,12 +27,15 @@ pub enum HistoryError {
         /// The offset after the queue's last message in the pack.
         end: u64,
     },
-    /// The object of this name says that another group has taken over the packs.
+    /// The objects with this name or pattern say that another group has taken over the packs.
     #[error(
         "a restore or a forced recovery has replaced this group, which therefore deletes no history. If the new group \
-         is in use, stop this node. If you have given the new group up, delete the object {0} in the store"
+         is in use, stop this node. If you have given the new group up, delete {0} in the store"
     )]
     Replaced(String),
+    /// A group with unreadable heads may be this group's successor.
+    #[error("this group deletes no history while it cannot read the head of another group's backup: {0}")]
+    UnreadableHead(BackupError),
     /// The message was deleted during the read.
     #[error("no pack holds the message at offset {0} any more: try again")]
     Unlisted(u64),

@@ -1,0 +1,143 @@
+//! Groups that run again after their replacement, and share packs with their successors.
+
+use std::path::Path;
+
+use anyhow::Result;
+use ledgermq_tests::cluster::{PATIENCE, await_that};
+use ledgermq_tests::store::TestStore;
+
+use super::steps::{
+    THREE, await_backup, await_output, destroy, empty_site, now_ms, restore, restore_folders, start_restored,
+    store_lines,
+};
+use super::{await_pack, objects, send_fillers};
+use crate::birth::recovery::{GROUPS, recover};
+use crate::birth::site::{NAMESRV, Site};
+
+/// Waits as long as leaders need to delete the packs of a deleted topic. Those packs are retired,
+/// leave the backup, and are deleted. Each of the three steps gets the lifetime of a checkpoint.
+fn await_sweeps(site: &Site, store: &TestStore) -> Result<()> {
+    for _ in 0..3 {
+        let mut checkpoints = Vec::new();
+        for leader in site.leaders()?.values() {
+            checkpoints.extend(objects(store, &format!("/{}/checkpoints/", leader["group"].as_str().unwrap()))?);
+        }
+        assert!(!checkpoints.is_empty());
+        await_that("the checkpoints expire", PATIENCE, || {
+            // Only a growing log gets new checkpoints.
+            site.run(&["admin", "topic", "create", &format!("Tick{}", now_ms())])?;
+            Ok(!checkpoints.iter().any(|path| Path::new(path).try_exists().unwrap()))
+        })?;
+    }
+    Ok(())
+}
+
+/// The old machines have deleted a topic. They return before the restored nodes have ever run.
+#[test]
+#[ignore = "drill: runs two clusters, and fills a segment in each Raft group"]
+fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = store_lines(&store, "checkpoint_interval_ms = 1000");
+    let mut old = Site::founded(&lines)?;
+    old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
+    send_fillers(&old, 20_000)?;
+    await_pack(&store)?;
+    let before_ms = await_backup(&old)?;
+    old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
+    await_backup(&old)?;
+    [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| old.kill(machine))?;
+    let mut new = empty_site(THREE, &lines)?;
+    restore_folders(&new, THREE, &["--take-over", "--time", &before_ms.to_string()])?;
+    let (packs, markers) = (objects(&store, "/packs/")?, objects(&store, "/replaced")?);
+    assert_eq!(markers.len(), 3);
+
+    for &machine in THREE {
+        old.configure(machine, THREE, &format!("{lines}\nbackup_keep_ms = 1000"))?;
+        old.start(machine)?;
+    }
+    old.start_namesrv(Some(1))?;
+    old.await_whole()?;
+    await_sweeps(&old, &store)?;
+    assert_eq!(objects(&store, "/packs/")?, packs);
+    await_output(&old, &["admin", "health"], |said| said.contains("has replaced this group"))?;
+    destroy(&mut old, THREE)?;
+
+    // After a forced recovery, only the new leaders can write the markers.
+    markers.iter().try_for_each(std::fs::remove_file)?;
+    start_restored(&mut new, THREE)?;
+    await_that("the markers return", PATIENCE, || Ok(markers.iter().all(|it| Path::new(it).is_file())))?;
+    await_output(&new, &["admin", "backup", "verify", "--history"], |_| true)?;
+    await_output(&new, &["consume", "-t", "Orders"], |read| read.matches("filler").count() == 20_000)
+}
+
+/// The rejected groups have the same ancestors as the restored ones, and could delete their packs.
+#[test]
+#[ignore = "drill: restores a cluster twice"]
+fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = store_lines(&store, "");
+    let mut old = Site::founded(&lines)?;
+    await_backup(&old)?;
+    destroy(&mut old, THREE)?;
+    let mut rejected = empty_site(THREE, &lines)?;
+    restore(&mut rejected, THREE, &["--take-over"])?;
+    await_backup(&rejected)?;
+    destroy(&mut rejected, THREE)?;
+
+    let unmarked_ids = || {
+        let folders = std::fs::read_dir(Path::new(store.url()).join("groups")).unwrap().map(Result::unwrap);
+        let unmarked = folders.filter(|folder| !folder.path().join("replaced").try_exists().unwrap());
+        Vec::from_iter(unmarked.map(|folder| folder.file_name().into_string().unwrap()))
+    };
+    assert_eq!(unmarked_ids().len(), 3);
+    restore_folders(&empty_site(THREE, &lines)?, THREE, &["--take-over", "--without", &unmarked_ids().join(",")])?;
+    assert_eq!(unmarked_ids().len(), 0);
+    Ok(())
+}
+
+/// The earlier recovery first runs after the later one has stopped, so nobody can have marked it.
+#[test]
+#[ignore = "drill: fills a segment in each Raft group, and waits for checkpoints to expire"]
+fn only_the_later_of_two_recoveries_deletes_history() -> Result<()> {
+    let store = TestStore::folder()?;
+    let mut site = Site::founded(&store_lines(&store, "checkpoint_interval_ms = 1000\nbackup_keep_ms = 1000"))?;
+    site.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
+    send_fillers(&site, 20_000)?;
+    await_pack(&store)?;
+    await_backup(&site)?;
+    [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| site.kill(machine))?;
+    let packs = objects(&store, "/packs/")?;
+    let are_packs_whole = || packs.iter().all(|path| Path::new(path).try_exists().unwrap());
+    let (earlier, later) = (1, 2);
+    recover(&site, earlier, &GROUPS)?;
+    recover(&site, later, &GROUPS)?;
+    run_alone(&mut site, later, |_| Ok(()))?;
+
+    run_alone(&mut site, earlier, |site| {
+        site.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
+        await_sweeps(site, &store)?;
+        assert!(are_packs_whole());
+        await_output(site, &["admin", "health"], |said| said.contains("has replaced this group"))
+    })?;
+    run_alone(&mut site, later, |site| {
+        site.run(&["admin", "backup", "verify", "--history"])?;
+        let damaged_head = format!("heads/00000000-0000-0000-0000-000000000001_{:020}-1-1-1", 1);
+        std::fs::write(Path::new(store.url()).join(&damaged_head), "x")?;
+        await_output(site, &["admin", "health"], |said| said.contains(&damaged_head))?;
+        std::fs::remove_file(Path::new(store.url()).join(&damaged_head))?;
+        site.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
+        await_sweeps(site, &store)?;
+        await_that("the later recovery deletes packs", PATIENCE, || Ok(!are_packs_whole())).map(drop)
+    })
+}
+
+/// Runs a recovered machine and a name server during `work`, with a current backup.
+fn run_alone(site: &mut Site, machine: u16, work: impl FnOnce(&Site) -> Result<()>) -> Result<()> {
+    site.start(machine)?;
+    site.start_namesrv(Some(machine))?;
+    site.await_leaders("role", serde_json::json!(["leader", "leader", "leader"]))?;
+    await_backup(site)?;
+    work(site)?;
+    site.kill(machine)?;
+    site.kill(NAMESRV)
+}
