@@ -232,7 +232,7 @@ fn a_broken_copy_stops_and_starts_anew_with_apache_rocketmq() -> Result<()> {
 #[ignore = "drill: starts Apache's brokers"]
 fn a_source_restarts_and_trims_with_apache_rocketmq() -> Result<()> {
     let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
-    let trims = format!("mappedFileSizeCommitLog=1048576\nfileReservedTime=0\ndeleteWhen={hours}\n");
+    let trims = format!("mappedFileSizeCommitLog=1048576\ndeleteWhen={hours}\n");
     let (mut shop, target) =
         (Shop::open_with(Release::Five, &trims)?, Cluster::start_with(&["--groups", "3", "--secure"])?);
     let create = format!("create --source {}", shop.rocketmq.namesrv());
@@ -251,6 +251,8 @@ fn a_source_restarts_and_trims_with_apache_rocketmq() -> Result<()> {
         await_copy(&target, 2)
     })?;
     shop.take_orders()?;
+    // The orders' retries need the first file, so it may expire only now.
+    shop.master.call(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=0")?.success("the new retention")?;
     // The broker begins to delete a minute after its start.
     await_that("the source trims", START_PATIENCE, || Ok(load::min_offset(&mut shop.master, "Orders", 0)? > 400))?;
     fails_with(&target, "verify", "but its copy 0..2")?;
