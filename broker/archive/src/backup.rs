@@ -30,6 +30,5 @@ pub use self::card::Card;
 pub use self::check::check;
 pub use self::error::BackupError;
 pub use self::inventory::oldest_restorable_index;
-pub(crate) use self::tail::IDLE_HEAD_INTERVAL_MS;
-pub use self::tail::ROUND_INTERVAL;
+pub(crate) use self::tail::{IDLE_HEAD_INTERVAL_MS, ROUND_INTERVAL};
 pub use self::uploader::{Schedule, Uploader};

@@ -17,7 +17,7 @@ use crate::store::group_folder;
 
 /// Longest time between two uploads of a group that changes. Two such times and an election fit
 /// into the 15 s that a restore may lose.
-pub const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time between two heads of an idle group. A take-over waits as long for a sign of life.
 pub(crate) const IDLE_HEAD_INTERVAL_MS: u64 = 20_000;
