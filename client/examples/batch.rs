@@ -25,14 +25,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("stored {} messages from offset {} on", batch.len(), receipt.queue_offset);
 
     let consumer = client.pull_consumer(PullConsumerConfig::new("audit"))?;
-    // A pull may return only a part of the batch.
-    let (mut offset, mut count) = (receipt.queue_offset, 0);
-    while count < batch.len() {
-        let pulled = consumer.pull(&receipt.queue, offset, 32, Duration::from_secs(5)).await?;
-        offset = pulled.next_offset;
-        count += pulled.messages.len();
+    let mut messages = consumer.stream(&receipt.queue, receipt.queue_offset);
+    for _ in &batch {
+        let message = tokio::time::timeout(Duration::from_secs(30), messages.next()).await?;
+        println!("{}", String::from_utf8_lossy(&message.ok_or("the stream has ended")??.body()?));
     }
-    println!("read {count} messages again");
+    println!("read {} messages again", batch.len());
     client.shutdown(Duration::from_secs(5)).await;
     Ok(())
 }
