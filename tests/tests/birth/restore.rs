@@ -17,6 +17,9 @@ use self::steps::{
 };
 use super::site::Site;
 
+/// Enough messages to fill a segment in each Raft group.
+const HISTORY_MESSAGES: usize = 20_000;
+
 /// Returns the sorted paths of the files below `folder`.
 fn files(folder: impl AsRef<Path>) -> Result<Vec<String>> {
     let found = program::run(Command::new("find").arg(folder.as_ref()).args(["-ignore_readdir_race", "-type", "f"]))?;
@@ -31,7 +34,10 @@ fn objects(store: &TestStore, part: &str) -> Result<Vec<String>> {
     Ok(files(store.url())?.into_iter().filter(|path| path.contains(part) && !path.contains('#')).collect())
 }
 
-fn await_pack(store: &TestStore) -> Result<()> {
+/// Fills a new topic `Orders`, which is kept for ever, and waits for its first pack.
+fn make_history(site: &Site, store: &TestStore) -> Result<()> {
+    site.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
+    send_fillers(site, HISTORY_MESSAGES)?;
     await_that("a pack is uploaded", PATIENCE, || Ok(!objects(store, "/packs/")?.is_empty())).map(drop)
 }
 
@@ -192,9 +198,7 @@ fn a_copy_verifies_the_history() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = store_lines(&store, "");
     let old = Site::founded(&lines)?;
-    old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
-    send_fillers(&old, 20_000)?;
-    await_pack(&store)?;
+    make_history(&old, &store)?;
     let pack = objects(&store, "/packs/")?.remove(0);
     let mut bytes = std::fs::read(&pack)?;
     bytes[0] ^= 1;

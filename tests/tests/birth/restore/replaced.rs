@@ -10,7 +10,7 @@ use super::steps::{
     THREE, await_backup, await_output, destroy, empty_site, now_ms, restore, restore_folders, start_restored,
     store_lines,
 };
-use super::{await_pack, objects, send_fillers};
+use super::{HISTORY_MESSAGES, make_history, objects};
 use crate::birth::recovery::{GROUPS, recover};
 use crate::birth::site::{NAMESRV, Site};
 
@@ -39,9 +39,7 @@ fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> 
     let store = TestStore::folder()?;
     let lines = store_lines(&store, "checkpoint_interval_ms = 1000");
     let mut old = Site::founded(&lines)?;
-    old.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
-    send_fillers(&old, 20_000)?;
-    await_pack(&store)?;
+    make_history(&old, &store)?;
     let before_ms = await_backup(&old)?;
     old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
     await_backup(&old)?;
@@ -58,16 +56,16 @@ fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> 
     old.start_namesrv(Some(1))?;
     old.await_whole()?;
     await_sweeps(&old, &store)?;
-    assert_eq!(objects(&store, "/packs/")?, packs);
     await_output(&old, &["admin", "health"], |said| said.contains("has replaced this group"))?;
     destroy(&mut old, THREE)?;
+    assert_eq!(objects(&store, "/packs/")?, packs);
 
     // After a forced recovery, only the new leaders can write the markers.
     markers.iter().try_for_each(std::fs::remove_file)?;
     start_restored(&mut new, THREE)?;
     await_that("the markers return", PATIENCE, || Ok(markers.iter().all(|it| Path::new(it).is_file())))?;
     await_output(&new, &["admin", "backup", "verify", "--history"], |_| true)?;
-    await_output(&new, &["consume", "-t", "Orders"], |read| read.matches("filler").count() == 20_000)
+    await_output(&new, &["consume", "-t", "Orders"], |read| read.matches("filler").count() == HISTORY_MESSAGES)
 }
 
 /// The rejected groups have the same ancestors as the restored ones, and could delete their packs.
@@ -101,9 +99,7 @@ fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
 fn only_the_later_of_two_recoveries_deletes_history() -> Result<()> {
     let store = TestStore::folder()?;
     let mut site = Site::founded(&store_lines(&store, "checkpoint_interval_ms = 1000\nbackup_keep_ms = 1000"))?;
-    site.run(&["admin", "topic", "create", "Orders", "--retention", "forever"])?;
-    send_fillers(&site, 20_000)?;
-    await_pack(&store)?;
+    make_history(&site, &store)?;
     await_backup(&site)?;
     [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| site.kill(machine))?;
     let packs = objects(&store, "/packs/")?;
