@@ -38,6 +38,6 @@ pub use self::error::HistoryError;
 pub use self::name::group_of;
 pub use self::packer::{PackBuffers, PackLimits, Packer};
 pub use self::reader::{Reach, Reader};
-pub use self::replaced::{SuccessorWatch, mark_replaced};
+pub use self::replaced::{RivalWatch, mark_replaced};
 pub use self::search::KeyQuery;
 pub use self::sweeper::Sweeper;

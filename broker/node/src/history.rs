@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ledgermq_archive::backup::oldest_restorable_index;
 use ledgermq_archive::history::{
-    HistoryError, PackBuffers, PackLimits, Packer, Reader, SuccessorWatch, Sweeper, beginnings, endings, group_of,
+    HistoryError, PackBuffers, PackLimits, Packer, Reader, RivalWatch, Sweeper, beginnings, endings, group_of,
     mark_replaced,
 };
 use ledgermq_archive::store::Store;
@@ -151,7 +151,7 @@ async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {
     let sweeper = Arc::new(Mutex::new(sweeper));
     // Dead packs become free as checkpoints expire.
     let interval_ms = replica.config().now().store.map_or(u64::MAX, |store| store.checkpoint_interval_ms);
-    let mut watch = SuccessorWatch::new(reader.group, crate::backup::card(replica));
+    let mut watch = RivalWatch::new(reader.group, crate::backup::card(replica));
     let mut is_first = true;
     loop {
         beat::pause(SWEEP_INTERVAL_MAX.min(Duration::from_millis(interval_ms))).await;
@@ -171,19 +171,19 @@ async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {
 async fn sweep_once(
     replica: &Replica,
     sweeper: &Arc<Mutex<Sweeper>>,
-    watch: &mut SuccessorWatch,
+    watch: &mut RivalWatch,
     store: &Store,
     is_first: bool,
 ) -> Result<(), HistoryError> {
     let group = replica.log.handle.group();
+    // A forced recovery runs without the store. A full store must still get the deletions.
+    let marked = if is_first { mark_replaced(store, &earlier_ids(replica)).await } else { Ok(()) };
     let checked = watch.check(store).await;
-    // A failed request says nothing about a successor, so the last finding stands.
+    // A failed request says nothing about other groups, so the last finding stands.
     if !matches!(checked, Err(HistoryError::Store(_))) {
         *replica.history.deletion_obstacle.lock() = checked.as_ref().err().map(ToString::to_string);
     }
     checked?;
-    // A forced recovery runs without the store. A full store must still get the deletions.
-    let marked = if is_first { mark_replaced(store, &earlier_ids(replica)).await } else { Ok(()) };
     delete_dead(replica, sweeper, store).await?;
     if is_first {
         on_thread(sweeper, move |sweeper| sweeper.delete_orphans(group)).await?;

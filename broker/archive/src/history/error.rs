@@ -27,13 +27,19 @@ pub enum HistoryError {
         /// The offset after the queue's last message in the pack.
         end: u64,
     },
-    /// The objects with this name or pattern say that another group has taken over the packs.
+    /// The object with this name says that another group has taken over the packs.
     #[error(
         "a restore or a forced recovery has replaced this group, which therefore deletes no history. If the new group \
          is in use, stop this node. If you have given the new group up, delete {0} in the store"
     )]
     Replaced(String),
-    /// A group with unreadable heads may be this group's successor.
+    /// The heads with this pattern belong to a group that lists some of the same packs.
+    #[error(
+        "this group deletes no history, because another group was recovered from the same data. If that group is in \
+         use, stop this node. Otherwise stop that group for good, and delete {0} in the store"
+    )]
+    Rival(String),
+    /// A group with unreadable heads may be this group's rival.
     #[error("this group deletes no history while it cannot read the head of another group's backup: {0}")]
     UnreadableHead(BackupError),
     /// The message was deleted during the read.

@@ -14,13 +14,17 @@ use super::{HISTORY_MESSAGES, make_history, objects};
 use crate::birth::recovery::{GROUPS, recover};
 use crate::birth::site::{NAMESRV, Site};
 
+fn group_ids(site: &Site) -> Result<Vec<String>> {
+    Ok(site.leaders()?.values().map(|leader| leader["group"].as_str().unwrap().to_owned()).collect())
+}
+
 /// Waits as long as leaders need to delete the packs of a deleted topic. Those packs are retired,
 /// leave the backup, and are deleted. Each of the three steps gets the lifetime of a checkpoint.
 fn await_sweeps(site: &Site, store: &TestStore) -> Result<()> {
     for _ in 0..3 {
         let mut checkpoints = Vec::new();
-        for leader in site.leaders()?.values() {
-            checkpoints.extend(objects(store, &format!("/{}/checkpoints/", leader["group"].as_str().unwrap()))?);
+        for id in group_ids(site)? {
+            checkpoints.extend(objects(store, &format!("/{id}/checkpoints/"))?);
         }
         assert!(!checkpoints.is_empty());
         await_that("the checkpoints expire", PATIENCE, || {
@@ -93,10 +97,10 @@ fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
     Ok(())
 }
 
-/// The earlier recovery first runs after the later one has stopped, so nobody can have marked it.
+/// Either recovery can be the one that has the clients.
 #[test]
 #[ignore = "drill: fills a segment in each Raft group, and waits for checkpoints to expire"]
-fn only_the_later_of_two_recoveries_deletes_history() -> Result<()> {
+fn two_recoveries_delete_no_history_until_one_is_given_up() -> Result<()> {
     let store = TestStore::folder()?;
     let mut site = Site::founded(&store_lines(&store, "checkpoint_interval_ms = 1000\nbackup_keep_ms = 1000"))?;
     make_history(&site, &store)?;
@@ -109,21 +113,35 @@ fn only_the_later_of_two_recoveries_deletes_history() -> Result<()> {
     recover(&site, later, &GROUPS)?;
     run_alone(&mut site, later, |_| Ok(()))?;
 
-    run_alone(&mut site, earlier, |site| {
+    let delete_in_vain = |site: &Site| {
+        site.run(&["admin", "backup", "verify", "--history"])?;
         site.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
         await_sweeps(site, &store)?;
         assert!(are_packs_whole());
-        await_output(site, &["admin", "health"], |said| said.contains("has replaced this group"))
+        await_output(site, &["admin", "health"], |said| said.contains("another group was recovered"))
+    };
+    let mut earlier_ids = Vec::new();
+    objects(&store, "/replaced")?.iter().try_for_each(std::fs::remove_file)?;
+    run_alone(&mut site, earlier, |site| {
+        earlier_ids = group_ids(site)?;
+        delete_in_vain(site)
     })?;
+    assert_eq!(objects(&store, "/replaced")?.len(), 3, "a group that cannot delete must still mark its ancestor");
+
     run_alone(&mut site, later, |site| {
-        site.run(&["admin", "backup", "verify", "--history"])?;
+        delete_in_vain(site)?;
+        // A leader reports only its first obstacle, so this id sorts before the rival's.
         let damaged_head = format!("heads/00000000-0000-0000-0000-000000000001_{:020}-1-1-1", 1);
         std::fs::write(Path::new(store.url()).join(&damaged_head), "x")?;
         await_output(site, &["admin", "health"], |said| said.contains(&damaged_head))?;
         std::fs::remove_file(Path::new(store.url()).join(&damaged_head))?;
-        site.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
+        for id in earlier_ids {
+            let heads = format!("heads/{id}_");
+            await_output(site, &["admin", "health"], |said| said.contains(&heads))?;
+            objects(&store, &heads)?.iter().try_for_each(std::fs::remove_file)?;
+        }
         await_sweeps(site, &store)?;
-        await_that("the later recovery deletes packs", PATIENCE, || Ok(!are_packs_whole())).map(drop)
+        await_that("the remaining recovery deletes packs", PATIENCE, || Ok(!are_packs_whole())).map(drop)
     })
 }
 
