@@ -62,6 +62,8 @@ pub struct Survivor {
     pub commit_index: u64,
     /// Reasons why the surviving replica may have lost acknowledged entries.
     pub doubts: Doubts,
+    /// Whether the group is a copy of another group.
+    pub is_copy: bool,
 }
 
 /// The group that an unsafe recovery makes.
@@ -117,8 +119,8 @@ pub enum SalvageError {
         /// The group's folder.
         dir: PathBuf,
     },
-    /// A disk write failed.
-    #[error("cannot write in {}: {source}", dir.display())]
+    /// A file cannot be read or written.
+    #[error("cannot use the files in {}: {source}", dir.display())]
     Io {
         /// The group's folder.
         dir: PathBuf,
@@ -133,6 +135,8 @@ pub enum SalvageError {
 /// Fails with [`SalvageError`] if the replica's files cannot be read.
 pub fn look(fs: &Arc<dyn Fs>, dir: &Path) -> Result<Survivor, SalvageError> {
     let found = inspect::verify(fs, dir)?;
+    let lineage = Lineage::open(fs, dir, found.identity.group);
+    let is_copy = lineage.map_err(|source| SalvageError::Io { dir: dir.to_owned(), source })?.is_copy();
     Ok(Survivor {
         group: found.identity.group,
         raft_id: found.identity.raft_id,
@@ -140,6 +144,7 @@ pub fn look(fs: &Arc<dyn Fs>, dir: &Path) -> Result<Survivor, SalvageError> {
         last: found.tail,
         commit_index: found.commit_index,
         doubts: found.doubts,
+        is_copy,
         dir: found.dir,
     })
 }

@@ -15,6 +15,7 @@ use ledgermq_tests::store::TestStore;
 use self::steps::{
     THREE, await_backup, await_output, destroy, empty_site, restore, restore_command, store_lines, together,
 };
+use super::recovery::{GROUPS, recover};
 use super::site::Site;
 
 /// Enough messages to fill a segment in each Raft group.
@@ -189,6 +190,28 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     let is_gone = |path: &String| path.ends_with("/cluster") || path.contains('#') || !Path::new(path).is_file();
     await_that("the replaced backup expires", PATIENCE, || Ok(before.iter().all(is_gone)))?;
     await_output(&new, &["admin", "backup", "verify"], |_| true)
+}
+
+/// An operator may also rehearse the loss of a majority, with the manual's command.
+#[test]
+#[ignore = "drill: runs two clusters"]
+fn a_forced_recovery_keeps_a_rehearsal_out_of_the_store() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = store_lines(&store, "");
+    let old = Site::founded(&lines)?;
+    await_backup(&old)?;
+    let mut copy = empty_site(&[1], &lines)?;
+    restore(&mut copy, &[1], &["--rehearsal"])?;
+    copy.kill(1)?;
+    let said = recover(&copy, 1, &GROUPS)?;
+    copy.start(1)?;
+    await_that("each group is still a copy", PATIENCE, || {
+        let status = program::output(&mut copy.command(&["admin", "backup", "status"])?)?;
+        Ok(program::words(&status).matches("makes no backup").count() == GROUPS.len())
+    })?;
+    assert!(said.contains("restore --take-over"), "{said}");
+    assert_eq!(std::fs::read_dir(Path::new(store.url()).join("groups"))?.count(), GROUPS.len());
+    Ok(())
 }
 
 /// A copy makes no backup, but its consumers read the original's history.

@@ -68,8 +68,14 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Resul
 
     let found = salvage.survivor(&config, group)?;
     let original = if args.copy { None } else { running_leader(&config, group)? };
-    let is_copy = args.copy || original.is_some();
+    // A copy cannot tell whether its original runs. As a successor, it would delete the original's
+    // history from the store.
+    let stays_copy = found.is_copy && config.store.is_some();
+    let is_copy = args.copy || stays_copy || original.is_some();
     let fate = match &original {
+        _ if stays_copy => "This replica is a copy, and stays one because it may share the original's store.\n\
+                            To replace the original, use `ledgermq restore --take-over`."
+            .to_owned(),
         Some(address) => format!(
             "THE GROUP IS NOT LOST: its leader serves at {address}. So this replica becomes a copy, which gets no\n\
              clients from that group's name servers. To replace that group, stop its nodes and run this command again."
