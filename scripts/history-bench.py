@@ -29,6 +29,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from functools import partial
+from itertools import product
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -239,15 +240,23 @@ def restart(cluster: clusters.LedgerMq, number: int) -> Figures:
     return {
         "MiB after a start": heap_mib(nodes(cluster)[number - 1]),
         "start ms": (ended - began).total_seconds() * 1e3,
+        "MiB of log read at a start": sum(cluster.metric("ledgermq_log_start_read_bytes_total{.*}")[number]) / MIB,
     }
 
 
-def measure_nodes(cluster: clusters.LedgerMq) -> list[Figures]:
-    """Restarts one node after the other several times, and returns the figures of each start."""
-    loaded = {number: {"MiB after the load": heap_mib(node)} for number, node in enumerate(nodes(cluster), 1)}
-    figures = [loaded[number] | restart(cluster, number) for _ in range(TURNS) for number in loaded]
-    spread_leaders(cluster)
-    return figures
+def fill_and_restart(both: list[clusters.LedgerMq], count: int) -> list[list[Figures]]:
+    """Sends to each cluster, and restarts every node several times. Returns each cluster's figures per start."""
+    loaded_mib = []
+    for cluster in both:
+        send(cluster, BATCHES, count)
+        loaded_mib.append([heap_mib(node) for node in nodes(cluster)])
+    starts: list[list[Figures]] = [[] for _ in both]
+    # The clusters alternate, so that the machine's drift slows both down alike.
+    for _, node, side in product(range(TURNS), range(len(nodes(both[0]))), range(len(both))):
+        starts[side].append({"MiB after the load": loaded_mib[side][node]} | restart(both[side], node + 1))
+    for cluster in both:
+        spread_leaders(cluster)
+    return starts
 
 
 def push_out_of_log(cluster: clusters.LedgerMq, log_bytes: int, count: int) -> None:
@@ -279,12 +288,9 @@ def growth(lab: Lab) -> Iterator[Row]:
     bucket, count, log_mib = Bucket(lab), HISTORY_MESSAGES // lab.args.shrink, 2 * SEGMENT_MIB
     stored, plain = (start(lab, log_mib, store) for store in (bucket, None))
     # A node also grows without a history, until its buffers and caches are full.
-    for name, cluster in (("with a history", stored), ("without a store", plain)):
-        send(cluster, BATCHES, count)
-        small = measure_nodes(cluster)
-        send(cluster, BATCHES, 9 * count)
-        large = measure_nodes(cluster)
-        what, first_round = f"A node {name} after {10 * count:,} messages, after {count:,}", len(nodes(cluster))
+    sizes = [fill_and_restart([stored, plain], added) for added in (count, 9 * count)]
+    for name, small, large in zip(("with a history", "without a store"), *sizes):
+        what, first_round = f"A node {name} after {10 * count:,} messages, after {count:,}", len(nodes(stored))
         for figure in small[0]:
             yield row(what, figure, large, small)
         yield row("The same, for each node's first start", "start ms", large[:first_round], small[:first_round])
