@@ -78,7 +78,8 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Resul
             .to_owned(),
         Some(address) => format!(
             "THE GROUP IS NOT LOST: its leader serves at {address}. So this replica becomes a copy, which gets no\n\
-             clients from that group's name servers. To replace that group, stop its nodes and run this command again."
+             clients from that group's name servers. To replace that group, do not confirm.\n\
+             Stop its nodes and run this command again."
         ),
         None if is_copy => "This replica becomes a copy. The original group goes on, and keeps its clients.".to_owned(),
         None => "The other members stop serving permanently once they hear of the new group, and keep their data.\n\
