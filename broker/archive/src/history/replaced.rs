@@ -36,7 +36,7 @@ pub async fn mark_replaced(store: &Store, groups: &[GroupId]) -> Result<(), Stor
 
 /// Looks for other groups that may need a leader's packs.
 ///
-/// Two groups that were recovered from one group are rivals. They list the same packs, and cannot
+/// Two groups that were recovered from one group are rivals. Rivals list the same packs, and cannot
 /// mark each other. The store does not say which rival has the clients, so neither deletes packs.
 pub struct RivalWatch {
     group: GroupId,

@@ -433,8 +433,8 @@ async fn a_replaced_group_deletes_no_pack() {
     assert_eq!(scene.client.ask(request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", "T")])).await.code, 0);
     let marker = format!("{}/replaced", group_folder(group));
     let is_reported = |it: &Scene| it.leader.history.problems(it.leader.tables(), 9).concat().contains(&marker);
-    // A first sweep would retire the packs. A second sweep would delete them once no checkpoint
-    // lists them.
+    // A first sweep would retire the packs. A second sweep would delete each retired pack that no
+    // checkpoint lists.
     for _ in 0..2 {
         let index = scene.leader.tables().applied_index();
         let have_expired = async |_: &Scene| oldest_restorable_index(&store, group).await.unwrap() > Some(index);
