@@ -26,7 +26,7 @@ pub const MAGIC: [u8; 4] = *b"LMM\x01";
 
 /// The highest data format level that this release supports. It reads and writes every level from 1
 /// to this one (docs/upgrading.md).
-pub const LEVEL: u32 = 3;
+pub const LEVEL: u32 = 4;
 
 /// Offset of the data format level in a slot of the meta file. Magic, checksum and this field never
 /// move, so that every release recognises a newer one's file.
