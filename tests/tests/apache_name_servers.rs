@@ -40,13 +40,13 @@ fn nodes_stay_listed_and_displace_no_master(release: Release) -> Result<()> {
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn release_4_lists_the_nodes_with_apache_rocketmq() -> Result<()> {
     nodes_stay_listed_and_displace_no_master(Release::Four)
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn release_5_lists_the_nodes_with_apache_rocketmq() -> Result<()> {
     nodes_stay_listed_and_displace_no_master(Release::Five)
 }

@@ -281,7 +281,7 @@ fn frames_arrive_in_single_bytes_and_by_the_thousand(cluster: &Cluster) -> Resul
 
 /// Memory must stay within the budget, whatever frame sizes clients announce or send.
 #[test]
-#[ignore = "drill: figures"]
+#[ignore = "release: 1,000 connections, and large frames"]
 fn memory_stays_bounded_whatever_clients_announce_and_send() {
     const ANNOUNCERS: usize = 1_000;
     const ANNOUNCED_RISE_MAX: u64 = 100 << 20;

@@ -64,7 +64,7 @@ fn a_bench_via_a_follower_sends_to_the_second_member() {
 /// The counts that a bench reports as sent and read must match what the brokers hold.
 /// docs/performance.md relies on this.
 #[test]
-#[ignore = "drill: figures"]
+#[ignore = "release: runs benchmarks"]
 fn the_counts_of_a_bench_are_those_of_the_brokers() {
     let cluster = Cluster::start_alone().unwrap();
     let queues = QUEUES.to_string();

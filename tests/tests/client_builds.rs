@@ -105,7 +105,7 @@ fn the_packed_client_forces_nothing_but_its_defaults() {
 /// A program with either provider must reach a cluster over TLS, and its own use of rustls must not
 /// panic.
 #[test]
-#[ignore = "drill: compiles aws-lc"]
+#[ignore = "release: compiles aws-lc"]
 fn programs_with_either_provider_work() {
     let package = Package::beside_the_packed_client("client-programs");
     let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--secure"]).unwrap();
@@ -123,7 +123,7 @@ fn programs_with_either_provider_work() {
 /// The client must compile with the oldest Rust that it names, without TLS, and for macOS and
 /// Windows. `ring` stays off, because its C code needs each system's own compiler.
 #[test]
-#[ignore = "drill: downloads a compiler, and the libraries of other systems"]
+#[ignore = "release: downloads a compiler, and the libraries of other systems"]
 fn the_client_compiles_for_other_systems_and_its_oldest_rust() {
     let manifest: toml::Table = std::fs::read_to_string(in_repository("client/Cargo.toml")).unwrap().parse().unwrap();
     let oldest = format!("{}.0", manifest["package"]["rust-version"].as_str().unwrap());

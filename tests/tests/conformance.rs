@@ -17,7 +17,7 @@ fn our_client_does_all_of_it_with_ledgermq() {
 
 /// Our client must sign every request, and must work for a user who is not a Super user.
 #[test]
-#[ignore = "drill: repeats the scenarios"]
+#[ignore = "release: repeats the scenarios"]
 fn our_client_does_all_of_it_as_a_user_over_tls() {
     let options = [&["--groups", "3", "--segment-mib", "16", "--secure"][..], &crate::transactions::ASKING_SOON];
     let (cluster, user) = (Cluster::start_with(&options.concat()).unwrap(), User::named("application"));
@@ -34,7 +34,7 @@ fn our_client_does_all_of_it_as_a_user_over_tls() {
 /// Our client must pass all scenarios against Apache RocketMQ. This also catches protocol mistakes
 /// that our client and broker share.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn our_client_does_all_of_it_with_apache_rocketmq() {
     let rocketmq = Rocketmq::start(Release::Five).unwrap();
     conformance::judge(rocketmq.namesrv()).unwrap();

@@ -70,7 +70,7 @@ fn main_paths() {
 
 /// A message that a C++ consumer sends back for retry must be redelivered.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_message_that_was_given_back_comes_again() {
     play_together(&["retry"]);
 }

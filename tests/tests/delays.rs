@@ -97,7 +97,7 @@ pub(crate) fn recalled_messages_wait_no_more(stage: &Stage) -> Result<()> {
 
 /// Delayed messages must not arrive late, whichever client library is used.
 #[test]
-#[ignore = "drill: figures"]
+#[ignore = "release: bounds a latency"]
 fn no_client_gets_delayed_messages_late() {
     let mut stage = Stage::start(LIBRARIES[0]).unwrap();
     for library in LIBRARIES {

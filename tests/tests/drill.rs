@@ -183,7 +183,7 @@ const DIFFERENCE_MAX: Duration = Duration::from_millis(200);
 /// sends without retries to one queue of the Raft group that the fault hits, and must see the same
 /// gap in acknowledgements. RocketMQ's tools must show the same new leader.
 #[test]
-#[ignore = "drill: figures"]
+#[ignore = "release: compares two measurements of each of six faults"]
 fn the_client_and_the_tools_of_rocketmq_see_what_a_drill_sees() {
     let stage = Stage::over(Library::Java5, Cluster::start_alone().unwrap()).unwrap();
     let cluster = &stage.cluster;

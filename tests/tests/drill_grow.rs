@@ -30,7 +30,7 @@ fn grow(cluster: &Cluster, options: &[&str]) -> String {
 
 /// The official clients must follow their groups to new nodes without a loss, over both protocols.
 #[test]
-#[ignore = "drill: six nodes and seven Java programs, for minutes"]
+#[ignore = "release: six nodes and seven Java programs, for minutes"]
 fn a_cluster_grows_and_shrinks_under_the_official_clients() {
     let cluster = Cluster::start_alone_with(&[&OPTIONS[..], &ASKING_SOON].concat()).unwrap();
     let user = User::read(&cluster.credentials()).unwrap();
@@ -54,7 +54,7 @@ fn a_cluster_grows_and_shrinks_under_the_official_clients() {
 
 /// Each step of a move must survive the death of the node that has ordered the move.
 #[test]
-#[ignore = "drill: six nodes and many restarts, for minutes"]
+#[ignore = "release: six nodes and many restarts, for minutes"]
 fn a_cluster_grows_and_shrinks_while_its_balancer_is_killed() {
     let mut cluster = Cluster::start_alone_with(&OPTIONS).unwrap();
     let summary = grow(&cluster, &["--kill-balancer"]);

@@ -54,7 +54,7 @@ fn lone_sends(leader: &Node, delayed: &[&Node], name: &str) -> Result<Vec<Durati
 /// A send must be acknowledged only after a majority has synced it, and must not wait for more
 /// nodes.
 #[test]
-#[ignore = "drill: figures"]
+#[ignore = "drill: bounds a latency"]
 fn a_lone_send_waits_for_the_sync_of_a_majority_and_for_no_more() {
     let cluster = Cluster::start_alone().unwrap();
     let leader = cluster.await_leader(None).unwrap();

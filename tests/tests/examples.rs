@@ -95,7 +95,7 @@ fn every_example_does_what_it_says() {
 
 /// Every example must also work against Apache RocketMQ.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn every_example_does_so_with_apache_rocketmq() {
     let rocketmq = Rocketmq::start(Release::Five).unwrap();
     // Allow a long warm-up: on a busy machine, RocketMQ's new JVM loads classes for longer than the

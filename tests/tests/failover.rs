@@ -66,7 +66,7 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
 
 /// A follower's death must not fail any send or delay one for long.
 #[test]
-#[ignore = "drill: figures"]
+#[ignore = "drill: bounds a gap"]
 fn no_send_fails_when_a_follower_is_killed() {
     let mut cluster = Cluster::start_alone().unwrap();
     let dir = tempfile::tempdir().unwrap();

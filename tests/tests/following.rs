@@ -221,7 +221,7 @@ fn a_killed_process_is_back_at_once() {
 }
 
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "measurement: waits for the timers of official clients"]
 fn a_machine_vanishes_without_stable_addresses() {
     drill(Setup::Direct, &[Fault::Vanish], rounds(1).unwrap()).unwrap();
 }
@@ -239,32 +239,32 @@ fn a_machine_vanishes_with_keepalived() {
 }
 
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_leader_is_killed_cut_off_and_frozen_behind_haproxy() {
     drill(Setup::Haproxy, &[Fault::Kill, Fault::CutOff, Fault::Freeze], rounds(3).unwrap()).unwrap();
 }
 
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_leader_meets_each_fault_with_keepalived() {
     let faults = [Fault::Kill, Fault::Terminate, Fault::HandOver, Fault::CutOff, Fault::Freeze];
     drill(Setup::Keepalived, &faults, rounds(1).unwrap().max(faults.len())).unwrap();
 }
 
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn planned_changes_fail_no_call_without_stable_addresses() {
     drill(Setup::Direct, &[Fault::Terminate, Fault::HandOver], rounds(2).unwrap()).unwrap();
 }
 
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn planned_changes_fail_no_call_behind_haproxy() {
     drill(Setup::Haproxy, &[Fault::Terminate, Fault::HandOver], rounds(2).unwrap()).unwrap();
 }
 
 #[test]
-#[ignore = "drill: runs Apache RocketMQ"]
+#[ignore = "measurement: runs Apache RocketMQ"]
 fn the_same_faults_with_apache_rocketmq() {
     let each = rounds(1).unwrap().div_ceil(2);
     drill(Setup::Apache, &[Fault::Kill, Fault::Vanish, Fault::Terminate], 3 * each).unwrap();

@@ -48,7 +48,7 @@ fn come_back(cluster: &Cluster, id: u64, sends_per_look: usize) -> Result<usize>
 /// A majority must not keep its log for a dead member at the price of rejecting sends on full
 /// disks. Members that return must have space for their snapshots.
 #[test]
-#[ignore = "drill: writes several disks full"]
+#[ignore = "release: writes several disks full"]
 fn members_go_and_come_back_on_disks_that_retention_keeps_full() {
     let _turn = alone::share().unwrap();
     let disks = Disks::sized(FileSystem::Ext4, (DISK_MIB as u64) << 20).unwrap();

@@ -124,7 +124,7 @@ fn no_send_fails_when_a_leader_is_told_to_stop() {
 /// Stopping the leader must not fail sends of clients with default settings, which keep an address
 /// for up to 30 s. The old process forwards their sends until they have switched.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn no_send_of_an_official_client_with_its_defaults_fails_when_a_leader_is_told_to_stop() {
     let mut cluster = Cluster::start_alone().unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -115,7 +115,7 @@ fn heartbeat(client: usize, groups: impl IntoIterator<Item = String>) -> Vec<u8>
 
 /// Responses that are queued for slow readers of old messages must not exhaust the leader's memory.
 #[test]
-#[ignore = "drill: ten times the usual size"]
+#[ignore = "release: ten times the usual size"]
 fn small_nodes_live_through_slow_readers() {
     const READERS: usize = 200;
     const BYTES_PER_SECOND: usize = 256 << 10;
@@ -162,7 +162,7 @@ fn small_nodes_live_through_slow_readers() {
 /// Half-sent frames must not use up the node's memory budget for requests and lock other clients
 /// out.
 #[test]
-#[ignore = "drill: ten times the usual size"]
+#[ignore = "release: ten times the usual size"]
 fn small_nodes_live_through_stalled_producers() {
     let frame = wire::frame(code::SEND_V2, 1, &wire::send_fields("tests", TOPIC, 0, ""), &vec![7; 4 << 20]);
     let crowd = |scene: &CrowdContext<'_>| {
@@ -183,7 +183,7 @@ fn small_nodes_live_through_stalled_producers() {
 /// A broker at its connection limit must still admit operators, and mass disconnects must not block
 /// the apply thread.
 #[test]
-#[ignore = "drill: ten times the usual size"]
+#[ignore = "release: ten times the usual size"]
 fn small_nodes_live_through_clients_that_come_and_go() {
     const CLIENTS: usize = 10_200;
     const MAY_WAIT_WITH_SUBSCRIPTION: &str = "6";
@@ -214,7 +214,7 @@ fn small_nodes_live_through_clients_that_come_and_go() {
 /// Consumer group names that are used only once must not use up the capacity for topics, and must
 /// stay listable and deletable.
 #[test]
-#[ignore = "drill: ten times the usual size"]
+#[ignore = "release: ten times the usual size"]
 fn small_nodes_live_through_more_group_names_than_the_budget() {
     const NAMES_MAX: u64 = 65_536;
     const NAMES_PER_CLIENT: usize = 200;

@@ -95,31 +95,31 @@ macro_rules! tests_of {
             }
 
             #[test]
-            #[ignore = "drill: waits for the timers of official clients"]
+            #[ignore = "release: waits for the timers of official clients"]
             fn everything_on_two_raft_groups() {
                 play_on_two_groups($language);
             }
 
             #[test]
-            #[ignore = "drill: waits for the timers of official clients"]
+            #[ignore = "release: waits for the timers of official clients"]
             fn everything_as_a_user() {
                 play_as_user($language);
             }
 
             #[test]
-            #[ignore = "drill: waits for the timers of official clients"]
+            #[ignore = "release: waits for the timers of official clients"]
             fn the_leader_dies() {
                 play_with($language, Fault::Leader);
             }
 
             #[test]
-            #[ignore = "drill: waits for the timers of official clients"]
+            #[ignore = "release: waits for the timers of official clients"]
             fn the_follower_in_use_dies() {
                 play_with($language, Fault::Follower);
             }
 
             #[test]
-            #[ignore = "drill: waits for the timers of official clients"]
+            #[ignore = "release: waits for the timers of official clients"]
             fn the_leader_dies_behind_a_follower() {
                 play_with($language, Fault::LeaderBehindFollower);
             }
@@ -136,7 +136,7 @@ tests_of!(rust, Language::Rust);
 /// The Node client's route names only the leader. Its consumer must find the next leader by a route
 /// refresh, while the old leader stays down.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn node_finds_the_next_leader() {
     Stage::with_fault(Language::Node, Fault::Leader).unwrap().without_restart().play(&[NEXT_LEADER]);
 }

@@ -28,7 +28,7 @@ fn transfer_to_first_node(cluster: &Cluster) -> Result<()> {
 /// A dead leader must cost the Java client less than a second, not the 30 s until its next route
 /// query. No message may be lost, and a receipt from before a kill must be accepted after the kill.
 #[test]
-#[ignore = "drill: a series of kills"]
+#[ignore = "release: a series of kills"]
 fn the_java_client_loses_neither_messages_nor_receipts() {
     let mut cluster = Cluster::start_alone().unwrap();
     let mut witness = Witness::start(&cluster, &access_points(&cluster)).unwrap();
@@ -69,7 +69,7 @@ fn the_java_client_loses_neither_messages_nor_receipts() {
 /// The gRPC load of `ledgermq drill` must switch away from a node that is dead, frozen, cut off or
 /// replaced. The drill's verifier must then find every message.
 #[test]
-#[ignore = "drill: a series of faults"]
+#[ignore = "release: a series of faults"]
 fn the_drills_pass_over_grpc() {
     let cluster = Cluster::start_alone_with(&["--groups", "2"]).unwrap();
     for kind in ["kill", "pause", "partition", "rolling-restart", "replace-node"] {

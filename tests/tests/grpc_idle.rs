@@ -221,14 +221,14 @@ fn measure(place: &str, choose: fn(&Cluster) -> Result<Node>) {
 
 /// Idle consumers must be cheap for the leader that they call.
 #[test]
-#[ignore = "drill: 10,000 connections"]
+#[ignore = "release: 10,000 connections"]
 fn idle_consumers_cost_a_leader_little_memory() {
     measure("the leader", Cluster::leader);
 }
 
 /// Idle consumers must also be cheap for a follower, which forwards their polls to the leader.
 #[test]
-#[ignore = "drill: 10,000 connections"]
+#[ignore = "release: 10,000 connections"]
 fn idle_consumers_cost_a_follower_little_memory() {
     measure("a follower", Cluster::follower);
 }

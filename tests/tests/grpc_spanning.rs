@@ -10,19 +10,19 @@ fn play(language: Language, scenario: Scenario) {
 }
 
 #[test]
-#[ignore = "drill: needs a quiet machine"]
+#[ignore = "release: needs a quiet machine"]
 fn java_gets_single_messages_within_a_second() {
     play(Language::Java, SINGLES);
 }
 
 #[test]
-#[ignore = "drill: needs a quiet machine"]
+#[ignore = "release: needs a quiet machine"]
 fn python_gets_single_messages_within_a_second() {
     play(Language::Python, SINGLES);
 }
 
 #[test]
-#[ignore = "drill: 10,000 messages"]
+#[ignore = "release: 10,000 messages"]
 fn java_drains_one_raft_group_without_an_empty_poll() {
     play(Language::Java, BACKLOG);
 }

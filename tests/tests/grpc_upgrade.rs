@@ -13,7 +13,7 @@ const OPTIONS: [&str; 4] = ["--groups", "3", "--set", "drain_linger_ms=0"];
 /// The gRPC port must stay closed while a node can still return to the old program. The port must
 /// open with `upgrade finish`, without a restart. A rolling restart must then lose nothing.
 #[test]
-#[ignore = "drill: needs the program of an earlier release"]
+#[ignore = "release: needs the program of an earlier release"]
 fn the_port_opens_with_the_step_and_a_rolling_restart_loses_nothing() {
     let (old, new) = (program::first_release().unwrap(), program::ledgermq().unwrap());
     let (rollout, mut cluster) = Rollout::start(&old, &OPTIONS).unwrap();

@@ -25,7 +25,7 @@ const EXCLUDED: [&str; 1] = [
 ];
 
 #[test]
-#[ignore = "drill: builds h2spec, and waits for the timeout of an excluded case"]
+#[ignore = "release: builds h2spec, and waits for the timeout of an excluded case"]
 fn the_grpc_port_passes_h2spec() {
     let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
     let address: SocketAddr = cluster.leader().unwrap().grpc.unwrap().parse().unwrap();

@@ -198,7 +198,7 @@ fn java_clients_read_a_topic_that_the_log_has_lost() {
 
 /// Full disks must refuse sends while the store is away, and must lose no message of the history.
 #[test]
-#[ignore = "drill: sends 3 GiB, and waits for the timers of the official clients"]
+#[ignore = "release: sends 3 GiB, and waits for the timers of the official clients"]
 fn a_topic_of_ten_times_the_disks_is_read_whole_through_faults() {
     let _turn = alone::share().unwrap();
     let (store, disks) = (TestStore::start().unwrap(), Disks::sized(FileSystem::Ext4, DISK_BYTES).unwrap());

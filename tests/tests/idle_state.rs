@@ -220,7 +220,7 @@ fn load(cluster: &Cluster, leaders: &[Leader]) -> Result<Receipt> {
 
 /// Idle nodes must not spend their time on blocked queues and abandoned messages.
 #[test]
-#[ignore = "drill: measures processor time for minutes"]
+#[ignore = "release: measures processor time for minutes"]
 fn stored_state_costs_idle_nodes_little_time() -> Result<()> {
     let cluster = Cluster::start_alone_with(&["--groups", "3"])?;
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)])?;

@@ -76,7 +76,7 @@ fn released_outputs_and_config_keys_stay() {
 
 /// The released JSON reports of benchmarks and drills must keep their shape.
 #[test]
-#[ignore = "drill: each report takes seconds of load"]
+#[ignore = "release: each report takes seconds of load"]
 fn released_reports_stay() {
     for folder in record::folders() {
         let session = Session::start(&folder).unwrap();

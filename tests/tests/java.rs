@@ -67,7 +67,7 @@ fn every_way_of_consuming_goes_on_when_a_leader_dies() {
 /// With several groups, no send may fail when one leader dies, and priorities must still select the
 /// queue.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_producer_with_its_defaults_sees_no_call_fail_when_one_of_three_leaders_dies() {
     let mut stage = Stage::start_with(Library::Java5, 3).unwrap();
     scenario::no_call_fails_when_one_of_several_leaders_dies(&stage).unwrap();

@@ -89,14 +89,14 @@ fn users_move(master: &mut Connection, target: &Cluster, import: &[&str]) -> Res
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn release_4_is_checked_with_apache_rocketmq() -> Result<()> {
     let source = Rocketmq::start_with(Release::Four, "fileReservedTime=100\n")?;
     a_plain_source_can_move(&source, &mut Connection::open(&leader_address(source.namesrv())?)?, &[]).map(drop)
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn release_5_is_checked_with_its_users_with_apache_rocketmq() -> Result<()> {
     let mover = User::new("mover", PASSWORD);
     let source = Rocketmq::start_as(Release::Five, Shape::Single, Some(&mover), "fileReservedTime=100\n")?;

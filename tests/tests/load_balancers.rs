@@ -16,19 +16,19 @@ const SCENARIOS: [Scenario; 5] = [
 ];
 
 #[test]
-#[ignore = "drill: a listener works for longer than the invisible time"]
+#[ignore = "release: a listener works for longer than the invisible time"]
 fn the_java_grpc_client_works_through_nginx() {
     grpc::Stage::behind(Language::Java, "nginx for gRPC", false).unwrap().play(&SCENARIOS);
 }
 
 #[test]
-#[ignore = "drill: a listener works for longer than the invisible time"]
+#[ignore = "release: a listener works for longer than the invisible time"]
 fn the_java_grpc_client_works_through_haproxy() {
     grpc::Stage::behind(Language::Java, "HAProxy for gRPC", true).unwrap().play(&SCENARIOS);
 }
 
 #[test]
-#[ignore = "drill: needs HAProxy"]
+#[ignore = "release: needs HAProxy"]
 fn the_java_remoting_client_works_through_haproxy() {
     const COUNT: usize = 48;
     const PRINTED: [&str; 4] = ["10.0.0.5:9876", "10.0.0.1:19876", "10.0.0.5:10911", "10.0.0.1:20911"];

@@ -1,6 +1,6 @@
 //! Tests of the whole product: clusters of real processes, and official clients.
 //!
-//! Tests marked `#[ignore = "drill: …"]` are run only by `scripts/drills.sh`.
+//! The reason of an ignored test starts with its run: `drill`, `release` or `measurement`.
 //! docs/internals/contributing.md says which tests belong where.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test fails by panicking, and prints its counts")]

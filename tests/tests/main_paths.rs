@@ -105,7 +105,7 @@ fn java_5() {
 
 /// The main paths must also work with the release before the newest Java client.
 #[test]
-#[ignore = "drill: repeats the main paths"]
+#[ignore = "release: repeats the main paths"]
 fn previous_release_of_java() {
     main_paths(open_stage(Library::PreviousJava5));
 }
@@ -127,7 +127,7 @@ fn go() {
 /// With access control, the rights Pub and Sub must be enough for all main paths of the Java 5
 /// client. This test also uses TLS.
 #[test]
-#[ignore = "drill: repeats the main paths"]
+#[ignore = "release: repeats the main paths"]
 fn as_a_user_of_java_5() {
     main_paths(secure_stage(Library::Java5));
 }
@@ -135,7 +135,7 @@ fn as_a_user_of_java_5() {
 /// The main paths must work with access control for the 4.x Java client, which has its own signing
 /// code and sends other fields.
 #[test]
-#[ignore = "drill: repeats the main paths"]
+#[ignore = "release: repeats the main paths"]
 fn as_a_user_of_java_4() {
     main_paths(secure_stage(Library::Java4));
 }
@@ -143,7 +143,7 @@ fn as_a_user_of_java_4() {
 /// The main paths must work with access control for the Go client, which has its own signing code
 /// and binary headers.
 #[test]
-#[ignore = "drill: repeats the main paths"]
+#[ignore = "release: repeats the main paths"]
 fn as_a_user_of_go() {
     main_paths(secure_stage(Library::Go));
 }

@@ -70,7 +70,7 @@ fn a_cluster_its_topics_and_messages_as_mqadmin_prints_them() {
 
 /// The `mqadmin` of the release before the newest must print the same values.
 #[test]
-#[ignore = "drill: repeats two tests with another release"]
+#[ignore = "release: repeats two tests with another release"]
 fn the_previous_mqadmin_prints_the_same() {
     check_topics_and_messages(PREVIOUS);
     check_groups_and_clients(PREVIOUS);
@@ -581,7 +581,7 @@ fn offsets_by_hand(mqadmin: &mut Mqadmin, topic: &str, group: &str, leader: &str
 /// clients must cope when their topic gains queues, loses some, and becomes read-only. The leader
 /// is killed right after the last change, before clients know of the new queues.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn what_mqadmin_changed_and_sent_outlives_the_leader() {
     /// How long after the leader's death in-flight messages may be redelivered.
     const REDELIVERY: Duration = Duration::from_secs(40);

@@ -42,7 +42,7 @@ fn new_clients_send_and_consume(stage: &mut Stage, fault: &str) -> Result<()> {
 /// Clients must work through the second name server while the first hangs or is dead. Brokers must
 /// not wait for the first before registering a new topic with the second.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn clients_start_while_the_first_name_server_hangs_or_is_dead() {
     let cluster = Cluster::start_with(&["--groups", "1", "--namesrvs", "2"]).unwrap();
     let mut stage = Stage::over(Library::Java5, cluster).unwrap();

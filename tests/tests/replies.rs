@@ -77,7 +77,7 @@ pub(crate) fn every_request_is_answered(stage: &Stage) -> anyhow::Result<()> {
 /// With each client library, every request must get its reply, starting with the first request. One
 /// Raft group holds the request topic, while replies go to all three groups.
 #[test]
-#[ignore = "drill: a rare combination"]
+#[ignore = "release: a rare combination"]
 fn every_request_is_answered_from_the_first_one_on() {
     let mut stage = Stage::start_with(Library::Java5, 3).unwrap();
     for library in LIBRARIES {
@@ -90,7 +90,7 @@ fn every_request_is_answered_from_the_first_one_on() {
 /// Request-reply must recover from a failover. Once clients know the new leader, every request must
 /// be answered again, and never with another request's reply.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn requests_are_answered_again_after_the_death_of_the_leader() {
     let mut stage = Stage::start(Library::Java5).unwrap();
     let mut talks = LIBRARIES.map(|library| {

@@ -195,7 +195,7 @@ fn groups_go_where_they_are_put(library: Library, ways: &[ConsumeMode]) {
 
 /// Offset resets with RocketMQ's own tools must work for Java 5 groups.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_group_of_java_5_goes_where_it_is_put() {
     groups_go_where_they_are_put(Library::Java5, &[PULLING, ORDERED, POPPING]);
 }
@@ -203,14 +203,14 @@ fn a_group_of_java_5_goes_where_it_is_put() {
 /// Offset resets must work for Java 4 groups. That client keeps committing its old offsets for ten
 /// seconds after the reset.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_group_of_java_4_goes_where_it_is_put() {
     groups_go_where_they_are_put(Library::Java4, &[PULLING, ORDERED]);
 }
 
 /// Offset resets must work for Go groups.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_group_of_go_goes_where_it_is_put() {
     groups_go_where_they_are_put(Library::Go, &[PULLING, ORDERED]);
 }
@@ -284,7 +284,7 @@ fn a_group_at_work_goes_where_our_own_command_puts_it() {
 /// clients take ten seconds. One consumer group per library is offline during the reset and returns
 /// later.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_reset_outlives_the_leader_that_made_it() {
     // Use a short invisible time, so that messages popped from the dead leader return soon.
     const POPPING_SOON: ConsumeMode = (POPPING.0, &[("pop-ms", "6000")]);

@@ -346,7 +346,7 @@ fn a_member_that_is_down_holds_the_log_back() {
 
 /// Messages must be kept for `retention_ms` and deleted soon after.
 #[test]
-#[ignore = "drill: figures"]
+#[ignore = "drill: bounds the time until a deletion"]
 fn messages_are_kept_for_so_long_and_not_much_longer() {
     /// The configured `retention_ms`.
     const KEPT_MS: i64 = 3_000;

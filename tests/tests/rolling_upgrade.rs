@@ -63,7 +63,7 @@ type Silences = (&'static str, [u64; 2]);
 /// A rolling upgrade must work without downtime. Rolling back must be possible before the data
 /// format level is raised, and refused afterwards.
 #[test]
-#[ignore = "drill: needs the program of an earlier release"]
+#[ignore = "release: needs the program of an earlier release"]
 fn a_cluster_is_upgraded_node_after_node_under_load() {
     let (old, new) = (program::released().unwrap(), program::ledgermq().unwrap());
     // Use `unwrap`, because a cluster prints its logs only when it is dropped in a panic.
@@ -261,7 +261,7 @@ fn checksums(folder: &Path) -> Result<BTreeMap<PathBuf, Option<u32>>> {
 /// A node that falls behind the log during an upgrade must be able to install a snapshot from the
 /// other release. The node is killed, so each release also recovers the other's files.
 #[test]
-#[ignore = "drill: needs the program of an earlier release"]
+#[ignore = "release: needs the program of an earlier release"]
 fn each_program_takes_a_snapshot_of_the_other() {
     let (old, new) = (program::released().unwrap(), program::ledgermq().unwrap());
     let options = [&snapshots::OPTIONS[..], &["--set", "drain_linger_ms=0"]].concat();

@@ -76,7 +76,7 @@ fn a_drill_finds_planted_forgetting_of_offsets() {
 
 /// `docker compose up` must give a working cluster for clients inside and outside its network.
 #[test]
-#[ignore = "drill: a series of faults on a Docker engine"]
+#[ignore = "release: a series of faults on a Docker engine"]
 fn the_compose_cluster_loses_nothing() {
     let _alone = alone::share().unwrap();
     let (is_green, words) = run("compose-test.sh", &program::ledgermq().unwrap(), &[]);
@@ -87,7 +87,7 @@ fn the_compose_cluster_loses_nothing() {
 /// The manual's commands must turn three fresh Debian machines into a cluster, even if a node dies
 /// during the birth. The cluster must then survive an upgrade, a power cut and a lost machine.
 #[test]
-#[ignore = "drill: boots Debian machines with systemd"]
+#[ignore = "release: boots Debian machines with systemd"]
 fn the_packaged_cluster_loses_nothing() {
     let _alone = alone::share().unwrap();
     let (is_green, words) = run("package-test.sh", &program::ledgermq().unwrap(), &["--kill", "--late", "20"]);
@@ -97,7 +97,7 @@ fn the_packaged_cluster_loses_nothing() {
 
 /// The Helm chart must found, upgrade and repair a cluster on a real Kubernetes.
 #[test]
-#[ignore = "drill: runs a Kubernetes cluster for some minutes"]
+#[ignore = "release: runs a Kubernetes cluster for some minutes"]
 fn the_helm_chart_loses_nothing() {
     let _alone = alone::hold().unwrap();
     let (is_green, words) = run("helm-test.sh", &program::ledgermq().unwrap(), &[]);
@@ -108,7 +108,7 @@ fn the_helm_chart_loses_nothing() {
 /// A real Prometheus with the shipped rules must report each fault of `ledgermq drill all`, and
 /// nothing else.
 #[test]
-#[ignore = "drill: holds each fault for half a minute"]
+#[ignore = "release: holds each fault for half a minute"]
 fn every_fault_raises_its_alert() {
     let _alone = alone::hold().unwrap();
     let (port, _ports) = cluster::claim_ports().unwrap();
@@ -119,7 +119,7 @@ fn every_fault_raises_its_alert() {
 
 /// The decoders must survive fuzzed input beyond the stored seeds.
 #[test]
-#[ignore = "drill: needs a build of its own; the tests replay the seeds"]
+#[ignore = "release: needs a build of its own; the tests replay the seeds"]
 fn fuzzing_finds_nothing() {
     let _alone = alone::hold().unwrap();
     let (is_green, words) = run("fuzz.sh", &program::ledgermq().unwrap(), &["5"]);

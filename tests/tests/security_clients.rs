@@ -142,7 +142,7 @@ fn official_clients_and_mqadmin_work_within_their_rights() {
 /// A client without a user, or with a wrong password, must store nothing. A secured name server
 /// refuses it the route, so the client's error does not name the cause.
 #[test]
-#[ignore = "drill: a rare combination"]
+#[ignore = "release: a rare combination"]
 fn no_official_client_sends_without_its_password() {
     let cluster = Cluster::start_with(&["--groups", "1", "--secure"]).unwrap();
     for library in LIBRARIES {
@@ -198,7 +198,7 @@ fn send_by_ledgermq(cluster: &Cluster, user: &User, topic: &str) -> Result<Optio
 /// An acknowledged change of rights must be enforced by the next leader, also for clients that are
 /// already running. A restored right must work without a restart of the client.
 #[test]
-#[ignore = "drill: waits for the timers of official clients"]
+#[ignore = "release: waits for the timers of official clients"]
 fn a_change_of_rights_survives_the_leader() {
     let mut cluster = Cluster::start_with(&["--groups", "1", "--secure"]).unwrap();
     change_rights_and_kill_leaders(&cluster).unwrap();
@@ -251,7 +251,7 @@ fn change_rights_and_kill_leaders(cluster: &Cluster) -> Result<()> {
 /// The Go client must send and consume over TLS. The test builds the client from a commit after
 /// release 2.1.2, which has no TLS.
 #[test]
-#[ignore = "drill: builds a second version of the Go client"]
+#[ignore = "release: builds a second version of the Go client"]
 fn a_later_go_client_sends_and_consumes_over_tls() {
     let mut peer = ledgermq_tests::go::with_tls().unwrap();
     let cluster = Cluster::start_with(&["--groups", "1", "--secure", "--require-tls"]).unwrap();

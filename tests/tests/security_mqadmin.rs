@@ -150,7 +150,7 @@ fn lists_are_deleted_only_with_a_right_on_every_name() {
 /// access changes gets it many times, mostly forwarded. That must work, and a change must survive
 /// the death of the leader that acknowledged it.
 #[test]
-#[ignore = "drill: repeats a test with more groups"]
+#[ignore = "release: repeats a test with more groups"]
 fn mqadmin_manages_the_users_of_three_groups_across_a_failover() {
     let mut cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();

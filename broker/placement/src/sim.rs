@@ -58,7 +58,7 @@ fn every_placement_holds() {
 
 /// Some faults show in only one history of thousands.
 #[test]
-#[ignore = "drill: a long series of seeds"]
+#[ignore = "release: a long series of seeds"]
 fn thousands_of_placements_hold() {
     hold(DRILL_HISTORIES);
     println!("drill: {DRILL_HISTORIES} histories ended balanced");

@@ -83,7 +83,7 @@ fn every_seed_holds() {
 
 /// Runs the simulation with ten times the normal number of seeds, to reach rare schedules.
 #[test]
-#[ignore = "drill: a long series of seeds"]
+#[ignore = "release: a long series of seeds"]
 fn thousands_of_seeds_hold() {
     hold(Series::LONG);
 }

@@ -41,7 +41,7 @@ fn every_seed_keeps_its_history() {
 }
 
 #[test]
-#[ignore = "drill: a long series of seeds"]
+#[ignore = "release: a long series of seeds"]
 fn thousands_of_seeds_keep_their_history() {
     SERIES.assert_holds(5_000);
 }

@@ -76,7 +76,7 @@ fn every_seed_holds() {
 
 /// Runs ten times as many seeds as `every_seed_holds`, to reach rare schedules.
 #[test]
-#[ignore = "drill: a long series of seeds"]
+#[ignore = "release: a long series of seeds"]
 fn thousands_of_seeds_hold() {
     hold(Series::LONG);
 }

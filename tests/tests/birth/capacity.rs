@@ -50,19 +50,19 @@ fn relieve(groups: u64, kept_percent_max: u64) -> Result<()> {
 }
 
 #[test]
-#[ignore = "drill: writes gigabytes"]
+#[ignore = "release: writes gigabytes"]
 fn three_new_machines_take_a_third_of_three_groups() -> Result<()> {
     relieve(3, 70)
 }
 
 #[test]
-#[ignore = "drill: writes gigabytes"]
+#[ignore = "measurement: writes gigabytes"]
 fn three_new_machines_take_half_of_six_groups() -> Result<()> {
     relieve(6, 60)
 }
 
 #[test]
-#[ignore = "drill: twelve nodes, for minutes"]
+#[ignore = "release: twelve nodes, for minutes"]
 fn twelve_nodes_share_24_groups_and_survive_the_loss_of_a_zone() -> Result<()> {
     let mut site = found(Site::large()?, "")?;
     let began = Instant::now();

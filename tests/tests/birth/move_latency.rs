@@ -174,7 +174,7 @@ fn copy_plainly(site: &Site, turn: u16) -> Result<()> {
 }
 
 #[test]
-#[ignore = "drill: measures latencies, and needs a quiet machine"]
+#[ignore = "measurement: latencies beside a move"]
 fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
     let mut site = found(Site::large()?, &format!("segment_bytes = '{SEGMENT_MIB}MiB'"))?;
     site.run(&["admin", "balance", "pause"])?;

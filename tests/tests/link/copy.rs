@@ -189,14 +189,14 @@ fn everything_moves_from_release_5() -> Result<()> {
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn everything_moves_from_release_4_with_apache_rocketmq() -> Result<()> {
     everything_moves(Release::Four)
 }
 
 /// A copy that cannot be whole must say so. After its abort, a new copy must be exact again.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn a_broken_copy_stops_and_starts_anew_with_apache_rocketmq() -> Result<()> {
     let (mut shop, target) = (Shop::open(Release::Five)?, Cluster::start_with(&["--groups", "3", "--secure"])?);
     let create = format!("create --source {}", shop.rocketmq.namesrv());
@@ -229,7 +229,7 @@ fn a_broken_copy_stops_and_starts_anew_with_apache_rocketmq() -> Result<()> {
 /// An unattended copy must outlive a restart of its source. Queues must keep their offsets when
 /// retention has deleted their start, and a gap must fail every command.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn a_source_restarts_and_trims_with_apache_rocketmq() -> Result<()> {
     let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
     let trims = format!("mappedFileSizeCommitLog=1048576\ndeleteWhen={hours}\n");

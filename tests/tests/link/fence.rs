@@ -28,7 +28,7 @@ fn pop(shop: &mut Shop, invisible_ms: i64) -> Result<Option<String>> {
 /// A fenced broker settles an expired pop without storing its retry. The abort must make up for
 /// that.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn pops_that_expire_behind_a_fence_come_again_with_apache_rocketmq() -> Result<()> {
     let (mut shop, target) = (Shop::open(Release::Five)?, Cluster::start_with(&["--groups", "3", "--secure"])?);
     let mut jobs = BTreeSet::from_iter((0..JOBS).map(|n| format!("job-{n}")));

@@ -55,26 +55,26 @@ fn one_command_moves_a_live_broker() {
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn a_master_and_its_slave_move_with_apache_rocketmq() {
     play(Release::Four, Shape::MasterAndSlave, "", |scene| migrate(scene, "move of 4.9.7 with a slave"));
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn three_dledger_members_move_with_apache_rocketmq() {
     play(Release::Five, Shape::Dledger, "", |scene| migrate(scene, "move of three DLedger members"));
 }
 
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn two_broker_names_move_with_their_users_with_apache_rocketmq() {
     play(Release::Five, Shape::TwoNames, "", |scene| migrate(scene, "move of two broker names with users"));
 }
 
 /// Ends soon after the cut-over, so that it can be repeated for the figure of the pause.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "measurement: starts Apache's brokers"]
 fn the_pause_of_a_cut_over_is_measured_with_apache_rocketmq() {
     play(Release::Five, Shape::Single, QUICK_SOURCE, |scene| {
         let mut relay = ready_relay(scene)?;
@@ -119,7 +119,7 @@ fn fail_over(scene: &Scene, when: &str) -> Result<()> {
 
 /// No crash of a leader on either side may lose or reorder an acknowledged message.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn leaders_die_in_each_stage_with_apache_rocketmq() {
     play(Release::Five, Shape::Dledger, QUICK_SOURCE, |scene| {
         let mut copier = scene.start("admin link create --follow")?;
@@ -165,7 +165,7 @@ fn leaders_die_in_each_stage_with_apache_rocketmq() {
 
 /// Whenever the operator gives up, the source must serve again with its old settings.
 #[test]
-#[ignore = "drill: starts Apache's brokers"]
+#[ignore = "release: starts Apache's brokers"]
 fn each_stage_is_aborted_with_apache_rocketmq() {
     play(Release::Five, Shape::Single, QUICK_SOURCE, |scene| {
         let settings = scene.source_settings()?;

@@ -18,7 +18,7 @@ const NO_PERMISSION: i32 = 16;
 /// No send may fail while access control is turned on in a running cluster, and a client without a
 /// user must be refused at the end.
 #[test]
-#[ignore = "drill: needs the program of an earlier release"]
+#[ignore = "release: needs the program of an earlier release"]
 fn a_cluster_gets_its_first_user_while_it_serves() {
     let (old, new) = (program::released().unwrap(), program::ledgermq().unwrap());
     // The test's clients sign their requests from the start. A cluster without access control

@@ -773,7 +773,7 @@ async fn cost_of_a_change(groups: &Groups) -> (Duration, u64) {
 
 /// A change of one topic must not get dearer with the number of topics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "drill: creates 30,000 topics in three Raft groups"]
+#[ignore = "release: creates 30,000 topics in three Raft groups"]
 async fn a_topics_change_costs_the_same_among_30_000_topics() {
     const AT_A_TIME: usize = 1_000;
     let (groups, mut bytes) = (Groups::start(LEVEL, true).await, Vec::new());
