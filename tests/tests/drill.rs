@@ -167,6 +167,34 @@ fn drills_strike_heal_and_judge() {
     assert!(program::words(&refused).contains("power cannot be cut"), "{}", program::words(&refused));
 }
 
+/// Runs a short soak, which must pass. Returns its seed, and the lines that name its faults.
+fn soak(cluster: &Cluster, options: &[&str]) -> (u64, Vec<String>) {
+    let mut command = drill(cluster, "soak");
+    let output = program::run(command.args(["--minutes", "0.3", "--rate", "200"]).args(options)).unwrap();
+    let found: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let progress = String::from_utf8_lossy(&output.stderr);
+    let seed = found["seed"].as_u64().unwrap_or_else(|| panic!("no seed: {found}"));
+    assert!(progress.contains(&format!("--seed {seed} repeats")), "{progress}");
+    let faults = Vec::from_iter(progress.lines().filter(|line| line.contains(" of the soak: ")).map(str::to_owned));
+    report(&format!("drill: soak with the seed {seed}: {faults:?}"));
+    assert_eq!(found["green"], true, "{found}");
+    assert_eq!(found["effects"].as_array().unwrap().len(), faults.len(), "{found}");
+    (seed, faults)
+}
+
+/// An operator must be able to repeat the faults of a soak with the seed that it has printed.
+#[test]
+#[ignore = "drill: a series of faults"]
+fn the_seed_of_a_soak_repeats_its_faults() {
+    let cluster = Cluster::start_with(&["--groups", "3"]).unwrap();
+    let (seed, faults) = soak(&cluster, &[]);
+    let (repeated_seed, repeated_faults) = soak(&cluster, &["--seed", &seed.to_string()]);
+    assert_eq!(repeated_seed, seed);
+    // A soak ends by the clock, so the machine's speed decides the number of its faults.
+    let count = faults.len().min(repeated_faults.len());
+    assert_eq!(faults[..count], repeated_faults[..count]);
+}
+
 /// The queue, in the Raft group that the fault hits, to which an independent observing client
 /// sends.
 const QUEUE: &str = "3";

@@ -109,7 +109,7 @@ enum DrillCommand {
     /// machine's real disks: run `scripts/drills.sh durability` instead
     PowerLoss(SteadyArgs),
     /// Inject random faults for a long time. Checks that each fault has its expected effect
-    Soak(SteadyArgs),
+    Soak(steady::SoakArgs),
     /// Run all drills that are possible on this cluster, one after the other, except `grow` and
     /// `vanish`
     All(SteadyArgs),
@@ -123,6 +123,7 @@ pub fn run(args: DrillArgs) -> Result<ExitCode> {
         DrillCommand::Failover(args) => return runtime.block_on(failover::run(args)),
         DrillCommand::Grow(args) => return runtime.block_on(grow::run(args)),
         DrillCommand::All(args) => return runtime.block_on(steady::run_all(args)),
+        DrillCommand::Soak(args) => return runtime.block_on(steady::run_soak(args)),
         DrillCommand::Kill(args) => (Kind::Kill, args),
         DrillCommand::Transfer(args) => (Kind::Transfer, args),
         DrillCommand::Pause(args) => (Kind::Pause, args),
@@ -137,7 +138,6 @@ pub fn run(args: DrillArgs) -> Result<ExitCode> {
         DrillCommand::RollingRestart(args) => (Kind::RollingRestart, args),
         DrillCommand::ReplaceNode(args) => (Kind::ReplaceNode, args),
         DrillCommand::PowerLoss(args) => (Kind::PowerLoss, args),
-        DrillCommand::Soak(args) => (Kind::Soak, args),
     };
-    runtime.block_on(steady::run(kind, args))
+    runtime.block_on(steady::run(kind, None, args))
 }

@@ -67,6 +67,8 @@ pub(crate) struct Report {
     pub(crate) wanted: u64,
     /// Reason why the run was cut short, if it was.
     pub(crate) error: Option<String>,
+    /// The seed from which `drill soak` has drawn its faults.
+    pub(crate) seed: Option<u64>,
 }
 
 impl Report {
@@ -133,6 +135,7 @@ impl Report {
             per_second,
             wanted,
             error: None,
+            seed: None,
         }
     }
 
@@ -228,6 +231,9 @@ impl Report {
         ];
         if let Some(error) = &self.error {
             rows.insert(0, ("cut short".into(), error.lines().next().unwrap_or_default().to_owned()));
+        }
+        if let Some(seed) = self.seed {
+            rows.push(("seed".into(), seed.to_string()));
         }
         let expected: BTreeSet<Effect> = self.effects.iter().map(|(effect, _)| *effect).collect();
         for effect in expected {
@@ -338,6 +344,7 @@ impl Report {
         serde_json::json!({
             "green": self.green(),
             "error": self.error,
+            "seed": self.seed,
             "wanted": self.wanted,
             "acknowledged": self.verdict.acknowledged,
             "consumed": self.verdict.consumed,

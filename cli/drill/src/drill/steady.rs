@@ -51,6 +51,17 @@ pub(crate) struct SteadyArgs {
     load: LoadArgs,
 }
 
+/// Arguments of `drill soak`.
+#[derive(Debug, Args)]
+pub(crate) struct SoakArgs {
+    #[command(flatten)]
+    steady: SteadyArgs,
+    /// Seed that fixes the sequence of faults, but not their timing. Default: a random seed, which
+    /// the drill prints
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+}
+
 /// The load and the report of a drill that sends at a steady rate.
 #[derive(Debug, Args)]
 pub(crate) struct LoadArgs {
@@ -117,6 +128,7 @@ impl SteadyArgs {
     async fn play(
         &self,
         kind: Kind,
+        seed: Option<u64>,
         target: &Target,
         survey: &Survey,
         interruption: &mut Interruption,
@@ -130,6 +142,7 @@ impl SteadyArgs {
                 every: Duration::from_secs_f64(self.every),
                 lasts: Duration::from_secs_f64(self.seconds),
                 soak: Duration::from_secs_f64(60.0 * self.minutes),
+                seed,
                 rate: self.load.rate,
                 dir,
                 namesrv,
@@ -138,12 +151,19 @@ impl SteadyArgs {
             };
             strikes.run(history)
         });
-        Ok((wishes.folder.clone(), played.await?))
+        Ok((wishes.folder.clone(), Report { seed, ..played.await? }))
     }
 }
 
-/// Runs one kind of drill, prints its report and returns the exit status.
-pub(crate) async fn run(kind: Kind, args: SteadyArgs) -> Result<ExitCode> {
+/// Runs `drill soak`, prints its report and returns the exit status.
+pub(crate) async fn run_soak(args: SoakArgs) -> Result<ExitCode> {
+    // A drawn seed has 32 bits, because many readers of JSON round numbers above 2^53.
+    let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    run(Kind::Soak, Some(seed), args.steady).await
+}
+
+/// Runs one kind of drill, prints its report and returns the exit status. Only a soak has a `seed`.
+pub(crate) async fn run(kind: Kind, seed: Option<u64>, args: SteadyArgs) -> Result<ExitCode> {
     args.validate()?;
     let refuse = |objection: &str| anyhow!("cannot run drill {} on this cluster: {objection}", kind.name());
     let target = args.target.target()?;
@@ -154,7 +174,7 @@ pub(crate) async fn run(kind: Kind, args: SteadyArgs) -> Result<ExitCode> {
     if let Some(objection) = kind.objection_to(&survey) {
         return Err(refuse(&objection));
     }
-    let (folder, report) = args.play(kind, &target, &survey, &mut Interruption::watch()?).await?;
+    let (folder, report) = args.play(kind, seed, &target, &survey, &mut Interruption::watch()?).await?;
     args.load.conclude(kind.name(), &folder, report)
 }
 
@@ -178,7 +198,7 @@ pub(crate) async fn run_all(args: SteadyArgs) -> Result<ExitCode> {
             break;
         }
         ledgermq_tools::terminal::note(format_args!("=== {name}"));
-        let played = args.play(kind, &target, &survey, &mut interruption).await.map(|(_, report)| report);
+        let played = args.play(kind, None, &target, &survey, &mut interruption).await.map(|(_, report)| report);
         rows.push(row(&name, &played));
         drills.push((name, played));
         if interruption.came {

@@ -15,6 +15,8 @@ use ledgermq_admin::members::{hand_over, replace_member};
 use ledgermq_admin::nodes::{leader, status_at};
 use ledgermq_protocol::fault::FaultRequest;
 use ledgermq_protocol::raft_status::RaftStatus;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -197,6 +199,8 @@ pub(crate) struct Strikes {
     pub(crate) lasts: Duration,
     /// Duration of `drill soak`.
     pub(crate) soak: Duration,
+    /// The seed from which `drill soak` draws its faults. The other drills have none.
+    pub(crate) seed: Option<u64>,
     /// Number of messages to send per second during the drill.
     pub(crate) rate: u64,
     /// Folder of the cluster, if it is local.
@@ -254,6 +258,10 @@ pub(crate) fn pace(load: Arc<Load>, rate: u64) -> TaskGuard {
 impl Strikes {
     /// Injects all faults and records them in `history`. Stops early if a fault has no effect.
     pub(crate) async fn run(self, history: RecorderHandle<Event>) -> Result<()> {
+        let mut draws = self.seed.map(StdRng::seed_from_u64);
+        if let Some(seed) = self.seed {
+            self.say(format_args!("--seed {seed} repeats this sequence of faults"));
+        }
         let _pacing = pace(Arc::clone(&self.stage.load), self.rate);
         self.until_service().await?;
         let began = Instant::now();
@@ -266,9 +274,9 @@ impl Strikes {
             tokio::time::sleep_until(due.max(Instant::now() + QUIET).into()).await;
             due = Instant::now() + self.every;
             self.record_resource_use(&history).await?;
-            let kind = match self.kind {
-                Kind::Soak => *Kind::SOAK.choose(&mut rand::rng()).expect("the list of kinds is not empty"),
-                kind => kind,
+            let kind = match &mut draws {
+                Some(draws) => self.draw(draws, turn),
+                None => self.kind,
             };
             if !self.strike_until_effect(kind, turn, &history).await? {
                 break;
@@ -276,6 +284,14 @@ impl Strikes {
         }
         tokio::time::sleep(QUIET).await;
         Ok(())
+    }
+
+    /// Draws and prints the next fault of a soak. Nothing else may use `draws`, or the sequence of
+    /// faults would depend on the timing.
+    fn draw(&self, draws: &mut StdRng, turn: usize) -> Kind {
+        let kind = *Kind::SOAK.choose(draws).expect("the list of kinds is not empty");
+        self.say(format_args!("fault {} of the soak: {}", turn + 1, kind.name()));
+        kind
     }
 
     /// Records this process's memory use and number of tasks.
