@@ -9,6 +9,7 @@
 //! ```
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
@@ -20,6 +21,11 @@ use crate::replicas;
 
 /// Number of messages that must be acknowledged before and after each fault.
 pub const BETWEEN_FAULTS: u64 = 400;
+
+/// Longest gap in acknowledgements that a fault may cause on an idle machine. The slowest fault is
+/// an election on disks that need 1 s for a sync, which may take 15 s. A timer of 30 s exceeds the
+/// bound.
+const GAP_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the number of rounds of faults in a drill (failure test): `short` times
 /// `LEDGERMQ_DRILL_ROUNDS`, which `scripts/drills.sh` sets.
@@ -90,8 +96,9 @@ impl Drill {
         Ok(())
     }
 
-    /// Checks that no acknowledged message is lost and that all replicas are equal. Prints the line
-    /// that `scripts/drills.sh` collects.
+    /// Checks that no acknowledged message is lost, that all replicas are equal, and that no fault
+    /// has stopped the acknowledgements for long. Prints the line that `scripts/drills.sh`
+    /// collects.
     ///
     /// # Errors
     /// When a check fails, or no fault was injected.
@@ -105,6 +112,8 @@ impl Drill {
         let longest = gaps.max().unwrap_or(0);
         ensure!(result.clean(), "{name}: {result}");
         replicas::judge(&mut cluster)?;
+        let bound = cluster.stretch(GAP_MAX);
+        ensure!(Duration::from_millis(longest) <= bound, "{name}: a gap of {longest} ms exceeds {bound:?}");
         report(&format!(
             "drill: {name}, {} faults, longest gap {longest} ms, {} acknowledged of {} sends, 0 lost, replicas equal",
             windows.len(),

@@ -1,7 +1,9 @@
 //! Tests how fast unchanged official clients follow a new leader, in each set-up of
-//! docs/failover.md. `scripts/drills.sh --times 10 following` gives that page's figures.
+//! docs/failover.md. The drills fail if a gap is much longer than that page says.
+//! `scripts/measure.sh --times 10 following` gives the page's figures.
 
 mod applications;
+mod published;
 
 use std::collections::BTreeMap;
 use std::net::{TcpListener, TcpStream};
@@ -11,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use ledgermq_tests::cluster::{PATIENCE, await_that, report};
 use ledgermq_tests::drill::rounds;
+use ledgermq_tests::gauge::Gauge;
 use ledgermq_tests::history::monotonic_ns;
 use ledgermq_tests::machines::{Machines, Setup};
 use ledgermq_tests::network::{Cut, address};
@@ -19,6 +22,7 @@ use ledgermq_tests::wire::{Connection, code};
 use rustix::process::Signal;
 
 use self::applications::{Application, Applications, ROLES};
+use self::published::Published;
 
 const LIBRARIES: [Library; 3] = [Library::Java5, Library::Java4, Library::Go];
 
@@ -114,23 +118,24 @@ impl Scene {
     }
 }
 
-/// Injects `faults` in turn, `count` in all, and reports the gaps. A planned change may fail no
-/// call.
-fn drill(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
+/// The times of the injected faults, each until the cluster was whole again.
+type Spans = BTreeMap<Fault, Vec<Range<u64>>>;
+
+/// Injects `faults` in turn, `count` in all, and reports the gaps. All clients wait through the
+/// same faults.
+fn play(setup: Setup, faults: &[Fault], count: usize) -> Result<(Scene, Spans)> {
     let mut scene = Scene::start(setup, &LIBRARIES, &[])?;
-    let mut spans: BTreeMap<Fault, Vec<Range<u64>>> = BTreeMap::new();
+    let mut spans = Spans::new();
     for (fault, broker) in faults.iter().cycle().zip(scene.machines.brokers().iter().cycle()).take(count) {
         let span = scene.strike(*fault, broker)?;
         let gaps = Vec::from_iter(scene.applications.0.iter().map(|it| it.gap(&span).as_secs_f64()));
         report(&format!("{fault:?} of {broker} from {} to {} ns: gaps {gaps:.1?}", span.start, span.end));
         spans.entry(*fault).or_default().push(span);
     }
-    let mut forbidden = Vec::new();
     for (fault, spans) in &spans {
         for application in &scene.applications.0 {
             let mut gaps = Vec::from_iter(spans.iter().map(|span| application.gap(span)));
             gaps.sort();
-            let failures = Vec::from_iter(spans.iter().flat_map(|span| application.failures(span)));
             report(&format!(
                 "drill: {setup:?}, {} × {fault:?}, {} {}: gap median {:.2?}, worst {:.2?}, {} failed calls",
                 spans.len(),
@@ -138,20 +143,42 @@ fn drill(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
                 application.role,
                 gaps[gaps.len() / 2],
                 gaps[gaps.len() - 1],
-                failures.len()
+                spans.iter().flat_map(|span| application.failures(span)).count()
             ));
+        }
+    }
+    Ok((scene, spans))
+}
+
+/// Injects one fault for each round, but each of `faults` at least once. No gap may exceed the
+/// bound of its published figure, and a planned change may fail no call.
+fn drill(setup: Setup, faults: &[Fault]) -> Result<()> {
+    let gauge = Gauge::start()?;
+    let (scene, spans) = play(setup, faults, rounds(1)?.max(faults.len()))?;
+    let mut findings = Vec::new();
+    for (&fault, spans) in &spans {
+        for application in &scene.applications.0 {
+            let case = format!("{fault:?}, {} {}", application.library.name(), application.role);
+            let published = Published::of(setup, fault, application.library, application.role);
+            if let Some(bound) = published.and_then(|published| published.bound(&gauge)) {
+                let long_gaps = spans.iter().map(|span| application.gap(span)).filter(|gap| *gap > bound);
+                findings.extend(long_gaps.map(|gap| format!("{case}: a gap of {gap:.1?} exceeds {bound:.1?}")));
+            }
             if matches!(fault, Fault::Terminate | Fault::HandOver) {
-                forbidden.extend(failures.into_iter().map(str::to_owned));
+                let failures = spans.iter().flat_map(|span| application.failures(span));
+                findings.extend(failures.map(|error| format!("{case}: a call has failed: {error}")));
             }
         }
     }
-    // Apache RocketMQ is here for its gaps alone.
-    if setup == Setup::Apache {
-        return Ok(());
-    }
     scene.check()?;
-    ensure!(forbidden.is_empty(), "planned changes have failed calls: {forbidden:#?}");
+    ensure!(findings.is_empty(), "{setup:?} does worse than docs/failover.md says: {findings:#?}");
     Ok(())
+}
+
+/// Measures one row of the manual's table, with `count` faults for each round.
+fn measure(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
+    let (scene, _) = play(setup, faults, rounds(count)?)?;
+    scene.check()
 }
 
 /// These clients never get a second route, so only the stable address can lead them on.
@@ -217,55 +244,84 @@ fn clients_get_only_the_stable_addresses_that_work() {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn a_killed_process_is_back_at_once() {
-    drill(Setup::Direct, &[Fault::Kill], rounds(2).unwrap()).unwrap();
-}
-
-#[test]
-#[ignore = "measurement: waits for the timers of official clients"]
-fn a_machine_vanishes_without_stable_addresses() {
-    drill(Setup::Direct, &[Fault::Vanish], rounds(1).unwrap()).unwrap();
+    drill(Setup::Direct, &[Fault::Kill]).unwrap();
 }
 
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn a_machine_vanishes_behind_haproxy() {
-    drill(Setup::Haproxy, &[Fault::Vanish], rounds(2).unwrap()).unwrap();
+    drill(Setup::Haproxy, &[Fault::Vanish]).unwrap();
 }
 
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn a_machine_vanishes_with_keepalived() {
-    drill(Setup::Keepalived, &[Fault::Vanish], rounds(2).unwrap()).unwrap();
+    drill(Setup::Keepalived, &[Fault::Vanish]).unwrap();
 }
 
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn a_leader_is_killed_cut_off_and_frozen_behind_haproxy() {
-    drill(Setup::Haproxy, &[Fault::Kill, Fault::CutOff, Fault::Freeze], rounds(3).unwrap()).unwrap();
+    drill(Setup::Haproxy, &[Fault::Kill, Fault::CutOff, Fault::Freeze]).unwrap();
 }
 
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn a_leader_meets_each_fault_with_keepalived() {
-    let faults = [Fault::Kill, Fault::Terminate, Fault::HandOver, Fault::CutOff, Fault::Freeze];
-    drill(Setup::Keepalived, &faults, rounds(1).unwrap().max(faults.len())).unwrap();
+    drill(Setup::Keepalived, &[Fault::Kill, Fault::Terminate, Fault::HandOver, Fault::CutOff, Fault::Freeze]).unwrap();
 }
 
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn planned_changes_fail_no_call_without_stable_addresses() {
-    drill(Setup::Direct, &[Fault::Terminate, Fault::HandOver], rounds(2).unwrap()).unwrap();
+    drill(Setup::Direct, &[Fault::Terminate, Fault::HandOver]).unwrap();
 }
 
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn planned_changes_fail_no_call_behind_haproxy() {
-    drill(Setup::Haproxy, &[Fault::Terminate, Fault::HandOver], rounds(2).unwrap()).unwrap();
+    drill(Setup::Haproxy, &[Fault::Terminate, Fault::HandOver]).unwrap();
+}
+
+#[test]
+#[ignore = "measurement: a row of the manual's table"]
+fn gaps_after_kills() {
+    measure(Setup::Direct, &[Fault::Kill], 2).unwrap();
+}
+
+#[test]
+#[ignore = "measurement: a row of the manual's table"]
+fn a_machine_vanishes_without_stable_addresses() {
+    measure(Setup::Direct, &[Fault::Vanish], 1).unwrap();
+}
+
+#[test]
+#[ignore = "measurement: a row of the manual's table"]
+fn gaps_after_vanished_machines_behind_haproxy() {
+    measure(Setup::Haproxy, &[Fault::Vanish], 2).unwrap();
+}
+
+#[test]
+#[ignore = "measurement: a row of the manual's table"]
+fn gaps_after_vanished_machines_with_keepalived() {
+    measure(Setup::Keepalived, &[Fault::Vanish], 2).unwrap();
+}
+
+#[test]
+#[ignore = "measurement: a row of the manual's table"]
+fn gaps_after_planned_changes_without_stable_addresses() {
+    measure(Setup::Direct, &[Fault::Terminate, Fault::HandOver], 2).unwrap();
+}
+
+#[test]
+#[ignore = "measurement: a row of the manual's table"]
+fn gaps_after_planned_changes_behind_haproxy() {
+    measure(Setup::Haproxy, &[Fault::Terminate, Fault::HandOver], 2).unwrap();
 }
 
 #[test]
 #[ignore = "measurement: runs Apache RocketMQ"]
 fn the_same_faults_with_apache_rocketmq() {
     let each = rounds(1).unwrap().div_ceil(2);
-    drill(Setup::Apache, &[Fault::Kill, Fault::Vanish, Fault::Terminate], 3 * each).unwrap();
+    play(Setup::Apache, &[Fault::Kill, Fault::Vanish, Fault::Terminate], 3 * each).unwrap();
 }
