@@ -1,4 +1,4 @@
-//! Measures a tenant that sends as fast as it can under a quota, beside a calm tenant.
+//! Tests and measures a tenant that sends as fast as it can under a quota, beside a calm tenant.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -82,8 +82,10 @@ type Load = fn(&str, &User, &AtomicBool) -> (u64, u64);
 
 /// Returns the calm tenant's p99 beside the load, and the load's stored and refused sends per
 /// second and node.
-fn measure(load: Load, leaders: &[String], calm: &User, greedy: &User) -> (Duration, f64, f64) {
-    let (is_over, started) = (&AtomicBool::new(false), Instant::now());
+fn measure(load: Load, tenants: &Tenants) -> (Duration, f64, f64) {
+    let Tenants { leaders, calm, greedy, .. } = tenants;
+    let is_over = &AtomicBool::new(false);
+    let started = Instant::now();
     thread::scope(|scope| {
         let loads = Vec::from_iter(leaders.iter().map(|leader| scope.spawn(move || load(leader, greedy, is_over))));
         let p99 = calm_p99(leaders, calm);
@@ -94,38 +96,67 @@ fn measure(load: Load, leaders: &[String], calm: &User, greedy: &User) -> (Durat
     })
 }
 
+/// A cluster with two tenants, of which the greedy one has a quota.
+struct Tenants {
+    cluster: Cluster,
+    /// The address of each group's leader. Each node leads one group.
+    leaders: Vec<String>,
+    calm: User,
+    greedy: User,
+}
+
+impl Tenants {
+    fn start() -> Tenants {
+        let cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
+        let [calm, greedy] = [("calm", "Orders"), ("greedy", "Clicks")].map(|(name, topic)| {
+            let user = User::named(name);
+            admin(&cluster, &format!("topic create {topic} --queues 1"));
+            cluster.create_user(&user).unwrap();
+            cluster.allow(&user, "Pub", &[&format!("Topic:{topic}")]).unwrap();
+            user
+        });
+        admin(&cluster, &format!("quota set User:greedy --send-messages {QUOTA}"));
+        cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
+        let leaders =
+            Vec::from_iter(cluster.brokers().unwrap().iter().map(|name| cluster.await_leading(name).unwrap()));
+        Tenants { cluster, leaders, calm, greedy }
+    }
+}
+
+fn admin(cluster: &Cluster, line: &str) {
+    program::run(&mut cluster.admin(&Vec::from_iter(line.split(' '))).unwrap()).unwrap();
+}
+
+/// A quota must hold a tenant back, but must not starve it.
 #[test]
-#[ignore = "drill: measures latencies, and needs a quiet machine"]
+#[ignore = "drill: judges a rate, and needs a quiet machine"]
 fn a_greedy_tenant_gets_its_quota_beside_a_calm_one() {
-    let cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
-    let admin = |line: &str| drop(program::run(&mut cluster.admin(&Vec::from_iter(line.split(' '))).unwrap()).unwrap());
-    let [calm, greedy] = [("calm", "Orders"), ("greedy", "Clicks")].map(|(name, topic)| {
-        let user = User::named(name);
-        admin(&format!("topic create {topic} --queues 1"));
-        cluster.create_user(&user).unwrap();
-        cluster.allow(&user, "Pub", &[&format!("Topic:{topic}")]).unwrap();
-        user
-    });
-    admin(&format!("quota set User:greedy --send-messages {QUOTA}"));
-    cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
-    let leaders = Vec::from_iter(cluster.brokers().unwrap().iter().map(|name| cluster.await_leading(name).unwrap()));
+    let tenants = Tenants::start();
+    let (_, stored, refused) = measure(flood, &tenants);
+    report(&format!("drill: under a quota of {QUOTA}/s a node stored {stored:.0}/s and refused {refused:.0}/s"));
+    assert!(stored <= QUOTA as f64 * 1.1, "the tenant got more than its quota");
+    assert!(stored >= QUOTA as f64 / 2.0, "the tenant got less than half of its quota");
+    for counter in ["slowed", "refused"] {
+        let series = format!("ledgermq_quota_{counter}_total{{direction=\"send\",subject=\"User:greedy\"}}");
+        assert!(tenants.cluster.total(&series).unwrap() > 0, "{series}");
+    }
+}
+
+#[test]
+#[ignore = "measurement: latencies beside a greedy tenant"]
+fn latencies_of_a_calm_tenant_beside_a_greedy_one() {
+    let tenants = Tenants::start();
     for turn in 1..=3 {
-        let alone = calm_p99(&leaders, &calm);
-        let (bound, ..) = measure(keep_to_quota, &leaders, &calm, &greedy);
-        let (beside, stored, refused) = measure(flood, &leaders, &calm, &greedy);
+        let alone = calm_p99(&tenants.leaders, &tenants.calm);
+        let (bound, ..) = measure(keep_to_quota, &tenants);
+        let (beside, stored, refused) = measure(flood, &tenants);
         report(&format!(
             "drill: turn {turn}: under a quota of {QUOTA}/s a node stored {stored:.0}/s and refused {refused:.0}/s; \
              the calm p99 was {alone:.1?} alone, {beside:.1?} beside it, and {bound:.1?} beside a tenant that keeps \
              to the quota"
         ));
-        // A slow machine can only lower the rate.
-        assert!(stored <= QUOTA as f64 * 1.1);
     }
-    for counter in ["slowed", "refused"] {
-        let series = format!("ledgermq_quota_{counter}_total{{direction=\"send\",subject=\"User:greedy\"}}");
-        assert!(cluster.total(&series).unwrap() > 0, "{series}");
-    }
-    admin("quota remove User:greedy");
-    let (beside, stored, _) = measure(flood, &leaders, &calm, &greedy);
+    admin(&tenants.cluster, "quota remove User:greedy");
+    let (beside, stored, _) = measure(flood, &tenants);
     report(&format!("drill: without the quota a node stored {stored:.0}/s, and the calm p99 was {beside:.1?}"));
 }
