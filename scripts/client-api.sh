@@ -3,6 +3,7 @@
 # cargo-semver-checks allows a minor release, no signature has changed, and the released examples compile.
 #
 #   scripts/client-api.sh            compares
+#   scripts/client-api.sh --quick    compares without cargo-semver-checks, whose build takes minutes
 #   scripts/client-api.sh --record   packs the latest release's sources into tests/data/interfaces, so that comparing needs no git history
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -10,8 +11,10 @@ cd "$(dirname "$0")/.."
 . scripts/lib/release.sh
 
 archive_of() { say "tests/data/interfaces/${1:0:7}/client.tar.gz"; }
+quick=no
 case "$*" in
     "") ;;
+    --quick) quick=yes ;;
     --record)
         commit=$(release_commit "$RELEASED_COMMIT")
         exec git archive -9 -o "$(archive_of "$commit")" "$commit" Cargo.{toml,lock} {client,protocol}/{Cargo.toml,src} client/examples
@@ -23,7 +26,7 @@ case "$*" in
     *) fail "unknown option $* (see --help)" ;;
 esac
 setup_rust
-setup_semver_checks
+if [ "$quick" = no ]; then setup_semver_checks; fi
 
 # Rustdoc's JSON needs RUSTC_BOOTSTRAP. Build scripts watch that variable, so setting it would
 # invalidate the shared target folder.
@@ -67,11 +70,13 @@ for commit in "${RELEASED_COMMITS[@]}"; do
     describe "$PWD" "$cache/today"
 
     status=0
-    for crate in client protocol; do
-        say "$crate of ${commit:0:7}:"
-        cargo semver-checks --release-type minor --baseline-rustdoc "$released/api/ledgermq_$crate.json" \
-            --current-rustdoc "$cache/today/ledgermq_$crate.json" || status=1
-    done
+    if [ "$quick" = no ]; then
+        for crate in client protocol; do
+            say "$crate of ${commit:0:7}:"
+            cargo semver-checks --release-type minor --baseline-rustdoc "$released/api/ledgermq_$crate.json" \
+                --current-rustdoc "$cache/today/ledgermq_$crate.json" || status=1
+        done
+    fi
     python3 scripts/client-api.py compare "$released/api" "$cache/today" || status=1
     cargo check --quiet --manifest-path "$cache/today/Cargo.toml" --examples || status=1
     [ "$status" -eq 0 ] || fail "programs written against the client of ${commit:0:7} break: keep the old item beside the new one"

@@ -3,16 +3,11 @@
 #
 #   second-tries   each test that passed after it had failed, with its first output
 #   table          one row for each test, with the lines of its output that begin with "drill: "
-#   passed         the executable and the name of each test whose last try passed
 #
-# `-v only=FILE` skips the tests that FILE does not list. The exit status is 1 if a test's last try
-# failed, or if any failed try reports a broken promise.
-
-BEGIN { while (only != "" && (getline line <only) > 0) is_chosen[line] = 1 }
+# The exit status is 1 if a test's last try failed, or if any failed try reports a broken promise.
 
 /^ +Starting [0-9]+ tests? / { is_running = 1 }
-# The summary repeats failures. A test that a signal or the time limit ended does not count as
-# failed.
+# The summary repeats failures. A test that a signal ended does not count as failed.
 /^     Summary \[/ || /^  Cancell?ing due to / { is_running = 0; test = "" }
 !is_running { next }
 
@@ -21,7 +16,6 @@ substr($0, 13, 2) == " [" && substr($0, 1, 12) ~ /^[ A-Z0-9+\/-]+$/ {
     status = substr($0, 1, 12)
     test = ""
     if (status ~ /SLOW|START|RETRY|DELAY|SKIP|TERMINATING|TRMNTG/) next
-    if (only != "" && !is_chosen[$(NF - 1) " " $NF]) next
     test = $(NF - 1) " " $NF
     if (!(test in tries)) order[++count] = test
     tries[test]++
@@ -49,7 +43,6 @@ END {
         red += is_red
         is_flaky = has_passed[test] && failures[test]
         flaky += is_flaky
-        if (show == "passed" && has_passed[test]) print test
         if (show == "second-tries" && is_flaky) {
             printf "--- needed a second try: %s\n%s", test, first_output[test]
             names = names "  " test (is_red ? " (RED: a second try forgives no broken promise)" : "") "\n"

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs the checks for every change: lints, unit and property tests, the simulator, real processes
-# with the official clients, one drill, and planted bugs. Installs what it needs first. Exit status
-# 0 only if everything passed.
+# with the official clients, one seed of the random test, and planted bugs. Installs what it needs
+# first. Exit status 0 only if everything passed.
 #
 #   scripts/test.sh [--quick]                   everything; --quick skips tests that start processes
 #   scripts/test.sh NAME...                     the tests whose names contain a NAME, with output
 #   scripts/test.sh NAME --scenario SCENARIO    one scenario of a test whose scenarios share a cluster
 #   scripts/test.sh --hunt N [NAME...]          N times under CPU load (default: the process tests)
 #
-#   --drills   with a NAME or --hunt: choose among the drills of scripts/drills.sh instead
+#   --drills   with a NAME or --hunt: choose among the ignored tests of all runs instead
 #
 # LEDGERMQ_SIM_SEEDS is the number of simulation seeds (300), and LEDGERMQ_SIM_FIRST_SEED is the
 # first one. More: docs/internals/contributing.md.
@@ -44,42 +44,9 @@ while [ "$#" -gt 0 ]; do
 done
 if [ "${#names[@]}" -eq 0 ]; then
     [ -z "${LEDGERMQ_SCENARIO:-}" ] || fail "--scenario needs the name of its test too, such as main_paths::go"
-    [ "$drills" = no ] || [ "$hunts" -gt 0 ] || fail "--drills needs a NAME or --hunt; scripts/drills.sh runs all drills"
+    [ "$drills" = no ] || [ "$hunts" -gt 0 ] || fail "--drills needs a NAME or --hunt; scripts/drills.sh runs the drills"
 fi
 [ "$quick" = no ] || [ "$((hunts + ${#names[@]}))" -eq 0 ] || fail "--quick goes with neither a NAME nor --hunt"
-
-parts=() passed=0 failed=0
-
-# part NAME COMMAND...: runs the command, and records its duration and result.
-part() {
-    local name=$1 from=$SECONDS status=0
-    shift
-    printf '\n=== %s\n' "$name"
-    "$@" 2>&1 | tee "$work/part" || status=1
-    # Tests count one by one; a part without a test runner counts as one check.
-    local ran=0 broke=0 counted
-    counted=$(awk '
-        /^     Summary .* tests? run: |^test result: / {
-            for (i = 2; i <= NF; i++) { if ($i ~ /^passed/) p += $(i-1); if ($i ~ /^(failed|timed)/) f += $(i-1) }
-        }
-        END { print p + 0, f + 0 }' "$work/part")
-    read -r ran broke <<<"$counted"
-    if [ "$status" -ne 0 ] && [ "$broke" -eq 0 ]; then broke=1; fi
-    if [ "$((ran + broke))" -eq 0 ]; then ran=1; fi
-    passed=$((passed + ran))
-    failed=$((failed + broke))
-    parts+=("$(printf '%-34s %6d s   %s' "$name" $((SECONDS - from)) "$([ "$status" -eq 0 ] && echo ok || echo FAILED)")")
-    return "$status"
-}
-
-finish() {
-    printf '\n'
-    printf '%s\n' "${parts[@]}"
-    printf '%-34s %6d s\n\n' "all of it" "$SECONDS"
-    printf 'test: %d passed, %d failed\n' "$passed" "$failed"
-    [ "$failed" -eq 0 ]
-    exit
-}
 
 format() {
     cargo fmt --all --check && rustfmt --edition 2024 --check tests/grpc/rust/src/main.rs || return
@@ -102,7 +69,7 @@ every_test_file_is_a_module() {
 # The Python clients' packages have no type information, hence --ignore-missing-imports.
 python_lints() {
     local typed=(tests/python tests/grpc/python scripts/draw-texts.py scripts/clusters.py scripts/grpc-compare.py)
-    typed+=(scripts/alerts-test.py scripts/notices.py scripts/lib/targets.py scripts/lib/side_by_side.py)
+    typed+=(scripts/alerts-test.py scripts/notices.py scripts/lib/targets.py)
     typed+=(scripts/processes.py scripts/compare.py scripts/comparison scripts/shapes.py scripts/console-bench.py)
     typed+=(scripts/migration-bench.py scripts/history-bench.py)
     setup_python_linters &&
@@ -111,12 +78,10 @@ python_lints() {
         PYTHONPATH=$python_linters python3 -m mypy --strict --ignore-missing-imports --cache-dir "$CARGO_TARGET_DIR/mypy" "${typed[@]}"
 }
 
-# The second run of clippy sees the program as it is shipped, without planted bugs.
 lints() {
     every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/{,lib/}*.sh deploy/package/{start,debian/p*} && python_lints &&
         cc -fsyntax-only -Wall -Wextra -Werror tests/compare/slow_syncs.c &&
-        cargo clippy "${everything[@]}" --all-targets -- -D warnings &&
-        cargo clippy --locked --workspace --bins --examples -- -D warnings
+        cargo clippy "${everything[@]}" --all-targets -- -D warnings
 }
 
 documentation() { RUSTDOCFLAGS="-D warnings" cargo doc "${everything[@]}" --no-deps --document-private-items; }
@@ -135,7 +100,7 @@ whole_run() {
     part "build" build_tests "$LEDGERMQ_BIN" || finish
     part "lints" lints
     part "documentation" documentation
-    part "client against the release" scripts/client-api.sh
+    part "client against the release" scripts/client-api.sh --quick
     part "unit and property tests" nextest --profile units
     part "doctests" cargo test "${everything[@]}" --doc
     say "simulation seeds begin with $LEDGERMQ_SIM_FIRST_SEED"
@@ -143,6 +108,7 @@ whole_run() {
     if [ "$quick" = no ]; then
         part "programs on official clients" nextest --profile peers
         part "processes and official clients" processes
+        part "random test" scripts/random.sh --seeds 1 --no-release
     fi
     finish
 }

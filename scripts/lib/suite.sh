@@ -1,5 +1,4 @@
-# Functions that build and run tests. scripts/test.sh, drills.sh and sim.sh source this file after
-# scripts/lib/setup.sh.
+# Functions that build and run tests. The scripts source this file after scripts/lib/setup.sh.
 # shellcheck shell=bash
 
 # scripts/results.awk reads the output.
@@ -40,8 +39,42 @@ build_tests() { build_program "$1" --tests; }
 
 nextest() { cargo nextest run "${selected[@]}" "$@" ${LEDGERMQ_TEST_NO_SEAWEEDFS:+-- --skip seaweedfs}; }
 
-# results WHAT LOG [ONLY]: see scripts/results.awk.
-results() { awk -v show="$1" -v only="${3:-}" -f scripts/results.awk "$2"; }
+# results WHAT LOG: see scripts/results.awk.
+results() { awk -v show="$1" -f scripts/results.awk "$2"; }
+
+parts=() passed=0 failed=0
+
+# part NAME COMMAND...: runs the command, and records its duration and result.
+part() {
+    local name=$1 from=$SECONDS status=0
+    shift
+    printf '\n=== %s\n' "$name"
+    "$@" 2>&1 | tee -i "$work/part" || status=1
+    # Tests count one by one; a part without a test runner counts as one check.
+    local ran=0 broke=0 counted
+    counted=$(awk '
+        /^     Summary .* tests? run: |^test result: / {
+            for (i = 2; i <= NF; i++) { if ($i ~ /^passed/) p += $(i-1); if ($i ~ /^(failed|timed)/) f += $(i-1) }
+        }
+        END { print p + 0, f + 0 }' "$work/part")
+    read -r ran broke <<<"$counted"
+    if [ "$status" -ne 0 ] && [ "$broke" -eq 0 ]; then broke=1; fi
+    if [ "$((ran + broke))" -eq 0 ]; then ran=1; fi
+    passed=$((passed + ran))
+    failed=$((failed + broke))
+    parts+=("$(printf '%-34s %6d s   %s' "$name" $((SECONDS - from)) "$([ "$status" -eq 0 ] && echo ok || echo FAILED)")")
+    return "$status"
+}
+
+# Prints the parts, and ends the script.
+finish() {
+    printf '\n'
+    printf '%s\n' "${parts[@]}"
+    printf '%-34s %6d s\n\n' "all of it" "$SECONDS"
+    printf 'test: %d passed, %d failed\n' "$passed" "$failed"
+    [ "$failed" -eq 0 ]
+    exit
+}
 
 # Derives the first seed from the commit. Each commit meets new schedules, and a failed run fails
 # again when it is repeated.

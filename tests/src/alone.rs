@@ -17,9 +17,10 @@ pub struct Alone {
 }
 
 /// Waits for the machine-wide test lock and takes it exclusively: no other test runs a cluster
-/// while it is held. Under `scripts/drills.sh --side-by-side`, the lock is only shared.
+/// while it is held. Among the drills the lock is only shared, because `.config/nextest.toml`
+/// decides which drills run beside each other.
 pub fn hold() -> Result<Alone> {
-    if std::env::var_os("LEDGERMQ_TEST_SIDE_BY_SIDE").is_some() {
+    if std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "drills") {
         return share();
     }
     lock(FlockOperation::LockExclusive)

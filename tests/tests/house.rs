@@ -1,4 +1,5 @@
 //! Lints for comments and the manual: module headers, comment width, citations and invariants.
+//! A further lint checks that a script runs each ignored test.
 //!
 //! Each lint is a function from a tree of files to a list of problems. One test runs it on the
 //! repository, and another shows on a small tree that it can fail.
@@ -14,6 +15,8 @@ const BLOCK_COLUMNS_MAX: usize = 120;
 /// local cluster.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const INVARIANTS: &str = "docs/internals/invariants.md";
+/// The runs to which an ignored test can belong.
+const RUNS: [&str; 3] = ["drill", "release", "measurement"];
 
 /// The text of each file, by its path from the repository's root. A binary file has an empty text.
 type Tree = BTreeMap<String, String>;
@@ -266,6 +269,24 @@ fn unmatched_tags(tree: &Tree) -> Vec<String> {
     problems
 }
 
+/// Checks that the reason of each ignored test starts with one run. `scripts/lib/runs.sh` chooses
+/// the tests by that word, so no script would run any other ignored test.
+fn tests_without_a_run(tree: &Tree) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (path, text) in files(tree, ".rs") {
+        for (number, line) in numbered(text) {
+            let attribute = line.trim_start();
+            let is_conditional = attribute.starts_with("#[cfg_attr(") && attribute.contains(" ignore");
+            let ignores = attribute.starts_with("#[ignore") || is_conditional;
+            let names_run = RUNS.iter().any(|run| attribute.contains(&format!("ignore = \"{run}: ")));
+            if ignores && !names_run {
+                problems.push(format!("{path}:{number}: start the reason with one of {RUNS:?} and a colon"));
+            }
+        }
+    }
+    problems
+}
+
 #[track_caller]
 fn assert_clean(lint: fn(&Tree) -> Vec<String>) {
     let problems = lint(&repository());
@@ -305,6 +326,19 @@ fn every_invariant_names_tests_that_exist() {
 #[test]
 fn code_and_invariants_have_the_same_tags() {
     assert_clean(unmatched_tags);
+}
+
+#[test]
+fn every_ignored_test_belongs_to_one_run() {
+    assert_clean(tests_without_a_run);
+}
+
+#[test]
+fn an_ignored_test_without_a_run_is_found() {
+    let lines = ["#[ignore = \"release: slow\"]", "#[ignore]", "  #[ignore = \"slow\"]", "#[cfg_attr(unix, ignore)]"];
+    let problems = tests_without_a_run(&tree_of(&[("a.rs", &lines.join("\n"))]));
+    let places = Vec::from_iter(problems.iter().map(|problem| problem.split_once(": ").unwrap().0));
+    assert_eq!(places, ["a.rs:2", "a.rs:3", "a.rs:4"]);
 }
 
 #[test]

@@ -159,7 +159,6 @@ fn second_tries_are_reported_and_forgive_no_broken_promise() {
     assert!(!words.contains("steady"), "{words}");
     assert!(!results("second-tries", "lossy").0 && !results("second-tries", "disorderly").0);
     assert!(!results("second-tries", "anomalous").0 && results("second-tries", "incomplete").0);
-    assert_eq!(results("passed", "flaky red").1, "sample flaky");
     let (is_green, words) = results("table", "steady red");
     assert!(!is_green && words.contains("7 faults") && words.contains("1 passed, 1 failed"), "{words}");
 }

@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Runs the checks before a release, on the release build: the packages, compose, the Helm chart, the
+# alerts, Apache's brokers, upgrades, fuzzing, long series and cargo-semver-checks. It repeats nothing
+# of scripts/test.sh and scripts/drills.sh. No test gets a second try. Exit status 0 only if
+# everything passed.
+#
+#   scripts/release-checks.sh
+#
+# `scripts/drills.sh NAME` repeats one test. More: docs/internals/contributing.md.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+. scripts/lib/setup.sh
+. scripts/lib/suite.sh
+. scripts/lib/release.sh
+. scripts/lib/runs.sh
+
+case "$*" in
+    "") ;;
+    -h | --help)
+        usage scripts/release-checks.sh
+        exit 0
+        ;;
+    *) fail "unknown option $* (see --help)" ;;
+esac
+
+begin_run ''
+part "build of cargo-semver-checks" setup_semver_checks || finish
+part "client against the release" scripts/client-api.sh
+# scripts/test.sh lints with all features. This run sees the program without planted bugs.
+part "lints of the shipped program" cargo clippy --locked --workspace --bins --examples -- -D warnings
+run_release_tests ''
+part "random test" scripts/random.sh --seeds 8
+finish
