@@ -64,11 +64,19 @@ pub(crate) struct RestoreArgs {
     /// With --dry-run: print JSON
     #[arg(long, requires = "dry_run")]
     json: bool,
+    /// Turn on a planted bug, to check that the tests find it
+    #[cfg(feature = "planted-bugs")]
+    #[arg(long, value_name = "BUG", value_parser = ledgermq_drill::dev::planted::parse_bug)]
+    plant: Option<&'static str>,
 }
 
 /// Runs the subcommand.
 pub(crate) fn run(args: &RestoreArgs) -> Result<()> {
     crate::open_files::raise_files_max();
+    #[cfg(feature = "planted-bugs")]
+    if let Some(bug) = args.plant {
+        ledgermq_dledger::plant::choose(bug);
+    }
     // The command opens no port for clients, so unprotected addresses in the config do no harm.
     let settings = load_settings(args.config.as_deref(), true)?;
     let store = settings.shared().store.as_ref();

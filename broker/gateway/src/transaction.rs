@@ -13,6 +13,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::transaction::EndTransaction;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_security::{Action, Need};
+use ledgermq_state::plant::{self, Bug};
 
 use super::call::Call;
 use super::failure::Failure;
@@ -38,6 +39,7 @@ pub(super) async fn end_transaction(
     let done = pb::EndTransactionResponse { status: Some(pb::Status::ok()) };
     let decision = match request.resolution() {
         TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
+        TransactionResolution::Rollback if plant::on(Bug::RollbackCommits) => sys_flag::TRANSACTION_COMMIT,
         TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
         TransactionResolution::Unspecified => {
             gateway.authorize(call, Need::topic(topic, &[Action::Pub]), RequestCode::END_TRANSACTION)?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ledgermq_broker::replica::Replica;
 use ledgermq_protocol::names;
 use ledgermq_state::command::MESSAGE_TYPE;
+use ledgermq_state::plant::{self, Bug};
 use ledgermq_state::system_topics::is_open;
 use ledgermq_state::tables::{Tables, Topic};
 
@@ -18,6 +19,9 @@ const LINES_MAX: usize = 20;
 /// The topics of the system, such as the one for traces, do not count. Nobody can delete them, so
 /// their messages would keep every group alive.
 pub fn holds(replica: &Replica) -> Vec<String> {
+    if plant::on(Bug::HoldingsIgnored) {
+        return Vec::new();
+    }
     let tables = replica.tables();
     // A message that becomes due or is given up moves between the tables. One that moves during
     // the search could be missed in both, so a search with such a move proves nothing.

@@ -75,6 +75,14 @@ ledgermq_dledger::planted_bugs! {
     OwnTermSwept = "own-term-swept",
     /// Planted bug: a reader of the history continues behind a pack that it cannot read.
     FailedReadSkipped = "failed-read-skipped",
+    /// Planted bug: a restore ends ten seconds before the time that it reports.
+    RestoreEndsEarly = "restore-ends-early",
+    /// Planted bug: a new leader ignores the catalogue's changes from before its first plan.
+    CatalogueBacklogSkipped = "catalogue-backlog-skipped",
+    /// Planted bug: a Raft group is retired although it holds messages that consumers still need.
+    HoldingsIgnored = "holdings-ignored",
+    /// Planted bug: a gRPC producer's rollback is confirmed, but stored as a commit.
+    RollbackCommits = "rollback-commits",
 }
 
 /// The names of all planted bugs: those of the log, then those of the broker.

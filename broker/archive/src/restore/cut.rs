@@ -1,5 +1,6 @@
 //! Maps a time to the last entry that a group had committed by then.
 
+use ledgermq_state::plant::{self, Bug};
 use serde::{Deserialize, Serialize};
 
 use super::error::RestoreError;
@@ -41,6 +42,10 @@ impl Reader {
         let (index, reached_ms) = inventory.marks().filter(|(_, ms)| *ms <= time_ms).max().unwrap_or_default();
         if index >= last {
             let until_ms = inventory.window(u64::MAX).map_or(reached_ms, |window| window.until_ms);
+            if plant::on(Bug::RestoreEndsEarly) {
+                let earlier = inventory.marks().filter(|(_, ms)| ms + 10_000 <= until_ms).max();
+                return Ok(Cut { index: earlier.map_or(last, |(index, _)| index), reached_ms: until_ms });
+            }
             return Ok(Cut { index: last, reached_ms: until_ms.min(time_ms) });
         }
         let mut cut = Cut { index, reached_ms };

@@ -15,6 +15,7 @@ use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
 use ledgermq_catalogue::{Change, GroupRow, Item, Report, Rows, Value};
 use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, Command, ItemNote, NotedChange};
+use ledgermq_state::plant::{self, Bug};
 
 /// A report is full once its changes have about this many bytes.
 const REPORT_BYTES_MAX: usize = 256 << 10;
@@ -104,6 +105,9 @@ impl Agenda {
         let tables = replica.tables();
         let next_topic = tables.topic_changes.read().next_number();
         let since = self.seen.replace((head.round, head.number, next_topic));
+        if since.is_none() && plant::on(Bug::CatalogueBacklogSkipped) {
+            return;
+        }
         let since = since.filter(|(round, number, _)| *round == head.round && *number >= head.forgotten);
         let since = since.and_then(|(_, number, topic)| Some((number, tables.topic_changes.read().since(topic)?)));
         let number = since.as_ref().map_or(0, |(number, _)| *number);
