@@ -9,9 +9,13 @@
 //! deliberately shares no code with the verifier of `ledgermq drill`, so that the two are
 //! independent.
 
+mod deletions;
+mod subscriptions;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 
+use self::deletions::Excuse;
 use crate::history::{Event, History};
 
 /// Maximum number of examples that a report keeps per kind of anomaly. Further ones are only
@@ -61,6 +65,10 @@ pub enum Anomaly {
     Redelivered,
     /// A client saw a value decrease that must never do so, such as a queue's maximum offset.
     WentBack,
+    /// A message is still stored, although a successful command has deleted it.
+    Undeleted,
+    /// A delayed message reached a consumer before its time.
+    Early,
 }
 
 impl Anomaly {
@@ -82,6 +90,8 @@ impl Anomaly {
             Anomaly::Undelivered => "undelivered",
             Anomaly::Redelivered => "redelivered",
             Anomaly::WentBack => "went-back",
+            Anomaly::Undeleted => "undeleted",
+            Anomaly::Early => "early",
         }
     }
 }
@@ -160,7 +170,15 @@ impl fmt::Display for Report {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    Acked { t: u64, queue: i32, offset: u64 },
+    Acked {
+        t: u64,
+        queue: i32,
+        offset: u64,
+    },
+    /// Acknowledged, at an unknown position.
+    Accepted {
+        t: u64,
+    },
     Failed,
     Unknown,
 }
@@ -175,6 +193,17 @@ struct Send<'a> {
     outcome: Outcome,
     /// Whether the sending process had no other call in flight when this send started.
     sequential: bool,
+    excuse: Excuse,
+}
+
+impl Send<'_> {
+    /// Returns the time of the acknowledgement, if the send got one.
+    fn acked_at(&self) -> Option<u64> {
+        match self.outcome {
+            Outcome::Acked { t, .. } | Outcome::Accepted { t } => Some(t),
+            Outcome::Failed | Outcome::Unknown => None,
+        }
+    }
 }
 
 type Place<'a> = (&'a str, i32);
@@ -194,12 +223,24 @@ pub fn check(history: &History, expect: &Expect) -> Report {
     check_content(history, &sends, &mut report);
     check_lost(&sends, &positions, &mut report);
     check_multiplicity(&sends, &positions, &mut report);
-    check_density(&positions, expect.first_offset, &mut report);
+    check_density(history, &positions, expect.first_offset, &mut report);
     check_real_time(&sends, &positions, &mut report);
     check_producer_order(&sends, &mut report);
     check_deliveries(history, expect, &positions, &mut report);
     check_observations(history, &mut report);
+    deletions::check_undeleted(history, &sends, &positions, &mut report);
+    subscriptions::check_owed(history, &sends, &mut report);
+    subscriptions::check_received(history, &sends, &positions, &mut report);
     report
+}
+
+/// Counts the deliveries that the subscriptions of `history` still lack. It needs no final reading,
+/// so a test can wait for its consumers with it.
+pub fn count_owed(history: &History) -> usize {
+    let mut report = Report::default();
+    let sends = collect_sends(history, &mut report);
+    subscriptions::check_owed(history, &sends, &mut report);
+    report.count(Anomaly::Undelivered)
 }
 
 fn collect_sends<'a>(history: &'a History, report: &mut Report) -> Vec<Send<'a>> {
@@ -224,12 +265,14 @@ fn collect_sends<'a>(history: &'a History, report: &mut Report) -> Vec<Send<'a>>
                     attempts: *attempts,
                     outcome: Outcome::Unknown,
                     sequential,
+                    excuse: Excuse::None,
                 });
                 continue;
             }
             Event::Ok { t, process, op, queue, offset } => {
                 (process, op, Outcome::Acked { t: *t, queue: *queue, offset: *offset })
             }
+            Event::Accepted { t, process, op } => (process, op, Outcome::Accepted { t: *t }),
             Event::Fail { process, op, .. } => (process, op, Outcome::Failed),
             Event::Info { process, op, .. } => (process, op, Outcome::Unknown),
             _ => continue,
@@ -246,8 +289,9 @@ fn collect_sends<'a>(history: &'a History, report: &mut Report) -> Vec<Send<'a>>
             report.add(Anomaly::Malformed, || format!("{process} has two outcomes for call {op}"));
         }
     }
+    deletions::excuse(history, &mut sends);
     report.sends = sends.len();
-    report.acked = sends.iter().filter(|s| matches!(s.outcome, Outcome::Acked { .. })).count();
+    report.acked = sends.iter().filter(|send| send.acked_at().is_some()).count();
     report.unknown = sends.iter().filter(|s| s.outcome == Outcome::Unknown).count();
     sends
 }
@@ -276,6 +320,7 @@ fn collect_positions<'a>(history: &'a History, sends: &[Send<'a>], report: &mut 
                 note((topic, *queue), *offset, id, "a delivery", report);
                 report.delivered += 1;
             }
+            Event::Receive { .. } => report.delivered += 1,
             _ => {}
         }
     }
@@ -301,12 +346,16 @@ fn check_content(history: &History, sends: &[Send<'_>], report: &mut Report) {
         *possible.entry(send.id).or_default() |= send.outcome != Outcome::Failed;
     }
     for event in &history.events {
-        let (topic, queue, offset, id, hash) = match event {
-            Event::Final { topic, queue, offset, id, hash, .. }
-            | Event::Deliver { topic, queue, offset, id, hash, .. } => (topic, queue, offset, id, hash),
-            _ => continue,
+        let (Event::Final { id, hash, .. } | Event::Deliver { id, hash, .. } | Event::Receive { id, hash, .. }) = event
+        else {
+            continue;
         };
-        let at = || format!("{id} at {topic} queue {queue} offset {offset}");
+        let at = || match event {
+            Event::Final { topic, queue, offset, .. } | Event::Deliver { topic, queue, offset, .. } => {
+                format!("{id} at {topic} queue {queue} offset {offset}")
+            }
+            _ => format!("the received message {id}"),
+        };
         match hashes.get(id.as_str()) {
             None => report.add(Anomaly::Phantom, || format!("{} was never sent", at())),
             Some(sent) if sent != hash => {
@@ -321,7 +370,10 @@ fn check_content(history: &History, sends: &[Send<'_>], report: &mut Report) {
 }
 
 fn check_lost(sends: &[Send<'_>], positions: &Positions<'_>, report: &mut Report) {
-    for send in sends {
+    for send in sends.iter().filter(|send| send.excuse == Excuse::None) {
+        if matches!(send.outcome, Outcome::Accepted { .. }) && !positions.by_id.contains_key(send.id) {
+            report.add(Anomaly::Lost, || format!("{} of {} is nowhere in {}", send.id, send.process, send.topic));
+        }
         let Outcome::Acked { queue, offset, .. } = send.outcome else { continue };
         let found = positions.stored.get(&(send.topic, queue)).and_then(|queue| queue.get(&offset));
         if found != Some(&send.id) {
@@ -356,9 +408,11 @@ fn check_multiplicity(sends: &[Send<'_>], positions: &Positions<'_>, report: &mu
     }
 }
 
-fn check_density(positions: &Positions<'_>, first_offset: u64, report: &mut Report) {
+fn check_density(history: &History, positions: &Positions<'_>, first_offset: u64, report: &mut Report) {
     for ((topic, queue), offsets) in &positions.stored {
-        let mut next = first_offset;
+        // A deletion moves a queue's start. `check_lost` tells whether it has moved too far.
+        let may_start_later = deletions::of(history).any(|deletion| deletion.topic == *topic);
+        let mut next = offsets.keys().next().copied().filter(|_| may_start_later).unwrap_or(first_offset);
         for &offset in offsets.keys() {
             if offset != next {
                 report.add(Anomaly::Gap, || format!("{topic} queue {queue}: expected offset {next}, got {offset}"));

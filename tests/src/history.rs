@@ -57,6 +57,23 @@ pub enum Event {
         /// Queue offset at which the message was stored.
         offset: u64,
     },
+    /// The send was acknowledged without a position, as for a gRPC client or a delayed message. A
+    /// transaction counts as acknowledged once its producer has decided to commit it.
+    Accepted {
+        /// Time at which the send was acknowledged, CLOCK_MONOTONIC in ns.
+        t: u64,
+        /// Name of the client process.
+        process: String,
+        /// Number of the acknowledged send call, as in the `Invoke` event that started it.
+        op: u64,
+    },
+    /// The earliest time at which a delayed message may reach a consumer.
+    Due {
+        /// That time, CLOCK_MONOTONIC in ns.
+        t: u64,
+        /// The test's id of the message.
+        id: String,
+    },
     /// The send definitely had no effect (rejected before anything was appended).
     Fail {
         /// Time at which the send failed, CLOCK_MONOTONIC in ns.
@@ -130,6 +147,38 @@ pub enum Event {
         #[serde(default)]
         ordered: bool,
     },
+    /// Like `Deliver`, without a position. A gRPC consumer learns none, and a retry has another.
+    Receive {
+        /// Time at which the message was consumed, CLOCK_MONOTONIC in ns.
+        t: u64,
+        /// Consumer group that has consumed the message.
+        group: String,
+        /// The test's id of the message, as found in its body.
+        id: String,
+        /// CRC-32 of the body.
+        hash: String,
+    },
+    /// A consumer group must [receive](Event::Receive) every acknowledged message of a topic.
+    Subscription {
+        /// Name of the consumer group.
+        group: String,
+        /// Name of the topic.
+        topic: String,
+        /// Whether the group must get the messages of each queue in their stored order.
+        ordered: bool,
+    },
+    /// An operator has reset a consumer group to a topic's first message. The group must receive
+    /// the earlier messages again.
+    Rewind {
+        /// Time at which the command began, CLOCK_MONOTONIC in ns.
+        t: u64,
+        /// Name of the consumer group.
+        group: String,
+        /// Name of the topic.
+        topic: String,
+    },
+    /// An announced deletion. Every other missing message is lost.
+    Deletion(Deletion),
     /// A fault that the test injected. Redelivery is allowed from `t` until `until`.
     Fault {
         /// Start time of the fault.
@@ -160,6 +209,33 @@ pub enum Event {
         /// Text of the test client's note, such as "started".
         what: String,
     },
+}
+
+/// A deletion that an operator has ordered, or that a retention has made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deletion {
+    /// Time at which the deletion began, CLOCK_MONOTONIC in ns.
+    pub t: u64,
+    /// A message whose send began at this time or later must stay.
+    pub until: u64,
+    /// The topic that loses messages.
+    pub topic: String,
+    /// The only Raft group that loses messages, if the others keep theirs.
+    pub broker: Option<String>,
+    /// The messages that the deletion takes.
+    pub reach: Reach,
+}
+
+/// The messages that a [`Deletion`] takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reach {
+    /// Messages may go, but every subscriber must still receive them.
+    Consumed,
+    /// Messages may go, also unread ones. The command may have had no effect.
+    Any,
+    /// As `Any`, and all messages that were acknowledged before the deletion must be gone.
+    All,
 }
 
 fn one() -> u32 {

@@ -4,6 +4,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::history::{Deletion, Reach};
 
 const TOPIC: &str = "t";
 
@@ -490,6 +491,109 @@ fn clean(count: u64) -> HistoryBuilder {
         book.deliver("c", (n % 2) as i32, n / 2, &format!("m{n}"));
     }
     book
+}
+
+impl HistoryBuilder {
+    /// Builds a history in which the group `r` subscribes in order, and learns no positions.
+    fn subscribed() -> HistoryBuilder {
+        let mut book = HistoryBuilder::default();
+        book.put(|_| Event::Subscription { group: "r".into(), topic: TOPIC.into(), ordered: true });
+        book
+    }
+
+    fn accept(&mut self, id: &str) {
+        let op = self.invoke("p", id);
+        self.put(|t| Event::Accepted { t, process: "p".into(), op });
+    }
+
+    fn receive(&mut self, id: &str) {
+        self.put(|t| Event::Receive { t, group: "r".into(), id: id.into(), hash: format!("h-{id}") });
+    }
+
+    fn delete(&mut self, broker: Option<&str>, reach: Reach) {
+        let broker = broker.map(str::to_owned);
+        self.put(|t| Event::Deletion(Deletion { t, until: t, topic: TOPIC.into(), broker, reach }));
+    }
+
+    fn anomalies(&self) -> Vec<Anomaly> {
+        check(&self.history, &Expect::default()).anomalies.into_keys().collect()
+    }
+}
+
+#[test]
+fn a_message_without_a_position_must_be_stored_and_received() {
+    let mut book = HistoryBuilder::subscribed();
+    book.accept("a");
+    assert_eq!(book.anomalies(), [Anomaly::Lost, Anomaly::Undelivered]);
+    assert_eq!(count_owed(&book.history), 1);
+    book.receive("a");
+    assert_eq!(book.anomalies(), [Anomaly::Lost, Anomaly::Vanished]);
+    assert_eq!(count_owed(&book.history), 0);
+    book.stored(0, 0, "a");
+    assert_eq!(book.anomalies(), []);
+}
+
+#[test]
+fn a_deletion_excuses_only_the_earlier_messages_of_its_raft_group() {
+    let mut book = HistoryBuilder::subscribed();
+    book.send("p", "before", 1_000, 0);
+    book.delete(Some("broker-b"), Reach::Any);
+    assert_eq!(book.anomalies(), []);
+    // The topic is created again, and its offsets start anew.
+    book.send("p", "after", 1_000, 0);
+    book.receive("after");
+    assert_eq!(book.anomalies(), [Anomaly::Lost, Anomaly::Vanished]);
+    book.stored(1_000, 0, "after");
+    assert_eq!(book.anomalies(), []);
+    book.send("p", "elsewhere", 0, 0);
+    book.delete(Some("broker-b"), Reach::Any);
+    assert_eq!(book.anomalies(), [Anomaly::Lost, Anomaly::Undelivered]);
+}
+
+#[test]
+fn a_deletion_of_consumed_messages_excuses_no_unread_one() {
+    let mut book = HistoryBuilder::subscribed();
+    book.send("p", "a", 0, 0);
+    book.delete(None, Reach::Consumed);
+    assert_eq!(book.anomalies(), [Anomaly::Undelivered]);
+    book.receive("a");
+    assert_eq!(book.anomalies(), []);
+}
+
+#[test]
+fn a_successful_deletion_must_take_its_messages() {
+    for (reach, expected) in [(Reach::Any, vec![]), (Reach::All, vec![Anomaly::Undeleted])] {
+        let mut book = HistoryBuilder::subscribed();
+        book.send("p", "a", 0, 5);
+        book.delete(None, reach);
+        book.stored(0, 5, "a");
+        assert_eq!(book.anomalies(), expected);
+    }
+}
+
+#[test]
+fn a_reset_group_must_receive_the_earlier_messages_again() {
+    let mut book = HistoryBuilder::subscribed();
+    book.accept("a");
+    book.stored(0, 0, "a");
+    book.receive("a");
+    book.put(|t| Event::Rewind { t, group: "r".into(), topic: TOPIC.into() });
+    assert_eq!(book.anomalies(), [Anomaly::Undelivered]);
+    book.receive("a");
+    assert_eq!(book.anomalies(), []);
+}
+
+#[test]
+fn a_receipt_before_its_time_or_its_turn_is_found() {
+    let mut book = HistoryBuilder::subscribed();
+    book.accept("a");
+    book.accept("b");
+    book.stored(0, 0, "a");
+    book.stored(0, 1, "b");
+    book.put(|t| Event::Due { t: t + 2, id: "b".into() });
+    book.receive("b");
+    book.receive("a");
+    assert_eq!(book.anomalies(), [Anomaly::DeliveryOrder, Anomaly::Early]);
 }
 
 proptest! {

@@ -1,0 +1,94 @@
+//! The checks of consumers that know a message only by its id.
+
+use std::collections::{HashMap, HashSet};
+
+use super::deletions::Excuse;
+use super::{Anomaly, Place, Positions, Report, Send};
+use crate::history::{Event, History};
+
+/// One consumed message.
+#[derive(Clone, Copy)]
+struct Receipt<'a> {
+    t: u64,
+    group: &'a str,
+    id: &'a str,
+}
+
+/// Returns all consumed messages, the earliest first.
+fn receipts(history: &History) -> Vec<Receipt<'_>> {
+    let mut receipts = Vec::new();
+    for event in &history.events {
+        if let Event::Receive { t, group, id, .. } = event {
+            receipts.push(Receipt { t: *t, group, id });
+        }
+    }
+    receipts.sort_by_key(|receipt| receipt.t);
+    receipts
+}
+
+/// Checks that each subscriber has received each acknowledged message, and again after a rewind.
+pub(super) fn check_owed(history: &History, sends: &[Send<'_>], report: &mut Report) {
+    let last_times: HashMap<(&str, &str), u64> = receipts(history).iter().map(|it| ((it.group, it.id), it.t)).collect();
+    let acked_in = |topic: &str| Vec::from_iter(sends.iter().filter(|it| it.topic == topic && it.acked_at().is_some()));
+    for event in &history.events {
+        match event {
+            Event::Subscription { group, topic, .. } => {
+                for send in acked_in(topic) {
+                    if send.excuse != Excuse::Gone && !last_times.contains_key(&(group, send.id)) {
+                        report.add(Anomaly::Undelivered, || format!("{} of {topic} to group {group}", send.id));
+                    }
+                }
+            }
+            Event::Rewind { t, group, topic } => {
+                for send in acked_in(topic) {
+                    let is_owed = send.excuse == Excuse::None && send.acked_at() < Some(*t);
+                    if is_owed && last_times.get(&(group, send.id)) < Some(t) {
+                        report
+                            .add(Anomaly::Undelivered, || format!("{} of {topic} to the reset group {group}", send.id));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Checks that each consumed message has stayed, was due, and came in order.
+pub(super) fn check_received(history: &History, sends: &[Send<'_>], positions: &Positions<'_>, report: &mut Report) {
+    let receipts = receipts(history);
+    let excused: HashSet<&str> = sends.iter().filter(|it| it.excuse != Excuse::None).map(|it| it.id).collect();
+    let mut due_times = HashMap::new();
+    for event in &history.events {
+        match event {
+            Event::Due { t, id } => _ = due_times.insert(id.as_str(), *t),
+            Event::Subscription { group, ordered: true, .. } => check_order(group, &receipts, positions, report),
+            _ => {}
+        }
+    }
+    for Receipt { t, group, id } in receipts {
+        if !positions.by_id.contains_key(id) && !excused.contains(id) {
+            report.add(Anomaly::Vanished, || format!("{id}, which {group} has received, is not in the final reading"));
+        }
+        if let Some(due) = due_times.get(id).filter(|due| t < **due) {
+            report.add(Anomaly::Early, || format!("{id} reached {group} {} ms too early", (due - t) / 1_000_000));
+        }
+    }
+}
+
+/// Checks that a group has first seen the messages of each queue in their stored order.
+fn check_order(group: &str, receipts: &[Receipt<'_>], positions: &Positions<'_>, report: &mut Report) {
+    let mut seen = HashSet::new();
+    let mut highest: HashMap<Place<'_>, u64> = HashMap::new();
+    for receipt in receipts.iter().filter(|it| it.group == group && seen.insert(it.id)) {
+        // A receipt does not tell which copy of a repeated send it stands for.
+        let only_copy = positions.by_id.get(receipt.id).filter(|places| places.len() == 1).and_then(|it| it.first());
+        let Some(&(place, offset)) = only_copy else { continue };
+        let highest = highest.entry(place).or_insert(offset);
+        if offset < *highest {
+            report.add(Anomaly::DeliveryOrder, || {
+                format!("{} at {place:?} offset {offset} reached {group} after offset {highest}", receipt.id)
+            });
+        }
+        *highest = offset.max(*highest);
+    }
+}
