@@ -77,9 +77,10 @@ fn claim_from(base: u16) -> Result<Option<Alone>> {
     }
 }
 
-/// Returns the folder of the built executables. The running test is in its `deps` subfolder.
+/// Returns the folder of the built executables. A test is in its subfolder `deps`, and the random
+/// test in the folder itself.
 pub fn build_dir() -> Result<PathBuf> {
     let own = std::env::current_exe().context("cannot find the path of the test executable")?;
-    let dir = own.parent().and_then(|deps| deps.parent());
+    let dir = own.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
     Ok(dir.with_context(|| format!("{} is not in a build folder", own.display()))?.to_owned())
 }

@@ -38,7 +38,7 @@ fn built(version: &str) -> Result<PathBuf> {
 }
 
 /// Builds a Maven project once, with its libraries next to its classes, and returns the folder.
-pub(crate) fn built_by_maven(name: &str, project: &str, options: &[String]) -> Result<PathBuf> {
+pub fn built_by_maven(name: &str, project: &str, options: &[String]) -> Result<PathBuf> {
     program::require("java", "default-jdk-headless")?;
     program::require("javac", "default-jdk-headless")?;
     program::require("mvn", "maven")?;

@@ -44,6 +44,7 @@ pub mod rocketmq;
 pub mod rollout;
 pub mod scenario;
 pub mod shop;
+pub mod site;
 pub mod sql92;
 pub mod stage;
 pub mod store;

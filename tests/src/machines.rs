@@ -1,36 +1,34 @@
-//! Three machines in network namespaces, set up as docs/deployment.md says. Each runs a node and a
+//! The set-ups of docs/failover.md on a [`Site`] of three machines. Each machine runs a node and a
 //! name server, so a machine that vanishes takes both along.
 
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 
-use crate::alone::{self, Alone};
-use crate::checker::BROKEN_PROMISE;
-use crate::cluster::{PATIENCE, await_that, leading_address, report, serves, signal, tail};
+use crate::cluster::{PATIENCE, await_that, leading_address, serves};
 use crate::history::Event;
 use crate::network::{self, CLIENTS, Network};
 use crate::peer::START_PATIENCE;
 use crate::rocketmq::Release;
-use crate::user::{Registration, User};
+use crate::site::{SEEDS, Service, Site};
+use crate::user::User;
 use crate::{load, program, rocketmq};
 
 /// The name servers, as official clients write them.
 pub const NAMESRVS: &str = "10.86.0.1:9876;10.86.0.2:9876;10.86.0.3:9876";
 
-const MACHINES: [u8; 3] = [1, 2, 3];
+const HAPROXY: Service = Service::Other("haproxy");
+const KEEPALIVED: Service = Service::Other("keepalived");
 
 /// `RestartSec` of the package's units.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// Starts keepalived with the config `$0`, and with a `/run` of its own. The mount is private,
 /// because `ip netns exec` gives each program its own mount namespace.
-const KEEPALIVED: &str =
+const KEEPALIVED_SCRIPT: &str =
     "mount -t tmpfs tmpfs /run && exec keepalived --dont-fork --log-console --no-syslog --vrrp -f \"$0\"";
 
 /// The servers of a cluster, and what stands between them and the clients.
@@ -46,87 +44,65 @@ pub enum Setup {
     Apache,
 }
 
-/// A program of one machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Service {
-    Namesrv,
-    Broker,
-    Keepalived,
-    Haproxy,
-}
-
 /// A running cluster. Its creation moves the calling thread to the clients' machine.
 #[derive(Debug)]
 pub struct Machines {
     setup: Setup,
-    running: BTreeMap<(u8, Service), Child>,
+    site: Site,
     /// The network between the machines.
-    pub network: Network,
-    folder: tempfile::TempDir,
-    _super_user: Option<Registration>,
-    _alone: Alone,
+    pub network: Arc<Network>,
 }
 
 impl Machines {
     /// Starts the servers, and returns once all groups have all their members.
     pub fn start(setup: Setup) -> Result<Machines> {
-        // A first build may download, which the namespaces cannot.
-        if setup == Setup::Apache { Release::Five.built() } else { program::ledgermq() }?;
-        let admin = User::named("admin");
-        let mut machines = Machines {
-            setup,
-            running: BTreeMap::new(),
-            _alone: alone::share()?,
-            network: Network::new(3)?,
-            folder: tempfile::Builder::new().prefix("ledgermq-test-machines-").tempdir()?,
-            _super_user: (setup != Setup::Apache).then(|| Registration::new(9_876..14_000, admin.clone())),
-        };
-        std::fs::write(machines.dir().join("cluster-secret"), "the secret of three test machines")?;
-        std::fs::write(machines.dir().join("admin-password"), admin.password)?;
-        for machine in MACHINES {
-            machines.configure(machine)?;
-            [Service::Namesrv, Service::Broker].into_iter().try_for_each(|service| machines.run(machine, service))?;
+        if setup == Setup::Apache {
+            return Machines::start_apache();
         }
-        machines.await_members()?;
+        let site = Site::start()?;
+        let machines = Machines { setup, network: site.shared_network(), site };
         machines.serve_stable_addresses()?;
         machines.await_whole()?;
         Ok(machines)
     }
 
-    fn configure(&self, machine: u8) -> Result<()> {
-        let (home, dir) = (self.home(machine), self.dir().display());
-        std::fs::create_dir(&home)?;
-        let config = if self.setup == Setup::Apache {
-            let peers = MACHINES.map(|peer| format!("n{peer}-{}:40911", network::address(peer))).join(";");
-            format!(
-                "brokerName=broker-a\nbrokerIP1={}\nnamesrvAddr={NAMESRVS}\nstorePathRootDir={home}/store\n\
-                 storePathCommitLog={home}/store/commitlog\nmappedFileSizeCommitLog=67108864\n\
-                 enableDLegerCommitLog=true\ndLegerGroup=broker-a\ndLegerPeers={peers}\ndLegerSelfId=n{machine}\n",
-                network::address(machine),
-                home = home.display(),
-            )
-        } else {
-            format!(
-                "name = 'mq-{machine}'\ncluster = 'prod'\nseeds = {:?}\ndata_dir = '{}/data'\n\
-                 cluster_secret_file = '{dir}/cluster-secret'\nacl.first_password_file = '{dir}/admin-password'\n\
-                 segment_bytes = '4MiB'\n",
-                MACHINES.map(|seed| network::address(seed).to_string()),
-                home.display(),
-            )
-        };
-        Ok(std::fs::write(home.join("config"), config)?)
+    fn start_apache() -> Result<Machines> {
+        // A first build may download, which the namespaces cannot.
+        Release::Five.built()?;
+        let site = Site::empty(3)?;
+        let machines = Machines { setup: Setup::Apache, network: site.shared_network(), site };
+        for machine in SEEDS {
+            machines.configure_apache(machine)?;
+            machines.services().try_for_each(|service| machines.run(machine, service))?;
+        }
+        machines.await_whole()?;
+        Ok(machines)
+    }
+
+    fn configure_apache(&self, machine: u8) -> Result<()> {
+        let store = self.site.path(machine, "store");
+        let peers = SEEDS.map(|peer| format!("n{peer}-{}:40911", network::address(peer))).join(";");
+        let config = format!(
+            "brokerName=broker-a\nbrokerIP1={}\nnamesrvAddr={NAMESRVS}\nstorePathRootDir={store}\n\
+             storePathCommitLog={store}/commitlog\nmappedFileSizeCommitLog=67108864\n\
+             enableDLegerCommitLog=true\ndLegerGroup=broker-a\ndLegerPeers={peers}\ndLegerSelfId=n{machine}\n",
+            network::address(machine),
+            store = store.display(),
+        );
+        std::fs::create_dir(self.site.path(machine, ""))?;
+        Ok(std::fs::write(self.site.path(machine, "broker.conf"), config)?)
     }
 
     /// Follows the steps of docs/failover.md.
-    fn serve_stable_addresses(&mut self) -> Result<()> {
+    fn serve_stable_addresses(&self) -> Result<()> {
         let (service, hosts, print, machines) = match self.setup {
             Setup::Direct | Setup::Apache => return Ok(()),
-            Setup::Haproxy => (Service::Haproxy, "10.86.0.254", &["haproxy"][..], &[CLIENTS][..]),
+            Setup::Haproxy => (HAPROXY, "10.86.0.254", &["haproxy"][..], &[CLIENTS][..]),
             Setup::Keepalived => (
-                Service::Keepalived,
+                KEEPALIVED,
                 "10.86.0.201-10.86.0.216",
                 &["keepalived", "--interface", "eth0", "--groups", "16"][..],
-                &MACHINES[..],
+                &SEEDS[..],
             ),
         };
         self.admin(&["stable-address", "set", hosts])?;
@@ -134,51 +110,41 @@ impl Machines {
         machines.iter().try_for_each(|machine| self.run(*machine, service))
     }
 
-    fn command(&self, machine: u8, service: Service) -> Result<Command> {
-        let (home, stable) = (self.home(machine), self.dir().join("stable.conf"));
-        let (config, is_apache) = (home.join("config"), self.setup == Setup::Apache);
-        let mut command = match service {
-            Service::Namesrv if is_apache => return rocketmq::server(Release::Five, rocketmq::NAMESRV, &home),
-            Service::Broker if is_apache => rocketmq::server(Release::Five, rocketmq::BROKER, &home)?,
-            Service::Namesrv | Service::Broker => program::tied(&program::ledgermq()?)?,
-            Service::Haproxy => program::require("haproxy", "haproxy").and(program::tied(Path::new("haproxy")))?,
-            Service::Keepalived => program::require("keepalived", "keepalived").and(program::tied(Path::new("sh")))?,
-        };
+    fn run(&self, machine: u8, service: Service) -> Result<()> {
+        let home = self.site.path(machine, "");
+        let stable = self.dir().join("stable.conf");
+        let mut command;
         match service {
-            Service::Broker if is_apache => command.arg("-c").arg(config),
-            Service::Broker => command.args(["broker", "--config"]).arg(config),
-            Service::Namesrv => command.args(["namesrv", "--node-config"]).arg(config),
-            Service::Haproxy => command.args(["-db", "-f"]).arg(stable),
-            Service::Keepalived => command.args(["-c", KEEPALIVED]).arg(stable),
-        };
-        Ok(command)
+            Service::Namesrv if self.setup == Setup::Apache => {
+                command = rocketmq::server(Release::Five, rocketmq::NAMESRV, &home)?;
+            }
+            Service::Node if self.setup == Setup::Apache => {
+                command = rocketmq::server(Release::Five, rocketmq::BROKER, &home)?;
+                command.arg("-c").arg(home.join("broker.conf"));
+            }
+            Service::Namesrv => return self.site.start_namesrv(machine),
+            Service::Node => return self.site.start_node(machine),
+            HAPROXY => {
+                program::require("haproxy", "haproxy")?;
+                command = program::tied(Path::new("haproxy"))?;
+                command.args(["-db", "-f"]).arg(stable);
+            }
+            Service::Other(_) => {
+                program::require("keepalived", "keepalived")?;
+                command = program::tied(Path::new("sh"))?;
+                command.args(["-c", KEEPALIVED_SCRIPT]).arg(stable);
+            }
+        }
+        self.site.start_service(machine, service, &command)
     }
 
-    fn run(&mut self, machine: u8, service: Service) -> Result<()> {
-        let log = File::options().create(true).append(true).open(self.log(machine, service))?;
-        let mut command = self.network.on(machine, &self.command(machine, service)?);
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        self.running.insert((machine, service), child);
-        Ok(())
-    }
-
-    fn end(&mut self, machine: u8, service: Service, with: Signal) -> Result<()> {
-        let mut child = self.running.remove(&(machine, service)).context("the program does not run")?;
-        signal(child.id(), with)?;
-        await_that("the program ends", START_PATIENCE, || Ok(child.try_wait()?.is_some())).map(drop)
-    }
-
-    fn home(&self, machine: u8) -> PathBuf {
-        self.dir().join(format!("machine-{machine}"))
-    }
-
-    fn log(&self, machine: u8, service: Service) -> PathBuf {
-        self.dir().join(format!("{service:?}-{machine}.log"))
+    fn end(&self, machine: u8, service: Service, with: Signal) -> Result<()> {
+        self.site.end(machine, service, with)?.context("the program does not run").map(drop)
     }
 
     /// Returns the folder of all files, which the clients may use too.
     pub fn dir(&self) -> &Path {
-        self.folder.path()
+        self.site.dir()
     }
 
     /// Returns the broker names.
@@ -188,9 +154,7 @@ impl Machines {
 
     /// Runs `ledgermq admin` as the user `admin`, and returns its output.
     pub fn admin(&self, words: &[&str]) -> Result<String> {
-        let mut command = Command::new(program::ledgermq()?);
-        command.args(["admin", "--namesrv", NAMESRVS]).args(words).envs(User::named("admin").variables());
-        Ok(String::from_utf8(program::run(&mut command)?.stdout)?)
+        self.site.admin(words)
     }
 
     /// Returns the address of a broker name's leader, once it serves.
@@ -207,20 +171,20 @@ impl Machines {
     pub fn leader(&self, broker: &str) -> Result<u8> {
         let address = self.leader_address(broker)?;
         let is_host = |machine: &u8| address.starts_with(&format!("{}:", network::address(*machine)));
-        MACHINES.into_iter().find(is_host).with_context(|| format!("{address} is no machine"))
+        SEEDS.into_iter().find(is_host).with_context(|| format!("{address} is no machine"))
     }
 
     fn await_members(&self) -> Result<()> {
         if self.setup != Setup::Apache {
-            return self.admin(&["health", "--all-members", "--wait", "2m"]).map(drop);
+            return self.site.await_whole();
         }
         let is_listed_by = |machine| {
             let info =
                 crate::cluster::cluster_info_of(&format!("{}:9876", network::address(machine))).unwrap_or_default();
             let members = info["brokerAddrTable"]["broker-a"]["brokerAddrs"].as_object();
-            members.is_some_and(|members| members.len() == MACHINES.len() && members.contains_key("0"))
+            members.is_some_and(|members| members.len() == SEEDS.len() && members.contains_key("0"))
         };
-        await_that("all name servers list all brokers", START_PATIENCE, || Ok(MACHINES.into_iter().all(is_listed_by)))
+        await_that("all name servers list all brokers", START_PATIENCE, || Ok(SEEDS.into_iter().all(is_listed_by)))
             .map(drop)
     }
 
@@ -238,29 +202,30 @@ impl Machines {
 
     /// Ends a broker's process with a signal, and starts it again as systemd does.
     pub fn restart_broker(&mut self, machine: u8, with: Signal) -> Result<()> {
-        self.end(machine, Service::Broker, with)?;
+        self.end(machine, Service::Node, with)?;
         std::thread::sleep(RESTART_PAUSE);
         if self.setup != Setup::Apache {
-            program::run(self.network.on(machine, &self.command(machine, Service::Broker)?).arg("--check-config"))?;
+            self.site.run_on(machine, &["broker", "--check-config"])?;
         }
-        self.run(machine, Service::Broker)
+        self.run(machine, Service::Node)
     }
 
     /// Sends a signal to a broker's process.
     pub fn signal_broker(&self, machine: u8, with: Signal) -> Result<()> {
-        signal(self.running.get(&(machine, Service::Broker)).context("the broker does not run")?.id(), with)
+        ensure!(self.site.signal(machine, Service::Node, with)?, "the broker does not run");
+        Ok(())
     }
 
     fn services(&self) -> impl Iterator<Item = Service> + use<> {
-        let keepalived = (self.setup == Setup::Keepalived).then_some(Service::Keepalived);
-        [Service::Namesrv, Service::Broker].into_iter().chain(keepalived)
+        let keepalived = (self.setup == Setup::Keepalived).then_some(KEEPALIVED);
+        [Service::Namesrv, Service::Node].into_iter().chain(keepalived)
     }
 
     /// Cuts a machine's power: its programs end, and no packet tells the others.
     pub fn power_off(&mut self, machine: u8) -> Result<()> {
         self.network.plug(machine, false)?;
         // A killed keepalived would leave its child process behind.
-        let signal_for = |service| if service == Service::Keepalived { Signal::TERM } else { Signal::KILL };
+        let signal_for = |service| if service == KEEPALIVED { Signal::TERM } else { Signal::KILL };
         self.services().try_for_each(|service| self.end(machine, service, signal_for(service)))
     }
 
@@ -280,13 +245,7 @@ impl Machines {
 
     /// Creates a user who may use all topics and consumer groups, if the cluster has users.
     pub fn create_user(&self, user: &User) -> Result<()> {
-        if self.setup != Setup::Apache {
-            let file = self.dir().join("new-password").display().to_string();
-            std::fs::write(&file, &user.password)?;
-            self.admin(&["user", "create", &user.name, "--new-password-file", &file])?;
-            self.admin(&["acl", "allow", &user.name, "Pub,Sub", "Topic:*", "Group:*"])?;
-        }
-        Ok(())
+        if self.setup == Setup::Apache { Ok(()) } else { self.site.create_user(user) }
     }
 
     /// Reads a topic from the leaders, as events of the reader `final`.
@@ -297,26 +256,6 @@ impl Machines {
 
     /// Fails if a server has panicked, which the other servers may have hidden.
     pub fn check_logs(&self) -> Result<()> {
-        for (machine, service) in self.running.keys() {
-            let log = tail(&self.log(*machine, *service), usize::MAX);
-            ensure!(!log.contains("panicked"), "{BROKEN_PROMISE}: {service:?} of machine {machine} has panicked");
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Machines {
-    fn drop(&mut self) {
-        for ((machine, service), mut child) in std::mem::take(&mut self.running) {
-            let _ = signal(child.id(), if service == Service::Keepalived { Signal::TERM } else { Signal::KILL });
-            let _ = child.wait();
-            if std::thread::panicking() {
-                report(&format!("--- {service:?} of machine {machine}\n{}", tail(&self.log(machine, service), 15)));
-            }
-        }
-        if std::env::var_os("LEDGERMQ_TEST_KEEP").is_some() {
-            self.folder.disable_cleanup(true);
-            report(&format!("kept {}", self.dir().display()));
-        }
+        self.site.check_logs()
     }
 }

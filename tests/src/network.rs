@@ -25,7 +25,8 @@ const PREFIX: &str = "lmq-";
 pub(crate) const CLIENTS: u8 = 254;
 
 /// The direction in which a node's traffic is dropped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Cut {
     /// The node can neither send nor receive packets.
     Both,
@@ -98,6 +99,9 @@ impl Network {
         let mut moved = Command::new("ip");
         moved.args(["netns", "exec", &name_of(host)]).arg(command.get_program()).args(command.get_args());
         moved.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        if let Some(dir) = command.get_current_dir() {
+            moved.current_dir(dir);
+        }
         moved
     }
 
@@ -126,19 +130,20 @@ impl Network {
         self.cut(node, Cut::Both, (1..=self.nodes).filter(|other| u64::from(*other) != node).chain([CLIENTS]))
     }
 
-    /// Drops packets at the receiver, because a drop at the sender would be reported to the sending
-    /// program.
-    fn cut(&self, node: u64, cut: Cut, peers: impl Iterator<Item = u8>) -> Result<()> {
-        let node = u8::try_from(node).context("a node without a host")?;
-        for peer in peers {
-            if cut != Cut::Mute {
-                rule(node, &["-A", "INPUT", "-s", &address(peer).to_string(), "-j", "DROP"])?;
-            }
-            if cut != Cut::Deaf {
-                rule(peer, &["-A", "INPUT", "-s", &address(node).to_string(), "-j", "DROP"])?;
-            }
-        }
-        Ok(())
+    /// Cuts a node off from these peers.
+    ///
+    /// # Errors
+    /// When `iptables` fails.
+    pub fn cut(&self, node: u64, cut: Cut, peers: impl Iterator<Item = u8>) -> Result<()> {
+        change_cut("--append", node, cut, peers)
+    }
+
+    /// Ends one [cut](Network::cut), and leaves all others.
+    ///
+    /// # Errors
+    /// When `iptables` fails, or no such cut exists.
+    pub fn mend(&self, node: u64, cut: Cut, peers: impl Iterator<Item = u8>) -> Result<()> {
+        change_cut("--delete", node, cut, peers)
     }
 
     /// Randomly drops the fraction `share` of the packets that reach a node.
@@ -183,6 +188,21 @@ impl Network {
     pub fn heal(&self) -> Result<()> {
         (1..=self.nodes).chain([CLIENTS]).try_for_each(|host| rule(host, &["-F"]))
     }
+}
+
+/// Adds or deletes the rules of a cut. They drop packets at the receiver, because a drop at the
+/// sender would be reported to the sending program.
+fn change_cut(action: &str, node: u64, cut: Cut, peers: impl Iterator<Item = u8>) -> Result<()> {
+    let node = u8::try_from(node).context("a node without a host")?;
+    for peer in peers {
+        if cut != Cut::Mute {
+            rule(node, &[action, "INPUT", "-s", &address(peer).to_string(), "-j", "DROP"])?;
+        }
+        if cut != Cut::Deaf {
+            rule(peer, &[action, "INPUT", "-s", &address(node).to_string(), "-j", "DROP"])?;
+        }
+    }
+    Ok(())
 }
 
 /// Runs `iptables` with these arguments on a host.

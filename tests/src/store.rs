@@ -1,13 +1,14 @@
-//! A store for a test's cluster: a bucket of SeaweedFS on loopback, or a folder.
+//! A store for a test's cluster: a bucket of SeaweedFS, or a folder.
 //!
 //! ```text
 //! let store = TestStore::start()?;
-//! let cluster = Cluster::start_with(&store.options(&["--groups", "1"]))?;
+//! let cluster = Cluster::builder().options(&store.options(&[])).start()?;
 //! ```
 
 mod relay;
 mod seaweed;
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use anyhow::Result;
@@ -16,6 +17,8 @@ use tempfile::TempDir;
 use self::relay::{Flow, Relay};
 use self::seaweed::Seaweed;
 pub use self::seaweed::{BUCKET, KEY_ID, SECRET};
+use crate::network::{self, CLIENTS};
+use crate::site::Site;
 
 /// An empty store, which ends with the test.
 pub struct TestStore {
@@ -30,14 +33,29 @@ pub struct TestStore {
 impl TestStore {
     /// Starts a bucket. Takes a folder instead if the test script could not install SeaweedFS.
     pub fn start() -> Result<TestStore> {
-        if std::env::var_os("LEDGERMQ_TEST_NO_SEAWEEDFS").is_some() { TestStore::folder() } else { TestStore::bucket() }
+        if has_seaweedfs() { TestStore::bucket() } else { TestStore::folder() }
+    }
+
+    /// Like [`TestStore::start`], for the machines of a site.
+    pub fn start_for(site: &Site) -> Result<TestStore> {
+        if has_seaweedfs() { TestStore::bucket_for(site) } else { TestStore::folder() }
     }
 
     /// Starts a bucket. The test's name must contain `seaweedfs`, so that the script can skip it.
     pub fn bucket() -> Result<TestStore> {
+        TestStore::bucket_at(Ipv4Addr::LOCALHOST)
+    }
+
+    /// Like [`TestStore::bucket`], for the machines of a site. The server runs on the clients'
+    /// machine, so the site must exist first.
+    pub fn bucket_for(_site: &Site) -> Result<TestStore> {
+        TestStore::bucket_at(network::address(CLIENTS))
+    }
+
+    fn bucket_at(host: Ipv4Addr) -> Result<TestStore> {
         let dir = TempDir::with_prefix("ledgermq-store-")?;
         let server = Seaweed::start(dir.path())?;
-        let relay = Relay::start(server.address())?;
+        let relay = Relay::start(host, server.address())?;
         let keys = vec![
             ("url", format!("s3://{BUCKET}/test")),
             ("endpoint", format!("http://{}", relay.address())),
@@ -107,4 +125,8 @@ impl TestStore {
         std::fs::rename(&mounted, away)?;
         Ok(std::fs::create_dir_all(mounted)?)
     }
+}
+
+fn has_seaweedfs() -> bool {
+    std::env::var_os("LEDGERMQ_TEST_NO_SEAWEEDFS").is_none()
 }

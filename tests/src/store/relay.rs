@@ -1,6 +1,6 @@
 //! A TCP relay in front of the store's server, which a test can close or stall.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::Result;
 use tokio::net::{TcpListener, TcpStream};
@@ -24,8 +24,8 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub(super) fn start(server: SocketAddr) -> Result<Relay> {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    pub(super) fn start(host: Ipv4Addr, server: SocketAddr) -> Result<Relay> {
+        let listener = std::net::TcpListener::bind((host, 0))?;
         listener.set_nonblocking(true)?;
         let (address, (flow, watched)) = (listener.local_addr()?, watch::channel(Flow::Open));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -6,10 +6,10 @@ use std::time::Instant;
 use anyhow::Result;
 use ledgermq_tests::cluster::{PATIENCE, await_that, report};
 use ledgermq_tests::program;
+use ledgermq_tests::site::Site;
 use serde_json::Value;
 
-use super::growing::{await_placed, found, join};
-use super::site::Site;
+use super::growing::{await_placed, found, join, large};
 
 /// Sends about `mib` MiB to `topic`, spread evenly over its queues.
 pub(super) fn fill(site: &Site, topic: &str, mib: u64) -> Result<()> {
@@ -19,7 +19,7 @@ pub(super) fn fill(site: &Site, topic: &str, mib: u64) -> Result<()> {
 }
 
 /// Returns the space that a machine's data folder takes on the disk.
-pub(super) fn disk_mib(site: &Site, machine: u16) -> Result<u64> {
+pub(super) fn disk_mib(site: &Site, machine: u8) -> Result<u64> {
     // The node may delete a file while `du` runs, which only changes the exit status.
     let output = program::output(Command::new("du").arg("-sm").arg(site.path(machine, "data")))?;
     Ok(String::from_utf8(output.stdout)?.split_whitespace().next().unwrap_or_default().parse()?)
@@ -27,13 +27,13 @@ pub(super) fn disk_mib(site: &Site, machine: u16) -> Result<u64> {
 
 /// Grows a cluster with this many groups from three machines to six.
 fn relieve(groups: u64, kept_percent_max: u64) -> Result<()> {
-    let mut site = found(Site::large()?, &format!("group_count = {groups}\nsegment_bytes = '16MiB'"))?;
+    let site = found(large()?, &format!("group_count = {groups}\nsegment_bytes = '16MiB'"))?;
     site.run(&["admin", "topic", "create", "Orders"])?;
     fill(&site, "Orders", 900)?;
     let before = [disk_mib(&site, 1)?, disk_mib(&site, 2)?, disk_mib(&site, 3)?];
 
     let began = Instant::now();
-    (4..=6).try_for_each(|machine| join(&mut site, machine).map(drop))?;
+    (4..=6).try_for_each(|machine| join(&site, machine).map(drop))?;
     site.run(&["admin", "balance", "--wait"])?;
     // The deletion of a moved replica's files goes on after the move.
     let mut after = before;
@@ -64,9 +64,9 @@ fn three_new_machines_take_half_of_six_groups() -> Result<()> {
 #[test]
 #[ignore = "release: twelve nodes, for minutes"]
 fn twelve_nodes_share_24_groups_and_survive_the_loss_of_a_zone() -> Result<()> {
-    let mut site = found(Site::large()?, "")?;
+    let site = found(large()?, "")?;
     let began = Instant::now();
-    (4..=12).try_for_each(|machine| join(&mut site, machine).map(drop))?;
+    (4..=12).try_for_each(|machine| join(&site, machine).map(drop))?;
     site.run(&["admin", "group", "add", "--count", "21"])?;
     site.run(&["admin", "balance", "--wait"])?;
     await_placed(&site, 24, |_, count| count == 6)?;
@@ -81,7 +81,7 @@ fn twelve_nodes_share_24_groups_and_survive_the_loss_of_a_zone() -> Result<()> {
         site.run(&Vec::from_iter(["produce", "-t", "Orders"].into_iter().chain(bodies.iter().map(String::as_str))))
     };
     send(&site, early)?;
-    [1, 4, 7, 10].into_iter().try_for_each(|machine| site.kill(machine))?;
+    [1, 4, 7, 10].into_iter().try_for_each(|machine| site.kill_node(machine))?;
     send(&site, late)?;
     site.await_stored(&Vec::from_iter(bodies.iter().map(String::as_str)))
 }

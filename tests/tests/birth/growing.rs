@@ -5,50 +5,55 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ledgermq_tests::cluster::{PATIENCE, await_that};
+use ledgermq_tests::site::{Service, Site, raft_address};
 use serde_json::{Value, json};
 
-use super::site::{MACHINES_MAX, NAMESRV, Site};
+use super::empty;
+
+/// The highest number of a machine.
+const MACHINES_MAX: u8 = 12;
 
 /// A removed replica forwards for 40 s before its node deletes it.
 const DELETION_PATIENCE: Duration = PATIENCE.saturating_add(Duration::from_secs(40));
 
 /// Starts a node in the zone that its number gives it.
-fn start(site: &mut Site, machine: u16, lines: &str) -> Result<()> {
-    site.configure(machine, &[1, 2, 3], &format!("zone = 'z{}'\n{lines}", machine % 3))?;
-    site.start(machine)
+fn start(site: &Site, machine: u8, lines: &str) -> Result<()> {
+    site.configure(machine, &format!("zone = 'z{}'\n{lines}", machine % 3))?;
+    site.start_node(machine)
 }
 
-fn founded() -> Result<Site> {
-    found(Site::new()?, "")
+/// Creates an empty site of [`MACHINES_MAX`] machines.
+pub(super) fn large() -> Result<Site> {
+    Ok(Site::empty(MACHINES_MAX)?.with_logs_shown())
 }
 
 /// Lets the machines 1 to 3 found a cluster with these further config `lines`.
-pub(super) fn found(mut site: Site, lines: &str) -> Result<Site> {
-    (1..=3).try_for_each(|machine| start(&mut site, machine, lines))?;
-    site.start_namesrv(Some(1))?;
+pub(super) fn found(site: Site, lines: &str) -> Result<Site> {
+    (1..=3).try_for_each(|machine| start(&site, machine, lines))?;
+    site.start_namesrvs()?;
     site.await_whole()?;
     Ok(site)
 }
 
-pub(super) fn join(site: &mut Site, machine: u16) -> Result<String> {
-    start(site, machine, &format!("advertise = '{}'", site.host(machine)))?;
+pub(super) fn join(site: &Site, machine: u8) -> Result<String> {
+    start(site, machine, "")?;
     site.await_waiting(machine, "admin join add")?;
-    site.run(&["admin", "join", "add", "-c", &site.config(machine)])
+    site.run_on(machine, &["admin", "join", "add"])
 }
 
 /// Returns the machines of each group's members, as the leaders report them.
-pub(super) fn machines(site: &Site) -> Result<BTreeMap<String, Vec<u16>>> {
-    let machine = |member: &Value| (1..=MACHINES_MAX).find(|machine| member["peer"] == site.raft(*machine)).unwrap();
+pub(super) fn machines(site: &Site) -> Result<BTreeMap<String, Vec<u8>>> {
+    let machine = |member: &Value| (1..=MACHINES_MAX).find(|machine| member["peer"] == raft_address(*machine)).unwrap();
     let of_leader = |leader: Value| leader["members"].as_array().unwrap().iter().map(machine).collect();
     Ok(site.leaders()?.into_iter().map(|(group, leader)| (group, of_leader(leader))).collect())
 }
 
 /// Waits until each of `groups` has one member in each zone, and each machine's number of replicas
 /// is right.
-pub(super) fn await_placed(site: &Site, groups: usize, is_right: impl Fn(u16, usize) -> bool) -> Result<()> {
-    let is_placed = |all: BTreeMap<String, Vec<u16>>| {
+pub(super) fn await_placed(site: &Site, groups: usize, is_right: impl Fn(u8, usize) -> bool) -> Result<()> {
+    let is_placed = |all: BTreeMap<String, Vec<u8>>| {
         let in_all_zones =
-            |members: &Vec<u16>| members.len() == 3 && (0..3).all(|zone| members.iter().any(|it| it % 3 == zone));
+            |members: &Vec<u8>| members.len() == 3 && (0..3).all(|zone| members.iter().any(|it| it % 3 == zone));
         let count = |machine| all.values().filter(|members| members.contains(&machine)).count();
         all.len() == groups
             && all.values().all(in_all_zones)
@@ -59,12 +64,12 @@ pub(super) fn await_placed(site: &Site, groups: usize, is_right: impl Fn(u16, us
 
 #[test]
 fn replicas_move_to_a_new_node_and_off_a_leaving_one() -> Result<()> {
-    let mut site = founded()?;
+    let site = found(empty()?, "")?;
     site.run(&["admin", "topic", "create", "Orders"])?;
     site.send("before")?;
     assert!(site.fail(&["admin", "node", "remove", "mq-1", "--yes"])?.contains("3 voters"));
 
-    let joined = join(&mut site, 4)?;
+    let joined = join(&site, 4)?;
     assert!(joined.contains("admin balance"), "{joined}");
     await_placed(&site, 3, |machine, count| if [1, 4].contains(&machine) { count > 0 } else { true })?;
     site.run(&["admin", "node", "remove", "mq-1", "--yes"])?;
@@ -73,12 +78,12 @@ fn replicas_move_to_a_new_node_and_off_a_leaving_one() -> Result<()> {
     let has_replica = |group: &&str| site.has(1, &format!("data/{group}"));
     let is_empty = || Ok(!["broker-a", "broker-b", "broker-c"].iter().any(has_replica));
     await_that("machine 1 has deleted its replicas", DELETION_PATIENCE, is_empty)?;
-    assert_eq!(site.log(1).matches("broker node started").count(), 1);
+    assert_eq!(site.log(1, Service::Node).matches("broker node started").count(), 1);
 
     // A founder starts without the replicas of its birth, and a new node with those that it got.
     for machine in [1, 4] {
-        site.kill(machine)?;
-        site.start(machine)?;
+        site.kill_node(machine)?;
+        site.start_node(machine)?;
         site.await_log(machine, "broker node started")?;
     }
     site.await_whole()?;
@@ -88,15 +93,15 @@ fn replicas_move_to_a_new_node_and_off_a_leaving_one() -> Result<()> {
 
 #[test]
 fn a_spare_node_takes_the_place_of_a_silent_one() -> Result<()> {
-    let mut site = founded()?;
+    let site = found(empty()?, "")?;
     site.send("acknowledged")?;
     site.run(&["admin", "balance", "pause"])?;
-    join(&mut site, 5)?;
+    join(&site, 5)?;
     site.lose_machine(2)?;
     site.run(&["admin", "balance", "set", "--replace-after", "10s"])?;
     site.run(&["admin", "balance", "resume"])?;
     await_placed(&site, 3, |machine, count| count == if [1, 3, 5].contains(&machine) { 3 } else { 0 })?;
-    site.kill(3)?;
+    site.kill_node(3)?;
     site.await_stored(&["acknowledged"])
 }
 
@@ -104,15 +109,15 @@ fn a_spare_node_takes_the_place_of_a_silent_one() -> Result<()> {
 #[test]
 fn a_leader_moves_away_from_voters_with_full_disks() -> Result<()> {
     let lines = "group_count = 1\nretention_forced = false";
-    let mut site = found(Site::new()?, lines)?;
+    let site = found(empty()?, lines)?;
     site.send("acknowledged")?;
     site.run(&["admin", "balance", "pause"])?;
     for machine in [2, 3] {
-        site.kill(machine)?;
-        start(&mut site, machine, &format!("{lines}\ndisk_keep_bytes = '1000TiB'"))?;
+        site.kill_node(machine)?;
+        start(&site, machine, &format!("{lines}\ndisk_keep_bytes = '1000TiB'"))?;
     }
     site.await_leaders("raftId", json!([1]))?;
-    join(&mut site, 4)?;
+    join(&site, 4)?;
     let is_accepted = || Ok(site.run(&["admin", "node", "remove", "mq-1", "--no-wait", "--yes"]).is_ok());
     await_that("the balancer hears all nodes", PATIENCE, is_accepted)?;
     await_placed(&site, 1, |machine, count| count == usize::from((2..=4).contains(&machine)))?;
@@ -122,7 +127,7 @@ fn a_leader_moves_away_from_voters_with_full_disks() -> Result<()> {
 /// A new group once kept messages for 72 hours in a cluster that keeps them for 90 days.
 #[test]
 fn a_group_is_added_with_the_clusters_settings_and_retired_when_empty() -> Result<()> {
-    let site = founded()?;
+    let site = found(empty()?, "")?;
     site.run(&["admin", "config", "retention_ms=90d", "--yes"])?;
     site.run(&["admin", "group", "add"])?;
     await_placed(&site, 4, |machine, count| count == if machine <= 3 { 4 } else { 0 })?;
@@ -147,16 +152,16 @@ fn a_group_is_added_with_the_clusters_settings_and_retired_when_empty() -> Resul
 /// The balancer runs in the ordering group, so `health` must notice that group's loss by itself.
 #[test]
 fn health_reports_a_vanished_ordering_group() -> Result<()> {
-    let mut site = found(Site::new()?, "group_count = 1")?;
+    let site = found(empty()?, "group_count = 1")?;
     site.run(&["admin", "balance", "pause"])?;
-    (4..=6).try_for_each(|machine| join(&mut site, machine).map(drop))?;
+    (4..=6).try_for_each(|machine| join(&site, machine).map(drop))?;
     site.run(&["admin", "group", "add"])?;
     await_placed(&site, 2, |machine, count| count == usize::from(machine <= 6))?;
     site.await_whole()?;
-    (1..=3).try_for_each(|machine| site.kill(machine))?;
+    (1..=3).try_for_each(|machine| site.kill_node(machine))?;
     // A new name server has never heard of the group.
-    site.kill(NAMESRV)?;
-    site.start_namesrv(Some(4))?;
+    site.kill_namesrvs()?;
+    site.start_namesrvs_with(&["--node-config", &site.config(4)])?;
     let is_reported = || Ok(site.fail(&["admin", "health"]).is_ok_and(|it| it.contains("broker-a has vanished")));
     await_that("health reports the group", PATIENCE, is_reported)?;
     // Nothing keeps a topic's change for the lost group, so the command must not claim all groups.

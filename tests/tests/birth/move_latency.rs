@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use ledgermq_client::{Client, ClientConfig, Message, Producer, ProducerConfig};
 use ledgermq_tests::cluster::report;
+use ledgermq_tests::site::{ADMIN, Site};
+use ledgermq_tests::user::User;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::capacity::{disk_mib, fill};
-use super::growing::{found, join, machines};
-use super::site::{PASSWORD, Site};
+use super::growing::{found, join, large, machines};
 
 /// Interval between two sends, which makes 500 a second.
 const SEND_INTERVAL: Duration = Duration::from_millis(2);
@@ -103,7 +104,7 @@ struct Sender {
 impl Sender {
     fn new(site: &Site) -> Result<Sender> {
         let runtime = Runtime::new()?;
-        let config = ClientConfig::new([site.namesrv()]).with_user("admin", PASSWORD);
+        let config = ClientConfig::new(site.namesrvs().split(';')).with_user(ADMIN, &User::named(ADMIN).password);
         let producer =
             runtime.block_on(async { anyhow::Ok(Client::new(config)?.producer(ProducerConfig::new("p"))?) })?;
         Ok(Sender { probe: File::create(site.path(2, "probe"))?, producer, runtime })
@@ -140,7 +141,7 @@ fn p99(latencies: &mut [Duration]) -> Duration {
 
 /// Asks for the members once a second until `is_reached` holds. All turns do this, because each
 /// question starts a process.
-fn watch(site: &Site, is_reached: impl Fn(Duration, &[u16]) -> bool) -> Result<()> {
+fn watch(site: &Site, is_reached: impl Fn(Duration, &[u8]) -> bool) -> Result<()> {
     let began = Instant::now();
     loop {
         thread::sleep(Duration::from_secs(1));
@@ -155,7 +156,7 @@ fn watch(site: &Site, is_reached: impl Fn(Duration, &[u16]) -> bool) -> Result<(
 
 /// Copies 2 GiB of the large group's log to a plain file, at the rate of a move. All machines of
 /// the site share one disk, so a move must slow the sends at least as much as this copy does.
-fn copy_plainly(site: &Site, turn: u16) -> Result<()> {
+fn copy_plainly(site: &Site, turn: u8) -> Result<()> {
     let mut log: Box<dyn Read> = Box::new(io::empty());
     for segment in fs::read_dir(site.path(2, "data/broker-a/log"))? {
         log = Box::new(log.chain(File::open(segment?.path())?));
@@ -176,9 +177,9 @@ fn copy_plainly(site: &Site, turn: u16) -> Result<()> {
 #[test]
 #[ignore = "measurement: latencies beside a move"]
 fn no_send_fails_while_two_gibibytes_move() -> Result<()> {
-    let mut site = found(Site::large()?, &format!("segment_bytes = '{SEGMENT_MIB}MiB'"))?;
+    let site = found(large()?, &format!("segment_bytes = '{SEGMENT_MIB}MiB'"))?;
     site.run(&["admin", "balance", "pause"])?;
-    join(&mut site, 4)?;
+    join(&site, 4)?;
     site.run(&["admin", "topic", "create", "Orders"])?;
     site.run(&["admin", "topic", "create", "Bulk", "--broker", "broker-a"])?;
     fill(&site, "Bulk", MOVED_MIB)?;

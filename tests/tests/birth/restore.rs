@@ -10,13 +10,14 @@ use std::process::Command;
 use anyhow::Result;
 use ledgermq_tests::cluster::{PATIENCE, await_that};
 use ledgermq_tests::program;
+use ledgermq_tests::site::{SEEDS, Site};
 use ledgermq_tests::store::TestStore;
 
 use self::steps::{
-    THREE, await_backup, await_output, destroy, empty_site, restore, restore_command, store_lines, together,
+    SECOND, THIRD, await_backup, await_output, destroy, empty_site, restore, restore_command, store_lines, together,
 };
 use super::recovery::{GROUPS, recover};
-use super::site::Site;
+use super::{ONE_GROUP, empty, founded};
 
 /// Enough messages to fill a segment in each Raft group.
 const HISTORY_MESSAGES: usize = 20_000;
@@ -54,43 +55,42 @@ fn send_fillers(site: &Site, count: usize) -> Result<()> {
 #[test]
 fn one_command_on_each_seed_restores_a_lost_cluster() -> Result<()> {
     let store = TestStore::folder()?;
-    let lines = format!("{}\n{}", super::ONE_GROUP, store_lines(&store, ""));
-    let mut old = Site::founded(&lines)?;
+    let lines = format!("{ONE_GROUP}\n{}", store_lines(&store, ""));
+    let old = founded(&lines)?;
     await_backup(&old)?;
     old.send("before")?;
     await_backup(&old)?;
     assert!(old.run(&["admin", "backup", "verify"])?.contains("a restore would work"));
-    let mut new = empty_site(THREE, &lines)?;
-    let config = new.config(1);
-    assert!(new.fail(&["restore", "-c", &config, "--take-over"])?.contains("the cluster is not lost"));
-    assert_eq!(program::output(&mut restore_command(&new, 1, &[])?)?.status.code(), Some(2));
+    let new = empty_site(&old, SECOND, &lines)?;
+    assert!(new.fail_on(4, &["restore", "--take-over"])?.contains("the cluster is not lost"));
+    assert_eq!(program::output(&mut restore_command(&new, 4, &[])?)?.status.code(), Some(2));
     // With another secret, only the store shows that the idle cluster lives.
-    let secret = std::fs::read_to_string(&config)?.parse::<toml::Table>()?["cluster_secret_file"].clone();
-    let (secret, right) = (secret.as_str().unwrap(), std::fs::read(secret.as_str().unwrap())?);
+    let secret = &new.dir().join("cluster-secret");
+    let right = std::fs::read(secret)?;
     std::fs::write(secret, "another secret of more than twenty-four bytes")?;
-    let said = new.fail(&["restore", "-c", &config, "--take-over"])?;
+    let said = new.fail_on(4, &["restore", "--take-over"])?;
     assert!(said.contains("the cluster is not lost") && said.contains("the users cannot sign in"), "{said}");
     std::fs::write(secret, right)?;
-    destroy(&mut old, THREE)?;
+    destroy(&old)?;
 
     let pieces = objects(&store, "/log/")?;
     let (piece, intact) = (&pieces[0], std::fs::read(&pieces[0])?);
     std::fs::write(piece, &intact[1..])?;
-    let said = new.fail(&["restore", "-c", &config, "--dry-run", "--verify"])?;
+    let said = new.fail_on(4, &["restore", "--dry-run", "--verify"])?;
     assert!(said.contains(&piece[store.url().len() + 1..]) && said.contains("lacks the entries 1 to"), "{said}");
     std::fs::write(piece, intact)?;
-    new.run(&["restore", "-c", &config, "--dry-run", "--verify"])?;
+    new.run_on(4, &["restore", "--dry-run", "--verify"])?;
 
-    let options = |machine| if machine == 2 { vec!["--rehearsal", "--time", "0s"] } else { vec!["--rehearsal"] };
-    for output in together(THREE.iter().map(|machine| restore_command(&new, *machine, &options(*machine))))? {
+    let options = |machine| if machine == 5 { vec!["--rehearsal", "--time", "0s"] } else { vec!["--rehearsal"] };
+    for output in together(SECOND.iter().map(|machine| restore_command(&new, *machine, &options(*machine))))? {
         let said = program::words(&output);
         assert!(!output.status.success() && said.contains("make it equal on all seeds"), "{said}");
     }
 
-    restore(&mut new, THREE, &["--take-over"])?;
+    restore(&new, &["--take-over"])?;
     await_output(&new, &["admin", "health"], |said| said.contains("paused"))?;
-    new.kill(1)?;
-    assert!(new.fail(&["restore", "-c", &config, "--rehearsal"])?.contains("overwrites nothing"));
+    new.kill_node(4)?;
+    assert!(new.fail_on(4, &["restore", "--rehearsal"])?.contains("overwrites nothing"));
     new.send("after")?;
     new.await_stored(&["before", "after"])
 }
@@ -98,9 +98,10 @@ fn one_command_on_each_seed_restores_a_lost_cluster() -> Result<()> {
 #[test]
 #[ignore = "drill: restores a cluster of three groups twice"]
 fn a_restore_undoes_a_wrong_topic_delete_and_can_be_restored_again() -> Result<()> {
-    let store = TestStore::start()?;
+    let old = empty()?;
+    let store = TestStore::start_for(&old)?;
     let lines = store_lines(&store, "");
-    let mut old = Site::founded(&lines)?;
+    old.found(&lines)?;
     old.run(&["admin", "topic", "create", "Orders", "--queues", "1"])?;
     await_backup(&old)?;
     let bodies = Vec::from_iter((0..12).map(|number| format!("order-{number:02}")));
@@ -109,10 +110,10 @@ fn a_restore_undoes_a_wrong_topic_delete_and_can_be_restored_again() -> Result<(
     old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
     old.run(&["admin", "topic", "create", "Later"])?;
     await_backup(&old)?;
-    destroy(&mut old, THREE)?;
+    destroy(&old)?;
 
-    let mut new = empty_site(THREE, &lines)?;
-    restore(&mut new, THREE, &["--take-over", "--time", &before_ms.to_string()])?;
+    let new = empty_site(&old, SECOND, &lines)?;
+    restore(&new, &["--take-over", "--time", &before_ms.to_string()])?;
     // This order passes through the catalogue, which would also redo the deletion.
     await_output(&new, &["admin", "subscription", "set", "billing", "--tries", "5"], |_| true)?;
     assert!(!new.run(&["admin", "topic", "list"])?.contains("Later"));
@@ -120,10 +121,10 @@ fn a_restore_undoes_a_wrong_topic_delete_and_can_be_restored_again() -> Result<(
     await_backup(&new)?;
     let bodies = Vec::from_iter(bodies.iter().map(String::as_str).chain(["restored"]));
     new.await_stored(&bodies)?;
-    destroy(&mut new, THREE)?;
+    destroy(&new)?;
 
-    let mut third = empty_site(THREE, &lines)?;
-    restore(&mut third, THREE, &["--take-over"])?;
+    let third = empty_site(&old, THIRD, &lines)?;
+    restore(&third, &["--take-over"])?;
     third.await_stored(&bodies)
 }
 
@@ -131,24 +132,24 @@ fn a_restore_undoes_a_wrong_topic_delete_and_can_be_restored_again() -> Result<(
 #[ignore = "drill: sends 40 MiB, and waits for retention"]
 fn a_backup_that_retention_has_overtaken_is_restored_with_its_queue_starts() -> Result<()> {
     let store = TestStore::folder()?;
-    let lines = format!("{}\nretention_bytes = '8MiB'\n{}", super::ONE_GROUP, store_lines(&store, ""));
-    let mut old = Site::founded(&lines)?;
+    let lines = format!("{ONE_GROUP}\nretention_bytes = '8MiB'\n{}", store_lines(&store, ""));
+    let old = founded(&lines)?;
     let send = || send_fillers(&old, 20_000);
     await_backup(&old)?;
     store.cut_off()?;
     send()?;
-    let has_first_segment = |machine: &u16| old.has(*machine, &format!("data/broker-a/log/{:020}", 0));
-    await_that("retention overtakes the backup", PATIENCE, || Ok(!THREE.iter().any(has_first_segment)))?;
+    let has_first_segment = |machine: &u8| old.has(*machine, &format!("data/broker-a/log/{:020}", 0));
+    await_that("retention overtakes the backup", PATIENCE, || Ok(!SEEDS.iter().any(has_first_segment)))?;
     store.bring_back()?;
     await_backup(&old)?;
     // The restore applies the deletions that these messages cause.
     send()?;
     old.send("the last")?;
     await_backup(&old)?;
-    destroy(&mut old, THREE)?;
+    destroy(&old)?;
 
-    let mut new = empty_site(THREE, &lines)?;
-    restore(&mut new, THREE, &["--take-over"])?;
+    let new = empty_site(&old, SECOND, &lines)?;
+    restore(&new, &["--take-over"])?;
     new.await_stored(&["the last"])?;
     await_output(&new, &["consume", "-t", "Orders"], |read| (4_000..10_000).contains(&read.matches("filler").count()))?;
     await_backup(&new).map(drop)
@@ -160,13 +161,14 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     let store = TestStore::folder()?;
     let (lines, brief) =
         (store_lines(&store, ""), store_lines(&store, "backup_keep_ms = 1000\ncheckpoint_interval_ms = 1000"));
-    let mut old = Site::founded(&lines)?;
+    let old = founded(&lines)?;
     old.send("before")?;
     await_backup(&old)?;
-    let mut copy = empty_site(THREE, &brief)?;
-    copy.configure(4, &[4], &format!("namesrv = ['{}']\n{lines}", old.namesrv()))?;
-    assert!(copy.fail(&["restore", "-c", &copy.config(4), "--rehearsal"])?.contains("name servers of its own"));
-    restore(&mut copy, THREE, &["--rehearsal"])?;
+    let copy = empty_site(&old, SECOND, &brief)?;
+    let old_namesrvs = Vec::from_iter(old.namesrvs().split(';').map(str::to_owned));
+    copy.configure_with_seeds(7, &[7], &format!("namesrv = {old_namesrvs:?}\n{lines}"))?;
+    assert!(copy.fail_on(7, &["restore", "--rehearsal"])?.contains("name servers of its own"));
+    restore(&copy, &["--rehearsal"])?;
     copy.await_stored(&["before"])?;
     copy.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
     assert!(copy.fail(&["admin", "backup", "status"])?.contains("makes no backup"));
@@ -175,7 +177,7 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     await_backup(&old)?;
     old.await_whole()?;
     old.await_stored(&["before", "beside"])?;
-    destroy(&mut old, THREE)?;
+    destroy(&old)?;
     assert_eq!(std::fs::read_dir(Path::new(store.url()).join("groups"))?.count(), 3);
     let before = files(store.url())?;
     copy.run(&["admin", "topic", "create", "Rehearsed"])?;
@@ -183,8 +185,8 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
     std::thread::sleep(std::time::Duration::from_secs(7));
     assert_eq!(files(store.url())?, before);
 
-    let mut new = empty_site(&[1], &brief)?;
-    restore(&mut new, &[1], &["--take-over"])?;
+    let new = empty_site(&old, &[7], &brief)?;
+    restore(&new, &["--take-over"])?;
     new.await_stored(&["before", "beside"])?;
     assert!(!new.run(&["admin", "topic", "list"])?.contains("Rehearsed"));
     let is_gone = |path: &String| path.ends_with("/cluster") || path.contains('#') || !Path::new(path).is_file();
@@ -198,13 +200,13 @@ fn a_rehearsal_changes_neither_the_cluster_nor_its_store() -> Result<()> {
 fn a_forced_recovery_keeps_a_rehearsal_out_of_the_store() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = store_lines(&store, "");
-    let old = Site::founded(&lines)?;
+    let old = founded(&lines)?;
     await_backup(&old)?;
-    let mut copy = empty_site(&[1], &lines)?;
-    restore(&mut copy, &[1], &["--rehearsal"])?;
-    copy.kill(1)?;
-    let said = recover(&copy, 1, &GROUPS)?;
-    copy.start(1)?;
+    let copy = empty_site(&old, &[7], &lines)?;
+    restore(&copy, &["--rehearsal"])?;
+    copy.kill_node(7)?;
+    let said = recover(&copy, 7, &GROUPS)?;
+    copy.start_node(7)?;
     await_that("each group is still a copy", PATIENCE, || {
         let status = program::output(&mut copy.command(&["admin", "backup", "status"])?)?;
         Ok(program::words(&status).matches("makes no backup").count() == GROUPS.len())
@@ -220,7 +222,7 @@ fn a_forced_recovery_keeps_a_rehearsal_out_of_the_store() -> Result<()> {
 fn a_copy_verifies_the_history() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = store_lines(&store, "");
-    let old = Site::founded(&lines)?;
+    let old = founded(&lines)?;
     make_history(&old, &store)?;
     let pack = objects(&store, "/packs/")?.remove(0);
     let mut bytes = std::fs::read(&pack)?;
@@ -233,7 +235,7 @@ fn a_copy_verifies_the_history() -> Result<()> {
     await_that("the original lists the pack", PATIENCE, || names_pack(&old))?;
     await_backup(&old)?;
 
-    let mut copy = empty_site(THREE, &lines)?;
-    restore(&mut copy, THREE, &["--rehearsal"])?;
+    let copy = empty_site(&old, SECOND, &lines)?;
+    restore(&copy, &["--rehearsal"])?;
     await_that("the copy finds the damage", PATIENCE, || names_pack(&copy)).map(drop)
 }

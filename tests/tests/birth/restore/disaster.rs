@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use ledgermq_client::{Client, ClientConfig, Decision, Message, Producer, ProducerConfig};
 use ledgermq_tests::checker::BROKEN_PROMISE;
+use ledgermq_tests::site::{ADMIN, Site};
 use ledgermq_tests::store::TestStore;
+use ledgermq_tests::user::User;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use super::steps::{THREE, await_backup, await_output, destroy, empty_site, json, restore, store_lines};
-use crate::birth::site::{PASSWORD, Site};
+use super::steps::{SECOND, await_backup, await_output, empty_site, json, restore, store_lines};
+use crate::birth::empty;
 
 /// Age from which an acknowledged message must be in the backup.
 const LOSS_MAX: Duration = Duration::from_secs(15);
@@ -48,7 +50,7 @@ fn count_stored(site: &Site) -> Result<BTreeMap<usize, usize>> {
 }
 
 fn connect(site: &Site) -> Result<Client> {
-    Ok(Client::new(ClientConfig::new([site.namesrv()]).with_user("admin", PASSWORD))?)
+    Ok(Client::new(ClientConfig::new(site.namesrvs().split(';')).with_user(ADMIN, &User::named(ADMIN).password))?)
 }
 
 /// Stores a user, a setting, an offset, a delayed message and a half message.
@@ -69,10 +71,12 @@ fn furnish(site: &Site, runtime: &Runtime, client: &Client) -> Result<()> {
 #[test]
 #[ignore = "drill: half a minute of load, and a restore of three groups"]
 fn all_nodes_are_deleted_under_load_and_return_from_seaweedfs() -> Result<()> {
-    let (store, runtime) = (TestStore::bucket()?, Runtime::new()?);
+    let old = empty()?;
+    let store = TestStore::bucket_for(&old)?;
+    let runtime = Runtime::new()?;
     let _entered = runtime.enter();
     let lines = store_lines(&store, "checkpoint_interval_ms = 10000\nbackup_keep_ms = 10000");
-    let mut old = Site::founded(&lines)?;
+    old.found(&lines)?;
     let (client, stop) = (connect(&old)?, watch::Sender::new(()));
     furnish(&old, &runtime, &client)?;
     await_backup(&old)?;
@@ -84,11 +88,13 @@ fn all_nodes_are_deleted_under_load_and_return_from_seaweedfs() -> Result<()> {
     old.lose_machine(1)?;
     std::thread::sleep(LOSS_MAX);
     let lost_at = Instant::now();
-    destroy(&mut old, &[2, 3])?;
+    old.lose_machine(2)?;
+    old.lose_machine(3)?;
+    old.kill_namesrvs()?;
     drop(stop);
 
-    let mut new = empty_site(THREE, &lines)?;
-    restore(&mut new, THREE, &["--take-over"])?;
+    let new = empty_site(&old, SECOND, &lines)?;
+    restore(&new, &["--take-over"])?;
     let stored = count_stored(&new)?;
     for (sender, task) in senders.into_iter().enumerate() {
         let (acknowledged, count) = (runtime.block_on(task)??, stored.get(&sender).copied().unwrap_or(0));
@@ -105,15 +111,15 @@ fn all_nodes_are_deleted_under_load_and_return_from_seaweedfs() -> Result<()> {
     let deciding = client.transaction_producer(ProducerConfig::new("shop"), |_| async { Decision::Commit })?;
     runtime.block_on(deciding.send(&Message::new("Orders", "decided"), async { Decision::Commit }))?;
     new.await_stored(&["delayed", "undecided"])?;
-    await_output(&new, &["admin", "node", "list"], |nodes| nodes.contains("new-3") && !nodes.contains("mq-"))?;
+    await_output(&new, &["admin", "node", "list"], |nodes| nodes.contains("new-6") && !nodes.contains("mq-"))?;
     let balance = new.run(&["admin", "balance"])?;
     assert!(!balance.contains("paused"), "{balance}");
 
     // A restored group takes new members like any other.
-    new.lose_disk(3)?;
-    new.start(3)?;
-    new.await_log(3, "replace")?;
-    new.run(&["admin", "join", "replace", "-c", &new.config(3)])?;
+    new.lose_disk(6)?;
+    new.start_node(6)?;
+    new.await_log(6, "replace")?;
+    new.run_on(6, &["admin", "join", "replace"])?;
     new.await_whole()?;
     await_backup(&new)?;
     println!("{}{}", new.run(&["admin", "backup", "verify"])?, new.run(&["admin", "health"])?);

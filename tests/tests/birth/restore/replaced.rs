@@ -4,15 +4,16 @@ use std::path::Path;
 
 use anyhow::Result;
 use ledgermq_tests::cluster::{PATIENCE, await_that};
+use ledgermq_tests::site::{SEEDS, Site};
 use ledgermq_tests::store::TestStore;
 
 use super::steps::{
-    THREE, await_backup, await_output, destroy, empty_site, now_ms, restore, restore_folders, start_restored,
+    SECOND, THIRD, await_backup, await_output, destroy, empty_site, now_ms, restore, restore_folders, start_restored,
     store_lines,
 };
 use super::{HISTORY_MESSAGES, make_history, objects};
+use crate::birth::founded;
 use crate::birth::recovery::{GROUPS, recover};
-use crate::birth::site::{NAMESRV, Site};
 
 fn group_ids(site: &Site) -> Result<Vec<String>> {
     Ok(site.leaders()?.values().map(|leader| leader["group"].as_str().unwrap().to_owned()).collect())
@@ -42,31 +43,32 @@ fn await_sweeps(site: &Site, store: &TestStore) -> Result<()> {
 fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = store_lines(&store, "checkpoint_interval_ms = 1000");
-    let mut old = Site::founded(&lines)?;
+    let old = founded(&lines)?;
     make_history(&old, &store)?;
     let before_ms = await_backup(&old)?;
     old.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
     await_backup(&old)?;
-    [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| old.kill(machine))?;
-    let mut new = empty_site(THREE, &lines)?;
-    restore_folders(&new, THREE, &["--take-over", "--time", &before_ms.to_string()])?;
+    (1..=3).try_for_each(|machine| old.kill_node(machine))?;
+    old.kill_namesrvs()?;
+    let new = empty_site(&old, SECOND, &lines)?;
+    restore_folders(&new, &["--take-over", "--time", &before_ms.to_string()])?;
     let (packs, markers) = (objects(&store, "/packs/")?, objects(&store, "/replaced")?);
     assert_eq!(markers.len(), 3);
 
-    for &machine in THREE {
-        old.configure(machine, THREE, &format!("{lines}\nbackup_keep_ms = 1000"))?;
-        old.start(machine)?;
+    for machine in SEEDS {
+        old.configure(machine, &format!("{lines}\nbackup_keep_ms = 1000"))?;
+        old.start_node(machine)?;
     }
-    old.start_namesrv(Some(1))?;
+    old.start_namesrvs()?;
     old.await_whole()?;
     await_sweeps(&old, &store)?;
     await_output(&old, &["admin", "health"], |said| said.contains("has replaced this group"))?;
-    destroy(&mut old, THREE)?;
+    destroy(&old)?;
     assert_eq!(objects(&store, "/packs/")?, packs);
 
     // After a forced recovery, only the new leaders can write the markers.
     markers.iter().try_for_each(std::fs::remove_file)?;
-    start_restored(&mut new, THREE)?;
+    start_restored(&new)?;
     await_that("the markers return", PATIENCE, || Ok(markers.iter().all(|it| Path::new(it).is_file())))?;
     await_output(&new, &["admin", "backup", "verify", "--history"], |_| true)?;
     await_output(&new, &["consume", "-t", "Orders"], |read| read.matches("filler").count() == HISTORY_MESSAGES)
@@ -78,13 +80,13 @@ fn old_machines_spare_the_history_that_a_restore_has_taken_over() -> Result<()> 
 fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = store_lines(&store, "");
-    let mut old = Site::founded(&lines)?;
+    let old = founded(&lines)?;
     await_backup(&old)?;
-    destroy(&mut old, THREE)?;
-    let mut rejected = empty_site(THREE, &lines)?;
-    restore(&mut rejected, THREE, &["--take-over"])?;
+    destroy(&old)?;
+    let rejected = empty_site(&old, SECOND, &lines)?;
+    restore(&rejected, &["--take-over"])?;
     await_backup(&rejected)?;
-    destroy(&mut rejected, THREE)?;
+    destroy(&rejected)?;
 
     let unmarked_ids = || {
         let folders = std::fs::read_dir(Path::new(store.url()).join("groups")).unwrap().map(Result::unwrap);
@@ -92,7 +94,7 @@ fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
         Vec::from_iter(unmarked.map(|folder| folder.file_name().into_string().unwrap()))
     };
     assert_eq!(unmarked_ids().len(), 3);
-    restore_folders(&empty_site(THREE, &lines)?, THREE, &["--take-over", "--without", &unmarked_ids().join(",")])?;
+    restore_folders(&empty_site(&old, THIRD, &lines)?, &["--take-over", "--without", &unmarked_ids().join(",")])?;
     assert_eq!(unmarked_ids().len(), 0);
     Ok(())
 }
@@ -102,16 +104,17 @@ fn a_take_over_marks_the_backups_that_it_leaves_out() -> Result<()> {
 #[ignore = "drill: fills a segment in each Raft group, and waits for checkpoints to expire"]
 fn two_recoveries_delete_no_history_until_one_is_given_up() -> Result<()> {
     let store = TestStore::folder()?;
-    let mut site = Site::founded(&store_lines(&store, "checkpoint_interval_ms = 1000\nbackup_keep_ms = 1000"))?;
+    let site = founded(&store_lines(&store, "checkpoint_interval_ms = 1000\nbackup_keep_ms = 1000"))?;
     make_history(&site, &store)?;
     await_backup(&site)?;
-    [1, 2, 3, NAMESRV].into_iter().try_for_each(|machine| site.kill(machine))?;
+    (1..=3).try_for_each(|machine| site.kill_node(machine))?;
+    site.kill_namesrvs()?;
     let packs = objects(&store, "/packs/")?;
     let are_packs_whole = || packs.iter().all(|path| Path::new(path).try_exists().unwrap());
     let (earlier, later) = (1, 2);
     recover(&site, earlier, &GROUPS)?;
     recover(&site, later, &GROUPS)?;
-    run_alone(&mut site, later, |_| Ok(()))?;
+    run_alone(&site, later, |_| Ok(()))?;
 
     let delete_in_vain = |site: &Site| {
         site.run(&["admin", "backup", "verify", "--history"])?;
@@ -122,13 +125,13 @@ fn two_recoveries_delete_no_history_until_one_is_given_up() -> Result<()> {
     };
     let mut earlier_ids = Vec::new();
     objects(&store, "/replaced")?.iter().try_for_each(std::fs::remove_file)?;
-    run_alone(&mut site, earlier, |site| {
+    run_alone(&site, earlier, |site| {
         earlier_ids = group_ids(site)?;
         delete_in_vain(site)
     })?;
     assert_eq!(objects(&store, "/replaced")?.len(), 3, "a group that cannot delete must still mark its ancestor");
 
-    run_alone(&mut site, later, |site| {
+    run_alone(&site, later, |site| {
         delete_in_vain(site)?;
         // A leader reports only its first obstacle, so this id sorts before the rival's.
         let damaged_head = format!("heads/00000000-0000-0000-0000-000000000001_{:020}-1-1-1", 1);
@@ -145,13 +148,13 @@ fn two_recoveries_delete_no_history_until_one_is_given_up() -> Result<()> {
     })
 }
 
-/// Runs a recovered machine and a name server during `work`, with a current backup.
-fn run_alone(site: &mut Site, machine: u16, work: impl FnOnce(&Site) -> Result<()>) -> Result<()> {
-    site.start(machine)?;
-    site.start_namesrv(Some(machine))?;
+/// Runs a recovered machine and the name servers during `work`, with a current backup.
+fn run_alone(site: &Site, machine: u8, work: impl FnOnce(&Site) -> Result<()>) -> Result<()> {
+    site.start_node(machine)?;
+    site.start_namesrvs_with(&["--node-config", &site.config(machine)])?;
     site.await_leaders("role", serde_json::json!(["leader", "leader", "leader"]))?;
     await_backup(site)?;
     work(site)?;
-    site.kill(machine)?;
-    site.kill(NAMESRV)
+    site.kill_node(machine)?;
+    site.kill_namesrvs()
 }

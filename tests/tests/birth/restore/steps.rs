@@ -6,16 +6,20 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Result, ensure};
 use ledgermq_tests::cluster::{PATIENCE, await_that};
 use ledgermq_tests::program;
+use ledgermq_tests::site::Site;
 use ledgermq_tests::store::TestStore;
 use serde_json::Value;
 
-use crate::birth::site::{NAMESRV, Site};
+/// The seeds of a test's second cluster.
+pub(super) const SECOND: &[u8] = &[4, 5, 6];
 
-pub(super) const THREE: &[u16] = &[1, 2, 3];
+/// The seeds of a test's third cluster.
+pub(super) const THIRD: &[u8] = &[7, 8, 9];
 
 /// Returns the config lines that name the store. `more` has further keys of the `[store]` table.
+/// The segments are so small that a few messages seal one.
 pub(super) fn store_lines(store: &TestStore, more: &str) -> String {
-    format!("[store]\n{}{more}", store.table())
+    format!("segment_bytes = '1MiB'\n[store]\n{}{more}", store.table())
 }
 
 pub(super) fn now_ms() -> u64 {
@@ -40,26 +44,25 @@ pub(super) fn await_backup(site: &Site) -> Result<u64> {
     Ok(now_ms())
 }
 
-/// Kills the name server and the nodes, and deletes the nodes' data.
-pub(super) fn destroy(site: &mut Site, seeds: &[u16]) -> Result<()> {
-    seeds.iter().try_for_each(|machine| site.lose_machine(*machine))?;
-    site.kill(NAMESRV)
+/// Kills the name servers and the nodes, and deletes the nodes' data.
+pub(super) fn destroy(site: &Site) -> Result<()> {
+    site.seeds().iter().try_for_each(|seed| site.lose_machine(*seed))?;
+    site.kill_namesrvs()
 }
 
-/// Returns a site with empty machines at new addresses. Each has a gRPC port.
-pub(super) fn empty_site(seeds: &[u16], lines: &str) -> Result<Site> {
-    let site = Site::another()?;
-    for &machine in seeds {
-        let own = format!("name = 'new-{machine}'\ngrpc.listen = '{}'", site.client(machine, 4));
-        site.configure(machine, seeds, &format!("{own}\n{lines}"))?;
-    }
+/// Returns a site with configs for these empty machines, in the network of the `old` site.
+pub(super) fn empty_site(old: &Site, seeds: &[u8], lines: &str) -> Result<Site> {
+    let site = old.beside(seeds)?;
+    seeds.iter().try_for_each(|seed| site.configure(*seed, &format!("name = 'new-{seed}'\n{lines}")))?;
     Ok(site)
 }
 
-pub(super) fn restore_command(site: &Site, machine: u16, options: &[&str]) -> Result<Command> {
+/// Returns the command that restores a machine. The command has no user, because the config must
+/// be enough.
+pub(super) fn restore_command(site: &Site, machine: u8, options: &[&str]) -> Result<Command> {
     let mut command = program::tied(&program::ledgermq()?)?;
     command.args(["restore", "-c", &site.config(machine)]).args(options);
-    Ok(command)
+    Ok(site.network().on(machine, &command))
 }
 
 /// Runs the commands at the same time.
@@ -69,13 +72,13 @@ pub(super) fn together(commands: impl Iterator<Item = Result<Command>>) -> Resul
 }
 
 /// Restores all seeds, and starts them.
-pub(super) fn restore(site: &mut Site, seeds: &[u16], options: &[&str]) -> Result<()> {
-    restore_folders(site, seeds, options)?;
-    start_restored(site, seeds)
+pub(super) fn restore(site: &Site, options: &[&str]) -> Result<()> {
+    restore_folders(site, options)?;
+    start_restored(site)
 }
 
-pub(super) fn restore_folders(site: &Site, seeds: &[u16], options: &[&str]) -> Result<()> {
-    for output in together(seeds.iter().map(|machine| restore_command(site, *machine, options)))? {
+pub(super) fn restore_folders(site: &Site, options: &[&str]) -> Result<()> {
+    for output in together(site.seeds().iter().map(|machine| restore_command(site, *machine, options)))? {
         let words = program::words(&output);
         println!("{words}");
         ensure!(output.status.success() && words.contains("retention is paused"), "{words}");
@@ -85,12 +88,12 @@ pub(super) fn restore_folders(site: &Site, seeds: &[u16], options: &[&str]) -> R
 }
 
 /// Starts the seeds, and waits until each is a healthy voter of every group.
-pub(super) fn start_restored(site: &mut Site, seeds: &[u16]) -> Result<()> {
-    seeds.iter().try_for_each(|machine| site.start(*machine))?;
-    site.start_namesrv(Some(seeds[0]))?;
+pub(super) fn start_restored(site: &Site) -> Result<()> {
+    site.seeds().iter().try_for_each(|machine| site.start_node(*machine))?;
+    site.start_namesrvs()?;
     site.await_whole()?;
     for leader in site.leaders()?.values() {
-        ensure!(leader["voters"].as_array().map(Vec::len) == Some(seeds.len()), "{leader}");
+        ensure!(leader["voters"].as_array().map(Vec::len) == Some(site.seeds().len()), "{leader}");
     }
     Ok(())
 }
