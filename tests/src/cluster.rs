@@ -1,8 +1,11 @@
 //! A cluster of real processes, started by `ledgermq dev` on free loopback ports with its data in a
-//! folder of its own.
+//! folder of its own. [`Builder`] chooses its shape. A test that needs machines of its own uses a
+//! [`Site`](crate::site::Site).
 //!
 //! Everything dies with the test, also when it panics or is killed: `dev` is started through
 //! `setpriv --pdeathsig`, and the nodes die with `dev`.
+
+mod builder;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -14,9 +17,11 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_client::ClientConfig;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
+pub use self::builder::Builder;
 use crate::alone::{self, Alone};
 use crate::checker::BROKEN_PROMISE;
 use crate::gauge::Gauge;
@@ -38,12 +43,8 @@ const BALANCING_SPANS: u16 = 6;
 const RUNS: u16 = 100;
 const LOWEST_PORT: u16 = 20_000;
 
-/// Default segment size of test clusters. Each replica zero-fills some segments at startup, and
-/// large ones would delay the fsyncs of other tests.
-const SMALL_SEGMENTS: [&str; 2] = ["--segment-mib", "4"];
-
-/// Options of `ledgermq dev` for one Raft group with the default size of log segments.
-pub const USUAL_SEGMENTS: [&str; 4] = ["--groups", "1", "--segment-mib", "64"];
+/// Options of `ledgermq dev` for the default size of log segments.
+pub const USUAL_SEGMENTS: [&str; 2] = ["--segment-mib", "64"];
 
 /// Options for a cluster that accepts 4 MiB messages. A message may fill at most a quarter of a
 /// segment.
@@ -81,10 +82,6 @@ pub fn claim_port_ranges(count: u16) -> Result<(u16, Vec<Alone>)> {
 
 /// The names and values of environment variables.
 pub type Variables = Vec<(&'static str, String)>;
-
-fn namesrv_http(base_port: u16) -> String {
-    format!("127.0.0.1:{}", base_port + 2)
-}
 
 /// Returns the answer to `GET path`, with its HTTP header.
 pub fn http_get(address: &str, path: &str) -> Result<String> {
@@ -162,73 +159,9 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes with one group in a new folder. Other tests may run clusters at the same
-    /// time.
-    pub fn start() -> Result<Cluster> {
-        Cluster::start_with(&["--groups", "1"])
-    }
-
-    /// Like `start`, with the given options of `ledgermq dev`.
-    pub fn start_with(options: &[&str]) -> Result<Cluster> {
-        Cluster::start_of(&program::ledgermq()?, options)
-    }
-
-    /// Like `start_with`, with another `ledgermq` executable, such as an earlier release.
-    pub fn start_of(ledgermq: &Path, options: &[&str]) -> Result<Cluster> {
-        Cluster::start_as(alone::share()?, ledgermq, options, &|_| Vec::new())
-    }
-
-    /// Like `start`, but waits until no other test runs a cluster. For tests that measure time.
-    pub fn start_alone() -> Result<Cluster> {
-        Cluster::start_alone_with(&["--groups", "1"])
-    }
-
-    /// Like `start_alone`, with the given options of `ledgermq dev`.
-    pub fn start_alone_with(options: &[&str]) -> Result<Cluster> {
-        Cluster::start_as(alone::hold()?, &program::ledgermq()?, options, &|_| Vec::new())
-    }
-
-    /// Like `start_with`, with further environment variables for all servers. `variables` gets the
-    /// cluster's base port.
-    pub fn start_with_variables(options: &[&str], variables: impl Fn(u16) -> Variables) -> Result<Cluster> {
-        Cluster::start_as(alone::share()?, &program::ledgermq()?, options, &variables)
-    }
-
-    /// Like `start_with`, for one name server that serves HTTP at [`Cluster::namesrv_http`].
-    pub fn start_watched(options: &[&str]) -> Result<Cluster> {
-        Cluster::start_with_variables(options, |port| vec![("LEDGERMQ_NAMESRV_HTTP_LISTEN", namesrv_http(port))])
-    }
-
-    /// Returns the HTTP address of the name server of [`Cluster::start_watched`].
-    pub fn namesrv_http(&self) -> String {
-        namesrv_http(self.base_port)
-    }
-
-    fn start_as(
-        alone: Alone,
-        ledgermq: &Path,
-        options: &[&str],
-        variables: &dyn Fn(u16) -> Variables,
-    ) -> Result<Cluster> {
-        let folder = tempfile::Builder::new().prefix("ledgermq-test-").tempdir()?;
-        let mut cluster = Cluster::spawn(ledgermq, folder.path(), options, variables)?;
-        cluster._folder = Some(folder);
-        cluster._alone = Some(alone);
-        Ok(cluster)
-    }
-
-    /// Starts three nodes with one group in `dir`. The caller must hold an [`Alone`] lock.
-    pub fn start_in(dir: &Path) -> Result<Cluster> {
-        Cluster::start_in_with(dir, &["--groups", "1"])
-    }
-
-    /// Like `start_in`, with the given options of `ledgermq dev`.
-    pub fn start_in_with(dir: &Path, options: &[&str]) -> Result<Cluster> {
-        Cluster::spawn(&program::ledgermq()?, dir, options, &|_| Vec::new())
-    }
-
     fn spawn(ledgermq: &Path, dir: &Path, options: &[&str], variables: &dyn Fn(u16) -> Variables) -> Result<Cluster> {
-        let spans = if options.contains(&"--balance") { BALANCING_SPANS } else { 1 };
+        let balances = options.contains(&"--balance");
+        let spans = if balances { BALANCING_SPANS } else { 1 };
         let (base_port, ports) = claim_port_ranges(spans)?;
         let log = File::options().create(true).append(true).open(dir.join("dev.log"))?;
         // Remove a `cluster.json` left by an earlier cluster in this folder, which would be
@@ -239,7 +172,6 @@ impl Cluster {
             .envs(variables(base_port))
             .args(["dev", "--base-port", &base_port.to_string()])
             .args(options)
-            .args(if options.contains(&SMALL_SEGMENTS[0]) { &[][..] } else { &SMALL_SEGMENTS })
             .arg("--dir")
             .arg(dir)
             .stdin(Stdio::null())
@@ -281,6 +213,11 @@ impl Cluster {
                     Ok(cluster.log(node.id)?.contains("broker node started"))
                 })?;
             }
+            if balances {
+                // `cluster.json` follows the replicas of such a cluster with a delay.
+                program::run(&mut cluster.admin(&["health", "--all-members", "--wait", "2m"])?)?;
+                await_that("cluster.json has all replicas", PATIENCE, || cluster.knows_all_replicas())?;
+            }
             // Wait until the preferred node leads. On a busy machine another node can win the first
             // election, and would then transfer leadership in the middle of the test. Skipped if
             // TLS is required, because the harness asks for the leader in plain text.
@@ -290,6 +227,12 @@ impl Cluster {
             }
         }
         Ok(cluster)
+    }
+
+    /// Whether each node of a new cluster has its replicas in `cluster.json`. A node gets all
+    /// groups of its birth at once.
+    fn knows_all_replicas(&self) -> Result<bool> {
+        Ok(self.nodes()?.iter().all(|node| !node.groups.is_empty()))
     }
 
     /// Lets `ledgermq dev` restart crashed servers by itself, as it does outside of tests.
@@ -315,6 +258,36 @@ impl Cluster {
         let ports = self.base_port..self.base_port + PORT_SPAN * u16::try_from(self.ports.len())?;
         self.super_user = Some(Registration::new(ports, User::read(&self.credentials())?));
         Ok(())
+    }
+
+    /// Returns the Super user, if the cluster has users.
+    pub fn super_user(&self) -> Option<User> {
+        User::super_at(&self.namesrv)
+    }
+
+    /// Returns the variables that make `ledgermq` use this cluster, as its Super user.
+    pub fn environment(&self) -> Variables {
+        let mut variables = vec![("NAMESRV_ADDR", self.namesrv.clone())];
+        if let Some(user) = self.super_user() {
+            variables.extend([("LEDGERMQ_USER", user.name), ("LEDGERMQ_PASSWORD", user.password)]);
+        }
+        variables
+    }
+
+    /// Builds a command of the executable under test, with [`Cluster::environment`].
+    pub fn command(&self) -> Result<Command> {
+        let mut command = Command::new(program::ledgermq()?);
+        command.envs(self.environment());
+        Ok(command)
+    }
+
+    /// Returns the config of a Rust client that acts as the Super user.
+    pub fn client_config(&self) -> ClientConfig {
+        let config = ClientConfig::new(self.namesrv.split(';'));
+        match self.super_user() {
+            Some(user) => config.with_user(&user.name, &user.password),
+            None => config,
+        }
     }
 
     /// Builds a `ledgermq admin` command for this cluster and its Super user, using the executable

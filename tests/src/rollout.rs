@@ -41,7 +41,7 @@ impl Rollout {
             symlink(old.canonicalize()?, rollout.link(node))?;
         }
         let under = format!("sh {0}/launch {0}/ledgermq-{{node}}", rollout.links.path().display());
-        let cluster = Cluster::start_of(old, &[options, &["--under", &under]].concat())?;
+        let cluster = Cluster::legacy(&[options, &["--under", &under]].concat()).program(old).start()?;
         for node in 1..=NODES {
             std::fs::write(rollout.link(node).with_extension("grpc"), grpc_address(&cluster, node))?;
         }

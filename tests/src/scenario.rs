@@ -231,7 +231,7 @@ pub fn pulling_goes_on_where_it_stopped(stage: &Stage, kinds: &[&str]) -> Result
 /// # Errors
 /// When the cluster does not start.
 pub fn impatient_stage(library: Library) -> Result<Stage> {
-    Stage::over(library, Cluster::start_with(&["--groups", "1", "--set", "limits={idle_ms=6000}"])?)
+    Stage::over(library, Cluster::legacy(&["--set", "limits={idle_ms=6000}"]).start()?)
 }
 
 /// Three members must share a topic's queues, and take over when one is killed and when another

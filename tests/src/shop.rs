@@ -33,9 +33,7 @@ use crate::wire::{Connection, code, send_fields};
 pub const HOSTILE: &str = "=1+1\"'><img src=x onerror=alert(1)>$(false)`false`&amp;\u{202e}订单";
 
 /// The options of `ledgermq dev` for the shop. An undecided transaction is parked at once.
-pub const CLUSTER: [&str; 10] = [
-    "--secure",
-    "--balance",
+pub const CLUSTER: [&str; 8] = [
     "--zones",
     "3",
     "--segment-mib",

@@ -22,34 +22,38 @@ pub struct Stage {
     pub cluster: Cluster,
     library: Library,
     user: Option<User>,
+    /// Whether the test clients use TLS where the cluster and their library have it.
+    prefers_tls: bool,
     /// The topics whose queues begin at offset 1.
     trimmed: Vec<String>,
     dir: tempfile::TempDir,
 }
 
 impl Stage {
-    /// Starts a cluster of three nodes with one group.
+    /// Starts the usual cluster, with room for the largest messages.
     ///
     /// # Errors
     /// When the cluster does not start.
     pub fn start(library: Library) -> Result<Stage> {
-        Stage::start_with(library, 1)
+        Stage::over(library, Cluster::builder().options(&LARGE_MESSAGES).start()?)
     }
 
-    /// Starts a cluster of three nodes with several groups.
+    /// Like [`Stage::start`], on a [`Cluster::legacy`] with this number of Raft groups.
     ///
     /// # Errors
     /// When the cluster does not start.
-    pub fn start_with(library: Library, groups: usize) -> Result<Stage> {
-        Stage::over(library, Cluster::start_with(&[["--groups", &groups.to_string()], LARGE_MESSAGES].concat())?)
+    pub fn legacy(library: Library, groups: usize) -> Result<Stage> {
+        Stage::over(library, Cluster::legacy(&["--groups", &groups.to_string()]).options(&LARGE_MESSAGES).start()?)
     }
 
-    /// Prepares an existing cluster for scenarios that use `library`.
+    /// Prepares an existing cluster for scenarios that use `library`. The test clients sign as the
+    /// cluster's Super user, if it has one.
     ///
     /// # Errors
     /// When the folder for the test clients' files cannot be created.
     pub fn over(library: Library, cluster: Cluster) -> Result<Stage> {
-        Ok(Stage { cluster, library, user: None, trimmed: Vec::new(), dir: tempfile::tempdir()? })
+        let user = cluster.super_user();
+        Ok(Stage { cluster, library, user, prefers_tls: false, trimmed: Vec::new(), dir: tempfile::tempdir()? })
     }
 
     /// Creates the topics with these [names](Stage::name) in all Raft groups, already trimmed by
@@ -71,6 +75,7 @@ impl Stage {
     /// with certificates, the Java clients also use TLS; the Go client does not support it.
     pub fn play_as(&mut self, user: User) {
         self.user = Some(user);
+        self.prefers_tls = true;
     }
 
     /// Returns the user as whom new test clients sign their requests.
@@ -159,7 +164,7 @@ impl Stage {
         let mut options = vec![("namesrv", self.cluster.namesrv()), ("group", group), ("topic", topic)];
         options.extend(self.user.iter().flat_map(User::options));
         let authority = self.cluster.authority();
-        if self.user.is_some() && self.library != Library::Go && Path::new(&authority).try_exists()? {
+        if self.prefers_tls && self.library != Library::Go && Path::new(&authority).try_exists()? {
             options.push(("tls-ca", &authority));
         }
         options.extend_from_slice(more);

@@ -17,8 +17,8 @@ const GROUP: &str = "admin-billing";
 const SEND_BACK: i32 = 36;
 
 fn command(cluster: &Cluster, words: &[&str]) -> Command {
-    let mut command = Command::new(program::ledgermq().unwrap());
-    command.args(words).args(["--namesrv", cluster.namesrv()]);
+    let mut command = cluster.command().unwrap();
+    command.args(words);
     command
 }
 
@@ -71,7 +71,7 @@ fn produce(cluster: &Cluster, bodies: &[&str]) -> Vec<String> {
 /// offsets and undo that, replay dead letters, and delete topics and groups.
 #[test]
 fn an_operator_finds_what_is_wrong_and_mends_it() {
-    let cluster = Cluster::start_with(&["--groups", "2", "--namesrvs", "2"]).unwrap();
+    let cluster = Cluster::builder().options(&["--namesrvs", "2"]).start().unwrap();
     for broker in cluster.brokers().unwrap() {
         cluster.await_leading(&broker).unwrap();
     }
@@ -127,7 +127,7 @@ fn messages(cluster: &Cluster, ids: &[String]) {
     assert_eq!((text(&again["body"]), text(&again["tag"])), ("five", "paid"));
     let status = admin(cluster, &["topicStatus", TOPIC]);
     let stored = status["queues"].as_array().unwrap().iter().map(|queue| queue["max_offset"].as_i64().unwrap());
-    assert_eq!((len(&status["queues"]), stored.sum::<i64>()), (4, 6));
+    assert_eq!((len(&status["queues"]), stored.sum::<i64>()), (6, 6));
 }
 
 /// Resets the offsets of a group that has consumed all six messages, undoes the reset, and clones
@@ -149,7 +149,7 @@ fn offsets(cluster: &Cluster) {
     // Run the printed undo command through a shell, as an operator would.
     let program = program::ledgermq().unwrap();
     let undo = text(&reset["undo"]).replacen("ledgermq", program.to_str().unwrap(), 1);
-    program::run(Command::new("sh").args(["-c", &format!("{undo} --yes")])).unwrap();
+    program::run(Command::new("sh").args(["-c", &format!("{undo} --yes")]).envs(cluster.environment())).unwrap();
     assert_eq!(lag(GROUP), 0);
 
     admin(cluster, &["subscription", "set", "admin-audit", "--tries", "3"]);
@@ -157,7 +157,7 @@ fn offsets(cluster: &Cluster) {
     admin(cluster, &clone);
     assert_eq!(lag("admin-audit"), 0);
     let groups = admin(cluster, &["subscription", "list", "-g", "admin-audit"]);
-    assert_eq!((&groups[0]["tries"], len(&groups[0]["brokers"])), (&3.into(), 2), "{groups}");
+    assert_eq!((&groups[0]["tries"], len(&groups[0]["brokers"])), (&3.into(), 3), "{groups}");
     admin(cluster, &["subscription", "delete", "admin-audit", "--with-messages"]);
 }
 
@@ -201,12 +201,12 @@ fn dead_letters(cluster: &Cluster, id: &str) {
 fn cluster_overviews(cluster: &Cluster) {
     assert!(admin(cluster, &["topicList"]).as_array().unwrap().contains(&TOPIC.into()));
     let views = admin(cluster, &["namesrv"]);
-    assert!(len(&views) == 2 && views[1]["broker_names"] == 2 && views[1]["leaders"] == 2, "{views}");
+    assert!(len(&views) == 2 && views[1]["broker_names"] == 3 && views[1]["leaders"] == 3, "{views}");
     let brokers = admin(cluster, &["stats"]);
     let stored = brokers.as_array().unwrap().iter().filter(|it| it["figures"]["role"] == "leader");
     assert!(stored.map(|it| it["figures"]["in_today"].as_u64().unwrap()).sum::<u64>() >= 6, "{brokers}");
     let delayed = admin(cluster, &["delayed"]);
-    assert!(len(&delayed) == 2 && delayed[0]["waiting"] == 0, "{delayed}");
+    assert!(len(&delayed) == 3 && delayed[0]["waiting"] == 0, "{delayed}");
     let history = admin(cluster, &["raft", "history", "--group", "broker-a"]);
     let terms = history["broker-a"].as_array().unwrap();
     assert!(terms.last().unwrap()["leader"].as_u64().is_some(), "{history}");

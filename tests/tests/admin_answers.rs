@@ -17,9 +17,16 @@ fn ledgermq(line: &str) -> Command {
     command
 }
 
+/// Like [`ledgermq`], for this cluster and its Super user.
+fn signed(cluster: &Cluster, line: &str) -> Command {
+    let mut command = ledgermq(line);
+    command.envs(cluster.environment());
+    command
+}
+
 /// `ledgermq admin` for this cluster.
 fn admin(cluster: &Cluster, line: &str) -> Command {
-    ledgermq(&format!("admin {line} -n {}", cluster.namesrv()))
+    signed(cluster, &format!("admin {line}"))
 }
 
 /// Runs a command and returns its exit status and output.
@@ -85,7 +92,7 @@ fn a_wrong_key_gets_a_suggestion_wherever_it_stands() {
 /// A mistyped name must not look like success or like an empty list.
 #[test]
 fn wrong_names_are_called_wrong() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     let leader = cluster.await_leader(None).unwrap();
     let check = |line: &str, status: i32, part: &str| expect(&mut admin(&cluster, line), status, part);
 
@@ -128,10 +135,10 @@ fn wrong_names_are_called_wrong() {
 /// A part of the matches must not look like all of them.
 #[test]
 fn a_search_by_key_warns_when_it_leaves_messages_out() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
-    expect(&mut admin(&cluster, "topic create Traces"), 0, "Traces has 8 queues");
+    let cluster = Cluster::start().unwrap();
+    expect(&mut admin(&cluster, "topic create Traces --broker broker-a"), 0, "Traces has 8 queues");
     for (key, count) in [("few", 3), ("many", 70)] {
-        let mut produce = ledgermq(&format!("produce -n {} -t Traces --key {key}", cluster.namesrv()));
+        let mut produce = signed(&cluster, &format!("produce -t Traces --key {key}"));
         expect(produce.args(vec![format!("Pub\u{1}1\u{1}\u{1}shop\u{1}Orders\u{1}{key}\u{2}"); count]), 0, "");
     }
     for (search, in_row) in [("find --max 100 -t Traces", "broker-a"), ("trace --trace-topic Traces", "shop")] {
@@ -145,9 +152,9 @@ fn a_search_by_key_warns_when_it_leaves_messages_out() {
 /// No command may report a failing cluster as healthy, because alerts rely on `admin health`.
 #[test]
 fn no_command_calls_a_dead_cluster_well() {
-    let cluster = Cluster::start_with(&["--groups", "1", "--namesrvs", "2"]).unwrap();
+    let cluster = Cluster::builder().options(&["--namesrvs", "2"]).start().unwrap();
     let says = |line: &str, status: i32, parts: &[&str]| await_answer(&mut admin(&cluster, line), status, parts);
-    says("health", 0, &["all is well (Raft groups: 1, replicas: 3, name servers: 2)"]);
+    says("health", 0, &["all is well (Raft groups: 3, replicas: 9, name servers: 2)"]);
     says("health --all-members --wait 1m --json", 0, &[r#""allMembers":true"#]);
     says("topic create Orders", 0, &[]);
     let [first, second, third] = [1, 2, 3].map(|id| cluster.node(id).unwrap());
@@ -165,7 +172,11 @@ fn no_command_calls_a_dead_cluster_well() {
 
     cluster.kill(second.id).unwrap();
     let no_majority = "broker-a has no majority";
-    says("health --json", 1, &[no_majority, r#""healthy":false"#]);
+    says(
+        "health --json",
+        1,
+        &[no_majority, "broker-b has no majority", "broker-c has no majority", r#""healthy":false"#],
+    );
     says(&format!("health {}", first.http), 1, &["is not ready"]);
     let shown = says("cluster --json", 0, &[no_majority, second.address(), third.address()]);
     assert!(!shown.contains(r#""role":"leader""#), "{shown}");
@@ -195,12 +206,12 @@ fn a_dead_name_server_is_named_before_the_command_gives_up() {
 /// Tables must fit an 80-column terminal, and `--wide` must show the omitted columns.
 #[test]
 fn tables_fit_80_columns_and_wide_shows_the_rest() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     cluster.await_leader(None).unwrap();
     program::run(&mut admin(&cluster, "topic create Orders")).unwrap();
-    let (namesrv, body) = (cluster.namesrv(), "x".repeat(100));
-    program::run(&mut ledgermq(&format!("produce --namesrv {namesrv} --topic Orders --key order-42 {body}"))).unwrap();
-    program::run(&mut ledgermq(&format!("consume --namesrv {namesrv} --topic Orders --group billing"))).unwrap();
+    let body = "x".repeat(100);
+    program::run(&mut signed(&cluster, &format!("produce --topic Orders --key order-42 {body}"))).unwrap();
+    program::run(&mut signed(&cluster, "consume --topic Orders --group billing")).unwrap();
     let printed = |line: &str| String::from_utf8(program::run(&mut admin(&cluster, line)).unwrap().stdout).unwrap();
     for line in [
         "cluster",

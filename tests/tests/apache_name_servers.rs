@@ -12,7 +12,7 @@ const WATCH_TIME: Duration = Duration::from_secs(20);
 /// RocketMQ's master has the name of the first Raft group, and must keep it for as long as it
 /// lives. The other groups must stay in the routes without a gap.
 fn nodes_stay_listed_and_displace_no_master(release: Release) -> Result<()> {
-    let cluster = Cluster::start_with(&["--groups", "3"])?;
+    let cluster = Cluster::legacy(&["--groups", "3"]).start()?;
     let mut rocketmq = Rocketmq::start(release)?;
     let old = rocketmq.namesrv().to_owned();
     let master = leading_address(&old, GROUP)?;

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_tests::checker::{BROKEN_PROMISE, Expect, check};
-use ledgermq_tests::cluster::{Cluster, LARGE_MESSAGES, NODES, PATIENCE, POLL, alive, report};
+use ledgermq_tests::cluster::{Builder, Cluster, LARGE_MESSAGES, NODES, PATIENCE, POLL, alive, report};
 use ledgermq_tests::history::Event;
 use ledgermq_tests::load::{self, Load, Plan};
 use ledgermq_tests::program;
@@ -206,8 +206,8 @@ fn assert_undisturbed(cluster: &mut Cluster, load: Load, topic: &str) -> Result<
     replicas::judge(cluster)
 }
 
-fn start(topic: &str, dir: &Path) -> Result<(Cluster, Load, Vec<u32>)> {
-    let cluster = Cluster::start_with(&[["--groups", "1"], LARGE_MESSAGES].concat())?;
+fn start(shape: Builder<'_>, topic: &str, dir: &Path) -> Result<(Cluster, Load, Vec<u32>)> {
+    let cluster = shape.options(&LARGE_MESSAGES).start()?;
     let plan = Plan { topic: topic.into(), producers: 2, size: 512 };
     let load = Load::start_patient(cluster.namesrv(), dir, &plan)?;
     load.await_acked(50)?;
@@ -219,7 +219,9 @@ fn start(topic: &str, dir: &Path) -> Result<(Cluster, Load, Vec<u32>)> {
 #[test]
 fn bad_input_hurts_nobody() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut cluster, load, pids) = start("healthy", dir.path()).unwrap();
+    let shape =
+        Cluster::builder().without_users("the broken requests have no signature, and must reach their handlers");
+    let (mut cluster, load, pids) = start(shape, "healthy", dir.path()).unwrap();
     together::play(&[
         ("mutated frames", &|| twenty_thousand_mutated_frames_hurt_nobody(&cluster)),
         ("refusals", &|| broken_and_refused_requests_are_answered_by_their_codes_or_closed(&cluster)),
@@ -290,7 +292,7 @@ fn memory_stays_bounded_whatever_clients_announce_and_send() {
     // once into its stored form and once into the queue for each other node.
     const SENT_RISE_MAX: u64 = 512 << 20;
     let dir = tempfile::tempdir().unwrap();
-    let (mut cluster, load, _) = start("beside", dir.path()).unwrap();
+    let (mut cluster, load, _) = start(Cluster::legacy(&[]), "beside", dir.path()).unwrap();
     let leader = cluster.await_leader(None).unwrap();
     let before = resident(leader.pid).unwrap();
     let mut announcers = Vec::new();
@@ -427,7 +429,8 @@ fn refusal(command: &mut Command) -> Result<String> {
 /// A server that cannot start must say in one sentence why, and how to fix it.
 #[test]
 fn what_must_not_start_says_why_in_one_sentence() {
-    let mut cluster = Cluster::start().unwrap();
+    let shape = Cluster::builder().listed("the test spoils the keys of a listed config");
+    let mut cluster = shape.without_users("only a node without users must refuse an open address").start().unwrap();
     let namesrv = cluster.namesrv().to_owned();
     let nodes = cluster.nodes().unwrap();
     cluster.stop().unwrap();

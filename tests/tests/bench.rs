@@ -12,13 +12,15 @@ use serde_json::Value;
 
 const QUEUES: i64 = 4;
 
-/// Returns the total number of messages in a topic's queues, according to the leader.
+/// Returns the total number of messages in a topic's queues, according to the leaders.
 fn stored(cluster: &Cluster, topic: &str) -> Result<i64> {
-    let mut connection = Connection::open(cluster.leader()?.address())?;
     let mut sum = 0;
-    for queue in 0..QUEUES {
-        let fields = [("topic", topic.to_owned()), ("queueId", queue.to_string())];
-        sum += connection.call(code::MAX_OFFSET, &fields, &[])?.success("max offset")?.number("offset")?;
+    for broker in cluster.brokers()? {
+        let mut connection = Connection::open(&cluster.await_leading(&broker)?)?;
+        for queue in 0..QUEUES {
+            let fields = [("topic", topic.to_owned()), ("queueId", queue.to_string())];
+            sum += connection.call(code::MAX_OFFSET, &fields, &[])?.success("max offset")?.number("offset")?;
+        }
     }
     Ok(sum)
 }
@@ -54,7 +56,8 @@ fn a_bench_over_grpc_counts_what_the_brokers_hold() {
 /// A figure "through a follower" must not come from the first member of the route.
 #[test]
 fn a_bench_via_a_follower_sends_to_the_second_member() {
-    let cluster = Cluster::start().unwrap();
+    let cluster =
+        Cluster::builder().groups(1, "node 2 is the second member only in the route of broker-a").start().unwrap();
     let load = ["produce", "--grpc", "--via-follower", "--count", "100", "--warm-up", "0", "--no-limits"];
     bench(&cluster, &load).unwrap();
     let sends = || cluster.sum(2, "ledgermq_grpc_calls_total{call=\"SendMessage\"");
@@ -66,7 +69,7 @@ fn a_bench_via_a_follower_sends_to_the_second_member() {
 #[test]
 #[ignore = "release: runs benchmarks"]
 fn the_counts_of_a_bench_are_those_of_the_brokers() {
-    let cluster = Cluster::start_alone().unwrap();
+    let cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let queues = QUEUES.to_string();
     let mut sent = 0;
     for (batch, count) in [("1", 20_000), ("32", 200_000)] {

@@ -108,7 +108,7 @@ fn the_packed_client_forces_nothing_but_its_defaults() {
 #[ignore = "release: compiles aws-lc"]
 fn programs_with_either_provider_work() {
     let package = Package::beside_the_packed_client("client-programs");
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--secure"]).unwrap();
+    let cluster = Cluster::legacy(&["--nodes", "1", "--secure"]).start().unwrap();
     let user = User::read(&cluster.credentials()).unwrap();
     for (options, dependencies, source) in [
         ("version = '*'", "", include_str!("../client-programs/released.rs")),

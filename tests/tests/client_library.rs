@@ -1,9 +1,7 @@
 //! Tests calls of the Rust client whose responses only real brokers can confirm.
 
-use std::process::Command;
-
 use ledgermq_client::types::ClusterInfo;
-use ledgermq_client::{Client, ClientConfig, Decision, Message, NewTopic, ProducerConfig, ReplicaRole, SendError};
+use ledgermq_client::{Client, Decision, Message, NewTopic, ProducerConfig, ReplicaRole, SendError};
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that};
 use ledgermq_tests::program;
 use serde_json::{Value, json};
@@ -12,10 +10,10 @@ use serde_json::{Value, json};
 /// transaction decision.
 #[test]
 fn the_client_reads_what_real_brokers_answer() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::builder().groups(1, "the test looks for each half message at one leader").start().unwrap();
     let leader = cluster.await_leading("broker-a").unwrap();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let config = ClientConfig::new([cluster.namesrv()]).with_deadline(PATIENCE).with_attempt_timeout(PATIENCE);
+        let config = cluster.client_config().with_deadline(PATIENCE).with_attempt_timeout(PATIENCE);
         let client = Client::new(config).unwrap();
         let ping = client.ping(PATIENCE).await.unwrap();
         assert_eq!((ping.serving, ping.failing.len()), (vec!["broker-a".to_owned()], 0));
@@ -24,7 +22,7 @@ fn the_client_reads_what_real_brokers_answer() {
         assert_eq!(info.broker_addr_table["broker-a"].leader_addr(), Some(leader.as_str()));
         let replica = client.admin().replicas(&leader).await.unwrap().remove(0);
         assert_eq!((replica.role, replica.leader_address.as_ref()), (ReplicaRole::Leader, Some(&leader)));
-        assert_eq!((replica.broker_name.as_str(), replica.voters), ("broker-a", vec![replica.raft_id]));
+        assert_eq!((replica.broker_name.as_str(), replica.voters), ("broker-a", vec![1, 2, 3]));
 
         an_operator_decides_first(&client, &leader).await;
     });
@@ -57,15 +55,15 @@ async fn an_operator_decides_first(client: &Client, leader: &str) {
 /// `admin client list` must show which version of the Rust client a service runs.
 #[test]
 fn the_client_is_listed_with_its_own_release() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let client = Client::new(ClientConfig::new([cluster.namesrv()]).with_deadline(PATIENCE)).unwrap();
+    let client = Client::new(cluster.client_config().with_deadline(PATIENCE)).unwrap();
     let producer = client.producer(ProducerConfig::new("listed")).unwrap();
     runtime.block_on(producer.send(&Message::new("orders", "m"))).unwrap();
     let mut listed = Value::Null;
     await_that("the broker receives the heartbeat", PATIENCE, || {
-        let words = ["admin", "--json", "--namesrv", cluster.namesrv(), "client", "list", "--group", "listed"];
-        listed = serde_json::from_slice(&program::run(Command::new(program::ledgermq()?).args(words))?.stdout)?;
+        let words = ["admin", "--json", "client", "list", "--group", "listed"];
+        listed = serde_json::from_slice(&program::run(cluster.command()?.args(words))?.stdout)?;
         Ok(listed[0].is_object())
     })
     .unwrap();

@@ -79,7 +79,7 @@ fn a_clock_that_jumps_by_an_hour_hands_over_and_stamps_true_times() {
         dir.path().display()
     );
     let began = SystemTime::now();
-    let cluster = Cluster::start_in_with(dir.path(), &["--groups", "1", "--under", &under]).unwrap();
+    let cluster = Cluster::legacy(&["--under", &under]).start_in(dir.path()).unwrap();
     let mut drill = Drill::start(TOPIC, cluster).unwrap();
     for _ in 0..drill::rounds(1).unwrap() {
         for offset in [HOUR, -HOUR] {

@@ -85,7 +85,7 @@ fn a_broker_without_a_config_exits_with_2() {
 
 #[test]
 fn live_settings_take_units() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     cluster.await_leader(None).unwrap();
     let change = |setting: &str| cluster.admin(&["config", setting, "--yes"]).unwrap();
     assert!(words(&mut change("retention_ms=48h"), 0).contains("172800000"));

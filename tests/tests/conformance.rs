@@ -10,17 +10,24 @@ use ledgermq_tests::user::User;
 /// Our client must pass all scenarios against our brokers.
 #[test]
 fn our_client_does_all_of_it_with_ledgermq() {
-    let options = [&["--groups", "3", "--segment-mib", "16"][..], &crate::transactions::ASKING_SOON].concat();
-    let cluster = Cluster::start_with(&options).unwrap();
-    conformance::judge(cluster.namesrv()).unwrap();
+    let cluster = Cluster::builder()
+        .options(&["--segment-mib", "16"])
+        .options(&crate::transactions::ASKING_SOON)
+        .start()
+        .unwrap();
+    conformance::judge_with(cluster.client_config()).unwrap();
 }
 
 /// Our client must sign every request, and must work for a user who is not a Super user.
 #[test]
 #[ignore = "release: repeats the scenarios"]
 fn our_client_does_all_of_it_as_a_user_over_tls() {
-    let options = [&["--groups", "3", "--segment-mib", "16", "--secure"][..], &crate::transactions::ASKING_SOON];
-    let (cluster, user) = (Cluster::start_with(&options.concat()).unwrap(), User::named("application"));
+    let cluster = Cluster::builder()
+        .options(&["--segment-mib", "16"])
+        .options(&crate::transactions::ASKING_SOON)
+        .start()
+        .unwrap();
+    let user = User::named("application");
     cluster.create_user(&user).unwrap();
     cluster.allow(&user, "Pub,Sub,Create,Get", &["Topic:*", "Group:*"]).unwrap();
     // The user also needs the right to inspect clusters: the scenarios list the Raft groups to

@@ -18,6 +18,9 @@ use serde_json::Value;
 
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/console");
 
+/// The reason of the tests that use [`await_view`].
+const UNSIGNED: &str = "the test reads the console's views without signing in";
+
 /// Returns a copy of the project with its packages, which stay out of the repository.
 fn installed() -> Result<PathBuf> {
     program::require("npm", "npm")?;
@@ -65,7 +68,7 @@ fn tour(cluster: &Cluster, state: &str) -> Result<()> {
 /// A person who waits for a move must see how far it is, and why it has stopped.
 #[test]
 fn a_mirror_shows_its_progress() -> Result<()> {
-    let cluster = Cluster::start()?;
+    let cluster = Cluster::builder().without_users(UNSIGNED).start()?;
     let mut progress = Progress::default();
     (progress.bytes, progress.copied_until_ms, progress.problem) = (3 << 20, Some(0), Some("<b>gap".to_owned()));
     let state = LinkState { stage: Stage::Mirror, run: 1, step: 1, progress };
@@ -81,7 +84,7 @@ fn a_mirror_shows_its_progress() -> Result<()> {
 #[test]
 fn a_browser_goes_through_every_page() -> Result<()> {
     program::require("chromium", "chromium")?;
-    let cluster = Cluster::start_with(&shop::CLUSTER)?;
+    let cluster = Cluster::builder().options(&shop::CLUSTER).start()?;
     tour(&cluster, "empty")?;
     let _shop = Shop::open(&cluster)?;
     tour(&cluster, "busy")
@@ -99,7 +102,7 @@ fn the_script_of_the_pages_is_well_typed() -> Result<()> {
 /// Anybody who reaches the console of a cluster without users could delete every topic.
 #[test]
 fn without_users_the_console_serves_only_its_machine() -> Result<()> {
-    let cluster = Cluster::start()?;
+    let cluster = Cluster::builder().without_users("such a cluster is the subject").start()?;
     let mut command = program::tied(&program::ledgermq()?)?;
     command.args(["console", "--listen", "0.0.0.0:0", "-n", cluster.namesrv()]);
     let (mut console, mut line) = (command.stdout(Stdio::piped()).spawn()?, String::new());
@@ -117,7 +120,9 @@ fn without_users_the_console_serves_only_its_machine() -> Result<()> {
 /// The name servers forget a Raft group whose replicas are all down. Each view must say so.
 #[test]
 fn every_view_names_a_raft_group_that_has_vanished() -> Result<()> {
-    let cluster = Cluster::start_with(&["--nodes", "5", "--groups", "2"])?;
+    let reason = "the test places two groups by hand, so that only one loses its majority";
+    let cluster =
+        Cluster::builder().nodes(5, reason).groups(2, reason).listed(reason).without_users(UNSIGNED).start()?;
     let admin = |line: &str| program::run(&mut cluster.admin(&Vec::from_iter(line.split(' ')))?);
     load::create_everywhere(&cluster, "T")?;
     admin("subscription set g")?;
@@ -139,7 +144,7 @@ fn every_view_names_a_raft_group_that_has_vanished() -> Result<()> {
 #[test]
 fn the_newest_messages_are_found_among_many_queues() -> Result<()> {
     const QUEUES: i32 = 60;
-    let cluster = Cluster::start()?;
+    let cluster = Cluster::builder().without_users(UNSIGNED).start()?;
     program::run(&mut cluster.admin(&["topic", "create", "T", "--queues", &QUEUES.to_string()])?)?;
     let mut leader = Connection::open(&cluster.await_leading(GROUP)?)?;
     // The last 40 messages share one queue.
@@ -155,7 +160,7 @@ fn the_newest_messages_are_found_among_many_queues() -> Result<()> {
 /// A part of the traced events must not look like all of them.
 #[test]
 fn the_page_of_a_message_says_when_it_leaves_traces_out() -> Result<()> {
-    let cluster = Cluster::start()?;
+    let cluster = Cluster::builder().without_users(UNSIGNED).start()?;
     program::run(&mut cluster.admin(&["topic", "create", "T"])?)?;
     let mut leader = Connection::open(&cluster.await_leading(GROUP)?)?;
     for (id, count, is_cut) in [("FEW", 3, false), ("MANY", 70, true)] {

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
-use ledgermq_client::{Client, ClientConfig, Message, MessageQueue, NewTopic, Producer, ProducerConfig};
+use ledgermq_client::{Client, Message, MessageQueue, NewTopic, Producer, ProducerConfig};
 use ledgermq_tests::cluster::{Cluster, GROUP, PATIENCE, await_that, signal};
 use ledgermq_tests::program;
 use rustix::process::Signal;
@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 const TOPIC: &str = "consumed";
 
-/// Test fixture: one broker with a topic of two queues.
+/// Test fixture: a topic with two queues in each Raft group.
 struct Stage {
     producer: Producer,
     runtime: Runtime,
@@ -23,10 +23,10 @@ struct Stage {
 
 impl Stage {
     fn new() -> Stage {
-        let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+        let cluster = Cluster::start().unwrap();
         cluster.await_leading(GROUP).unwrap();
         let runtime = Runtime::new().unwrap();
-        let client = Client::new(ClientConfig::new([cluster.namesrv()]).with_deadline(PATIENCE)).unwrap();
+        let client = Client::new(cluster.client_config().with_deadline(PATIENCE)).unwrap();
         let producer = runtime.block_on(async {
             client.admin().create_topic(&NewTopic::new(TOPIC, 2)).await.unwrap();
             client.producer(ProducerConfig::new("senders")).unwrap()
@@ -42,7 +42,7 @@ impl Stage {
     /// Builds the `consume` command, with the name server in `NAMESRV_ADDR`.
     fn consume(&self, words: &[&str]) -> Command {
         let mut command = program::tied(&program::ledgermq().unwrap()).unwrap();
-        command.env("NAMESRV_ADDR", self.cluster.namesrv()).args(["consume", "-t", TOPIC, "--json"]).args(words);
+        command.envs(self.cluster.environment()).args(["consume", "-t", TOPIC, "--json"]).args(words);
         command
     }
 
@@ -60,10 +60,7 @@ impl Stage {
     }
 
     fn admin(&self, words: &[&str]) -> String {
-        let mut command = Command::new(program::ledgermq().unwrap());
-        program::words(
-            &program::run(command.args(["admin", "--json", "-n", self.cluster.namesrv()]).args(words)).unwrap(),
-        )
+        program::words(&program::run(self.cluster.admin(words).unwrap().arg("--json")).unwrap())
     }
 }
 

@@ -26,7 +26,7 @@ fn send(leader: &mut Connection, properties: &str) -> Answer {
 
 #[test]
 fn resets_recalls_and_resends_account_for_every_message() {
-    let cluster = Cluster::start_with(&["--groups", "3"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     let leader_of = |broker: &String| Connection::open(&cluster.await_leading(broker).unwrap()).unwrap();
     let mut leaders: Vec<Connection> = cluster.brokers().unwrap().iter().map(leader_of).collect();
     admin(&cluster, "topic create Bills --queues 1");

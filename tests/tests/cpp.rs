@@ -53,7 +53,8 @@ fn play(cluster: &Cluster, package: &Path, scenario: &str) -> Result<()> {
 
 fn play_together(names: &[&str]) {
     let package = installed().unwrap();
-    let mut cluster = Cluster::start_with(&["--groups", "3"]).unwrap();
+    let mut cluster =
+        Cluster::builder().without_users("the Python scenarios do not sign their requests").start().unwrap();
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
     create_trimmed(&cluster, &Vec::from_iter(names.iter().map(|name| topic_of(name)))).unwrap();
     let plays: Vec<_> = names.iter().map(|name| (*name, || play(&cluster, &package, name))).collect();

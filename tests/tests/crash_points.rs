@@ -21,14 +21,14 @@ const CALLS: [&str; 3] = [
 ];
 
 /// Small segments, so that files are renamed and deleted often.
-const OPTIONS: [&str; 4] = ["--groups", "1", "--segment-mib", "1"];
+const OPTIONS: [&str; 2] = ["--segment-mib", "1"];
 
 /// Recovery must not assume that a file exists or is complete when the crash interrupted its rename
 /// or write. Leader and follower are killed in turn.
 #[test]
 #[ignore = "drill: a series of faults"]
 fn a_node_that_dies_at_its_nth_call_loses_nothing() {
-    let mut drill = Drill::start("nth-call", Cluster::start_with(&OPTIONS).unwrap()).unwrap();
+    let mut drill = Drill::start("nth-call", Cluster::legacy(&OPTIONS).start().unwrap()).unwrap();
     let mut deaths = 0;
     for round in 0..drill::rounds(1).unwrap() as u64 {
         for (at, calls) in CALLS.into_iter().enumerate() {
@@ -109,7 +109,7 @@ fn start_and_die(cluster: &Cluster, node: u64, calls: &str, nth: u64) -> Result<
 #[test]
 #[ignore = "drill: a series of faults"]
 fn a_start_that_dies_half_way_is_begun_anew() {
-    let mut drill = Drill::start("nth-start", Cluster::start_with(&OPTIONS).unwrap()).unwrap();
+    let mut drill = Drill::start("nth-start", Cluster::legacy(&OPTIONS).start().unwrap()).unwrap();
     let mut deaths = 0;
     for calls in CALLS {
         drill

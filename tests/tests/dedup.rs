@@ -59,7 +59,7 @@ fn create(mqadmin: &mut Mqadmin) -> String {
 #[ignore = "drill: waits for the timers of official clients"]
 fn each_message_is_stored_once_though_answers_are_lost_and_leaders_die() {
     let kills = drill::rounds(1).unwrap();
-    let mut stage = Stage::over(Library::Java5, Cluster::start_with(&["--groups", "3"]).unwrap()).unwrap();
+    let mut stage = Stage::over(Library::Java5, Cluster::legacy(&["--groups", "3"]).start().unwrap()).unwrap();
     for broker in stage.cluster.brokers().unwrap() {
         stage.cluster.await_leading(&broker).unwrap();
     }

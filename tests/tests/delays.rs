@@ -2,7 +2,6 @@
 //! retention deletes the log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
@@ -99,7 +98,7 @@ pub(crate) fn recalled_messages_wait_no_more(stage: &Stage) -> Result<()> {
 #[test]
 #[ignore = "release: bounds a latency"]
 fn no_client_gets_delayed_messages_late() {
-    let mut stage = Stage::start(LIBRARIES[0]).unwrap();
+    let mut stage = Stage::legacy(LIBRARIES[0], 1).unwrap();
     for library in LIBRARIES {
         stage.play_on(library);
         let latest = messages_come_at_their_time(&stage).unwrap();
@@ -111,7 +110,7 @@ fn no_client_gets_delayed_messages_late() {
 #[test]
 #[ignore = "drill: each recall must beat a delay of seconds"]
 fn what_java_5_recalls_never_comes() {
-    let stage = Stage::start(Library::Java5).unwrap();
+    let stage = Stage::legacy(Library::Java5, 1).unwrap();
     let (topic, group) = (stage.name("recalled"), stage.name("recalling"));
     stage.create_everywhere(&topic).unwrap();
     // The higher delay levels take too long to wait for, so check their due times through the
@@ -137,8 +136,8 @@ fn what_java_5_recalls_never_comes() {
 
 /// Runs `ledgermq admin …` and returns its JSON output.
 fn admin(cluster: &Cluster, words: &[&str]) -> Result<Value> {
-    let mut command = Command::new(program::ledgermq()?);
-    command.args(["admin", "--json", "--yes", "--namesrv", cluster.namesrv()]).args(words);
+    let mut command = cluster.command()?;
+    command.args(["admin", "--json", "--yes"]).args(words);
     Ok(serde_json::from_slice(&program::run(&mut command)?.stdout)?)
 }
 
@@ -148,7 +147,7 @@ fn admin(cluster: &Cluster, words: &[&str]) -> Result<Value> {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn what_fails_comes_again_later_and_later_and_ends_as_a_dead_letter() {
-    let mut stage = Stage::start(LIBRARIES[0]).unwrap();
+    let mut stage = Stage::legacy(LIBRARIES[0], 1).unwrap();
     let fails = [("fail", "9"), ("max-times", "2"), ("dead", "1"), ("ordered", "1")];
     let peers = LIBRARIES.map(|library| {
         stage.play_on(library);
@@ -256,7 +255,7 @@ fn in_order(group: &str) -> String {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn what_fails_while_the_leader_dies_ends_as_a_dead_letter_all_the_same() {
-    let mut stage = Stage::start(LIBRARIES[0]).unwrap();
+    let mut stage = Stage::legacy(LIBRARIES[0], 1).unwrap();
     // Make the listener slow, so that every client is still sending messages back when the leader
     // dies. Make every attempt fail, because orderly consumers keep counting attempts while no
     // leader accepts the message.
@@ -343,7 +342,7 @@ fn survive_a_leader(stage: &mut Stage, libraries: &[Library], first: &str) -> Re
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn java_5_gets_each_delayed_message_once_and_none_that_it_recalled_when_the_leader_dies() {
-    let mut stage = Stage::start(Library::Java5).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 1).unwrap();
     let (topic, group) = (stage.name("recalled"), stage.name("recalling"));
     stage.create_everywhere(&topic).unwrap();
     let recalled = [("recall", "1")];
@@ -367,7 +366,7 @@ fn java_5_gets_each_delayed_message_once_and_none_that_it_recalled_when_the_lead
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn go_and_java_4_get_each_delayed_message_once_when_the_leader_dies() {
-    let mut stage = Stage::start(Library::Go).unwrap();
+    let mut stage = Stage::legacy(Library::Go, 1).unwrap();
     survive_a_leader(&mut stage, &[Library::Java4, Library::Go], "level=4*25,level=3*25,").unwrap();
     replicas::judge(&mut stage.cluster).unwrap();
 }
@@ -389,9 +388,9 @@ fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
         "transaction_timeout_ms=1000",
         "transaction_check_interval_ms=2000",
     ];
-    let mut options = vec!["--groups", "1", "--segment-mib", "1"];
+    let mut options = vec!["--segment-mib", "1"];
     options.extend(settings.into_iter().flat_map(|setting| ["--set", setting]));
-    let mut stage = Stage::over(Library::Java5, Cluster::start_with(&options).unwrap()).unwrap();
+    let mut stage = Stage::over(Library::Java5, Cluster::legacy(&options).start().unwrap()).unwrap();
     let undecided = stage.name("undecided");
     stage.create_everywhere(&undecided).unwrap();
     let mut victim = stage.transact(&stage.name("victim"), &undecided, HALVES, &[("undecided", "99")]).unwrap();
@@ -540,7 +539,7 @@ fn new_groups_begin_where_they_want(stage: &mut Stage, topic: &str) -> Result<()
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn messages_are_traced_from_producer_to_consumer_whoever_leads() {
-    let mut stage = Stage::start(LIBRARIES[0]).unwrap();
+    let mut stage = Stage::legacy(LIBRARIES[0], 1).unwrap();
     let mut ids = BTreeSet::new();
     for round in ["early", "late"] {
         let peers = LIBRARIES.map(|library| {

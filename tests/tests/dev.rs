@@ -19,7 +19,8 @@ fn ledgermq(words: &str, dir: &Path) -> Output {
 /// permanently lose a member and be blocked by the next fault.
 #[test]
 fn a_node_is_removed_only_after_its_replicas() {
-    let cluster = Cluster::start().unwrap();
+    let reason = "the test follows the advice for one replica that does not move by itself";
+    let cluster = Cluster::builder().groups(1, reason).listed(reason).start().unwrap();
     let refused = ledgermq("dev remove-node 3", cluster.dir());
     let advice = String::from_utf8_lossy(&refused.stderr);
     assert!(refused.status.code() == Some(1) && advice.contains("member of broker-a"), "{advice}");
@@ -29,7 +30,7 @@ fn a_node_is_removed_only_after_its_replicas() {
     let commands: Vec<&str> = advice.lines().filter_map(|line| line.strip_prefix("  ledgermq ")).collect();
     assert_eq!(commands.len(), 2, "{advice}");
     for words in commands {
-        let mut command = Command::new(program::ledgermq().unwrap());
+        let mut command = cluster.command().unwrap();
         program::run(command.args(words.split(' ')).args(words.starts_with("admin").then_some("--yes"))).unwrap();
     }
     let removed = ledgermq("dev remove-node 3", cluster.dir());
@@ -42,7 +43,7 @@ fn a_node_is_removed_only_after_its_replicas() {
 #[test]
 #[ignore = "drill: each removed replica forwards requests for 40 s"]
 fn a_balancing_cluster_outlives_its_founders() {
-    let mut cluster = Cluster::start_with(&["--balance", "--groups", "1"]).unwrap();
+    let mut cluster = Cluster::legacy(&["--balance"]).start().unwrap();
     for _ in 0..3 {
         cluster.add_node().unwrap();
     }
@@ -91,12 +92,12 @@ fn a_crashed_node_is_back_by_itself() {
         .unwrap();
     let passes = |path| http_get(&killed.http, path).is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"));
     await_that("the node forwards", PATIENCE, || Ok(passes("/serves/broker-a"))).unwrap();
-    assert!(!passes("/serves/broker-b") && !passes("/leader/"));
+    assert!(!passes("/serves/broker-z") && !passes("/leader/"));
     let has_priority = |node: &str, group: &str, priority: &str| -> anyhow::Result<bool> {
         let answer = http_get(node, &format!("/priority/{group}"))?;
         Ok(answer.starts_with("HTTP/1.1 200") && answer.ends_with(&format!("\r\n{priority}\n")))
     };
-    assert!(has_priority(&killed.http, "broker-b", "-254").unwrap());
+    assert!(has_priority(&killed.http, "broker-z", "-254").unwrap());
     await_that("the leader has the highest priority", PATIENCE, || {
         let leader = cluster.leader()?;
         let follower = cluster.node(leader.id % 3 + 1)?;
@@ -111,7 +112,7 @@ fn a_crashed_node_is_back_by_itself() {
 /// address. Otherwise `admin health` calls the node silent, and its groups vanished.
 #[test]
 fn a_node_with_listed_groups_reports_to_the_balancer() {
-    let cluster = Cluster::start_with(&["--groups", "1"]).unwrap();
+    let cluster = Cluster::builder().listed("such a config is the subject").start().unwrap();
     cluster.kill(2).unwrap();
     cluster.restart(2).unwrap();
     await_that("the balancer hears the node", PATIENCE, || {

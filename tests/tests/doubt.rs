@@ -37,7 +37,7 @@ fn judge(cluster: &Cluster, topic: &str, files: &[PathBuf], name: &str) {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn all_processes_die_and_nothing_is_lost_that_was_answered_from_page_caches() {
-    let mut cluster = Cluster::start().unwrap();
+    let mut cluster = Cluster::legacy(&[]).start().unwrap();
     restart_with_async_flush(&cluster);
     let dir = tempfile::tempdir().unwrap();
     for round in 0..3 {
@@ -65,7 +65,7 @@ fn a_node_that_loses_its_page_cache_costs_nothing_that_was_acknowledged() {
     const ROUNDS: u64 = 6;
     let _alone = alone::share().unwrap();
     let disks = Disks::new().unwrap();
-    let mut cluster = Cluster::start_in(disks.dir()).unwrap();
+    let mut cluster = Cluster::legacy(&[]).start_in(disks.dir()).unwrap();
     restart_with_async_flush(&cluster);
     let dir = tempfile::tempdir().unwrap();
     let mut abstained = 0;
@@ -107,7 +107,7 @@ fn a_node_that_loses_its_page_cache_costs_nothing_that_was_acknowledged() {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn flipped_bits_are_mended_from_another_member() {
-    let mut cluster = Cluster::start_with(&USUAL_SEGMENTS).unwrap();
+    let mut cluster = Cluster::legacy(&USUAL_SEGMENTS).start().unwrap();
     for node in 1..=NODES {
         cluster.configure(node, "scrub_bytes_per_second = 20971520", "scrub_bytes_per_second = 1073741824").unwrap();
         cluster.configure(node, "scrub_pause_ms = 600000", "scrub_pause_ms = 100").unwrap();
@@ -195,16 +195,18 @@ fn a_survivor_goes_on_alone_when_an_operator_says_so() {
     replicas::await_same_state(&cluster).unwrap();
     (1..=NODES).for_each(|node| cluster.kill(node).unwrap());
     let config = cluster.dir().join(format!("node-{SURVIVOR}/broker.toml"));
-    let recover = |confirm: &[&str]| {
+    let recover = |group: &str, confirm: &[&str]| {
         let mut command = Command::new(program::ledgermq().unwrap());
-        command.args(["admin", "raft", "unsafe-recover", "--group", "broker-a", "-c"]).arg(&config).args(confirm);
+        command.args(["admin", "raft", "unsafe-recover", "--group", group, "-c"]).arg(&config).args(confirm);
         program::output(command.stdin(Stdio::null())).unwrap()
     };
-    let refused = recover(&[]);
+    let refused = recover("broker-a", &[]);
     assert!(!refused.status.success(), "without a confirmation: {}", program::words(&refused));
-    let done = recover(&["--yes"]);
-    assert!(done.status.success(), "{}", program::words(&done));
-    assert!(program::words(&done).contains("removed: [1, 3]"), "{}", program::words(&done));
+    for group in cluster.brokers().unwrap() {
+        let done = recover(&group, &["--yes"]);
+        assert!(done.status.success(), "{}", program::words(&done));
+        assert!(program::words(&done).contains("removed: [1, 3]"), "{}", program::words(&done));
+    }
 
     cluster.restart(SURVIVOR).unwrap();
     let leader = cluster.await_leader(None).unwrap();

@@ -29,7 +29,8 @@ fn drill(cluster: &Cluster, kind: &str) -> Command {
 /// passing without a fault or leaving its only node dead.
 #[test]
 fn one_node_refuses_the_drills_that_need_more() {
-    let cluster = Cluster::start_with(&["--nodes", "1"]).unwrap();
+    let reason = "the drills must refuse a cluster of one node, and one that does not balance";
+    let cluster = Cluster::builder().nodes(1, reason).listed(reason).start().unwrap();
     let node = cluster.node(1).unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let is_refused = |kind: &str, command: &mut Command| {
@@ -42,7 +43,7 @@ fn one_node_refuses_the_drills_that_need_more() {
         );
     };
     let command = |kind| {
-        let mut command = Command::new(program::ledgermq().unwrap());
+        let mut command = cluster.command().unwrap();
         command.args(["drill", kind]);
         command
     };
@@ -60,10 +61,10 @@ fn one_node_refuses_the_drills_that_need_more() {
 /// another drill that is running.
 #[test]
 fn the_survey_before_a_drill_ends_no_fault() {
-    let cluster = Cluster::start_with(&["--nodes", "1"]).unwrap();
+    let cluster = Cluster::builder().nodes(1, "the drill must end after its survey").start().unwrap();
     let node = cluster.node(1).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let admin = Client::new(ClientConfig::new([cluster.namesrv()])).unwrap().admin();
+    let admin = Client::new(cluster.client_config()).unwrap().admin();
     let harmless = json!({ "fault": "clock", "aheadMs": 0, "forMs": 600_000 });
     // A node simulates only a few faults at a time. So its refusal of one more shows that the
     // earlier faults are still active.
@@ -81,7 +82,7 @@ fn the_survey_before_a_drill_ends_no_fault() {
 /// A `ledgermq drill` that is stopped early, such as a long soak test, must still write its report.
 #[test]
 fn a_drill_that_is_stopped_still_reports() {
-    let cluster = Cluster::start_with(&["--nodes", "1"]).unwrap();
+    let cluster = Cluster::builder().start().unwrap();
     let page = cluster.dir().join("report.html");
     let mut command = program::tied(&program::ledgermq().unwrap()).unwrap();
     command.args(["drill", "slow-disk", "--json", "--repeat", "1000", "--rate", "100", "--dir"]).arg(cluster.dir());
@@ -104,7 +105,7 @@ fn a_drill_that_is_stopped_still_reports() {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn a_fault_is_repeated_until_it_has_its_effect() {
-    let cluster = Cluster::start_with(&["--nodes", "1"]).unwrap();
+    let cluster = Cluster::legacy(&["--nodes", "1", "--groups", "3"]).start().unwrap();
     for (kind, effect) in [("slow-disk", "disk_hangs"), ("pause", "stall"), ("full-disk", "stall")] {
         let mut command = Command::new(program::ledgermq().unwrap());
         command.args(["drill", kind, "--json", "--repeat", "1", "--for", "0.1", "--rate", "200", "--dir"]);
@@ -122,7 +123,7 @@ fn a_fault_is_repeated_until_it_has_its_effect() {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn a_drill_whose_fault_does_nothing_is_red() {
-    let cluster = Cluster::start_alone_with(&["--nodes", "1"]).unwrap();
+    let cluster = Cluster::legacy(&["--nodes", "1", "--groups", "3"]).alone().start().unwrap();
     let node = cluster.node(1).unwrap();
     let output = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let admin = Client::new(ClientConfig::new([cluster.namesrv()])).unwrap().admin();
@@ -144,7 +145,7 @@ fn a_drill_whose_fault_does_nothing_is_red() {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn drills_strike_heal_and_judge() {
-    let cluster = Cluster::start_alone_with(&["--groups", "3", "--namesrvs", "3"]).unwrap();
+    let cluster = Cluster::legacy(&["--groups", "3", "--namesrvs", "3"]).alone().start().unwrap();
     for (kind, fault) in [("partition", "cut_off"), ("vanish", "vanish"), ("bad-disk", "bad_disk")] {
         let page = cluster.dir().join(format!("{kind}.html"));
         let output = program::run(drill(&cluster, kind).arg("--report").arg(&page)).unwrap();
@@ -186,7 +187,7 @@ fn soak(cluster: &Cluster, options: &[&str]) -> (u64, Vec<String>) {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn the_seed_of_a_soak_repeats_its_faults() {
-    let cluster = Cluster::start_with(&["--groups", "3"]).unwrap();
+    let cluster = Cluster::legacy(&["--groups", "3"]).start().unwrap();
     let (seed, faults) = soak(&cluster, &[]);
     let (repeated_seed, repeated_faults) = soak(&cluster, &["--seed", &seed.to_string()]);
     assert_eq!(repeated_seed, seed);
@@ -213,7 +214,7 @@ const DIFFERENCE_MAX: Duration = Duration::from_millis(200);
 #[test]
 #[ignore = "release: compares two measurements of each of six faults"]
 fn the_client_and_the_tools_of_rocketmq_see_what_a_drill_sees() {
-    let stage = Stage::over(Library::Java5, Cluster::start_alone().unwrap()).unwrap();
+    let stage = Stage::over(Library::Java5, Cluster::legacy(&[]).alone().start().unwrap()).unwrap();
     let cluster = &stage.cluster;
     let topic = stage.name("observed");
     stage.create_everywhere(&topic).unwrap();

@@ -1,7 +1,7 @@
 //! Runs `ledgermq drill grow` on a cluster with users, alone and beside the official Java clients.
 
 use ledgermq_tests::checker::BROKEN_PROMISE;
-use ledgermq_tests::cluster::{Cluster, report};
+use ledgermq_tests::cluster::{Builder, Cluster, report};
 use ledgermq_tests::full_load::FullLoad;
 use ledgermq_tests::peer::Library;
 use ledgermq_tests::stage::Stage;
@@ -12,7 +12,12 @@ use serde_json::Value;
 
 use crate::transactions::ASKING_SOON;
 
-const OPTIONS: [&str; 6] = ["--balance", "--zones", "3", "--groups", "6", "--secure"];
+fn shape() -> Builder<'static> {
+    Cluster::builder()
+        .groups(6, "each of the six nodes of the grown cluster leads a group")
+        .options(&["--zones", "3"])
+        .alone()
+}
 
 /// Runs the drill, and returns a summary of its report.
 fn grow(cluster: &Cluster, options: &[&str]) -> String {
@@ -32,7 +37,7 @@ fn grow(cluster: &Cluster, options: &[&str]) -> String {
 #[test]
 #[ignore = "release: six nodes and seven Java programs, for minutes"]
 fn a_cluster_grows_and_shrinks_under_the_official_clients() {
-    let cluster = Cluster::start_alone_with(&[&OPTIONS[..], &ASKING_SOON].concat()).unwrap();
+    let cluster = shape().options(&ASKING_SOON).start().unwrap();
     let user = User::read(&cluster.credentials()).unwrap();
     let access_points: Vec<String> = cluster.nodes().unwrap().into_iter().filter_map(|node| node.grpc).collect();
     let mut stage = Stage::over(Library::Java5, cluster).unwrap();
@@ -56,7 +61,7 @@ fn a_cluster_grows_and_shrinks_under_the_official_clients() {
 #[test]
 #[ignore = "release: six nodes and many restarts, for minutes"]
 fn a_cluster_grows_and_shrinks_while_its_balancer_is_killed() {
-    let mut cluster = Cluster::start_alone_with(&OPTIONS).unwrap();
+    let mut cluster = shape().start().unwrap();
     let summary = grow(&cluster, &["--kill-balancer"]);
     replicas::judge(&mut cluster).unwrap();
     report(&format!("drill: grow with the balancer killed at each step, {summary}"));

@@ -56,7 +56,7 @@ fn lone_sends(leader: &Node, delayed: &[&Node], name: &str) -> Result<Vec<Durati
 #[test]
 #[ignore = "drill: bounds a latency"]
 fn a_lone_send_waits_for_the_sync_of_a_majority_and_for_no_more() {
-    let cluster = Cluster::start_alone().unwrap();
+    let cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let leader = cluster.await_leader(None).unwrap();
     let followers: Vec<Node> = cluster.nodes().unwrap().into_iter().filter(|n| n.id != leader.id).collect();
     lone_send(&mut Connection::open(leader.address()).unwrap(), "lone", "first").unwrap();
@@ -97,7 +97,7 @@ impl PowerCut {
     fn start_on(system: FileSystem) -> Result<PowerCut> {
         let alone = alone::share()?;
         let disks = Disks::with(system)?;
-        let cluster = Cluster::start_in(disks.dir())?;
+        let cluster = Cluster::builder().start_in(disks.dir())?;
         Ok(PowerCut { cluster, disks, histories: Vec::new(), folder: tempfile::tempdir()?, _alone: alone })
     }
 
@@ -202,7 +202,7 @@ fn cut_all(system: FileSystem, rounds: usize) -> Result<()> {
 fn a_node_that_loses_its_power_alone_comes_back_with_all_that_it_acknowledged() {
     let _alone = alone::hold().unwrap();
     let disks = Disks::new().unwrap();
-    let mut drill = Drill::start("power-of-one", Cluster::start_in(disks.dir()).unwrap()).unwrap();
+    let mut drill = Drill::start("power-of-one", Cluster::legacy(&[]).start_in(disks.dir()).unwrap()).unwrap();
     for round in 0..drill::rounds(4).unwrap() {
         let leader = drill.cluster.await_leader(None).unwrap();
         let node = if round % 2 == 0 { leader } else { drill.cluster.follower().unwrap() };
@@ -299,8 +299,8 @@ fn a_full_disk_moves_the_leadership_and_then_refuses_sends_with_the_cause() {
     let _alone = alone::hold().unwrap();
     let disks = Disks::new().unwrap();
     // Disable forced retention, so that old messages are not deleted to free space.
-    let options = ["--groups", "1", "--segment-mib", "64", "--set", "retention_forced=false"];
-    let mut cluster = Cluster::start_in_with(disks.dir(), &options).unwrap();
+    let options = ["--segment-mib", "64", "--set", "retention_forced=false"];
+    let mut cluster = Cluster::legacy(&options).start_in(disks.dir()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load =
         Load::start(cluster.namesrv(), dir.path(), &Plan { topic: "full".into(), producers: 4, size: 1024 }).unwrap();
@@ -368,9 +368,8 @@ fn old_messages_make_room_before_sends_are_refused() {
     const LEFT_BYTES: u64 = 440 << 20;
     let _alone = alone::hold().unwrap();
     let disks = Disks::new().unwrap();
-    let options =
-        ["--groups", "1", "--segment-mib", "4", "--set", "disk_keep_bytes=268435456", "--set", "retention_ms=0"];
-    let mut cluster = Cluster::start_in_with(disks.dir(), &options).unwrap();
+    let options = ["--segment-mib", "4", "--set", "disk_keep_bytes=268435456", "--set", "retention_ms=0"];
+    let mut cluster = Cluster::legacy(&options).start_in(disks.dir()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "room".into(), producers: 4, size: 8 << 10 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();

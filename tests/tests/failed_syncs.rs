@@ -63,17 +63,8 @@ fn a_failed_sync_on_one_two_and_three_nodes_loses_nothing_and_leaves_no_hole() {
 /// failing node is the leader in round 0, and the next node in each further round.
 fn fail_one_sync(failing: u64, round: u64) -> Result<usize> {
     let thin = ThinDisks::new()?;
-    let options = [
-        "--groups",
-        "1",
-        "--segment-mib",
-        "16",
-        "--set",
-        "disk_keep_bytes=67108864",
-        "--set",
-        "retention_forced=false",
-    ];
-    let mut cluster = Cluster::start_in_with(thin.disks.dir(), &options)?;
+    let options = ["--segment-mib", "16", "--set", "disk_keep_bytes=67108864", "--set", "retention_forced=false"];
+    let mut cluster = Cluster::legacy(&options).start_in(thin.disks.dir())?;
     let leader = cluster.await_leader(None)?.id;
     replicas::await_same_state(&cluster)?;
     let segment = |data_dir: &Path| data_dir.join(format!("broker-a/log/{:020}", 0));

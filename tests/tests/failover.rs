@@ -31,7 +31,7 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
     // Maximum gap in acknowledgements after a leader is killed: several election timeouts of 600 to
     // 950 ms.
     const SILENCE_MAX: Duration = Duration::from_secs(5);
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("leaders", 6)).unwrap();
     let observer = Observer::start(cluster.namesrv(), dir.path(), "leaders", 0).unwrap();
@@ -68,7 +68,7 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
 #[test]
 #[ignore = "drill: bounds a gap"]
 fn no_send_fails_when_a_follower_is_killed() {
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("followers", 4)).unwrap();
     load.await_acked(BETWEEN_FAULTS).unwrap();
@@ -101,7 +101,7 @@ fn failures(history: &History) -> Vec<&Event> {
 #[ignore = "drill: a series of faults"]
 fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
     const ROUNDS: usize = 2;
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("all-nodes", 4)).unwrap();
     for _ in 0..ROUNDS {
@@ -131,7 +131,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
 #[ignore = "drill: a series of faults"]
 fn a_leader_that_was_paused_neither_acknowledges_nor_answers_from_the_past() {
     const ROUNDS: usize = 3;
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("paused", 4)).unwrap();
     for _ in 0..ROUNDS {
@@ -166,7 +166,7 @@ fn a_leader_that_was_paused_neither_acknowledges_nor_answers_from_the_past() {
 fn nothing_acknowledged_is_lost_when_a_node_is_killed_inside_any_of_its_writes() {
     const POINTS: [usize; 16] = [1, 2, 3, 4, 5, 6, 7, 8, 10, 13, 17, 21, 29, 40, 60, 90];
     const WRITES: &str = "pwrite64,pwritev,pwritev2,fdatasync,rename,renameat,renameat2,ftruncate,fallocate";
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("writes", 3)).unwrap();
     for (n, point) in POINTS.into_iter().enumerate() {
@@ -246,7 +246,7 @@ fn flip(file: &Path, at: usize) -> Result<()> {
 #[ignore = "drill: a series of faults"]
 fn connections_cut_in_the_middle_store_nothing_twice_and_disturb_nobody() {
     const CUTS: u64 = 400;
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("cuts", 2)).unwrap();
     load.await_acked(20).unwrap();
@@ -290,7 +290,7 @@ fn connections_cut_in_the_middle_store_nothing_twice_and_disturb_nobody() {
 #[ignore = "drill: a rare combination"]
 fn a_leader_with_a_hanging_disk_hands_over_and_no_send_fails() {
     const HANG_US: u32 = 8_000_000;
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("hanging", 4)).unwrap();
     load.await_acked(BETWEEN_FAULTS).unwrap();

@@ -12,8 +12,8 @@ const DISK_MIB: usize = 600;
 
 /// Cluster options with which forced retention starts at 180 MiB of free space, so that the log
 /// fills more than half of a disk.
-const OPTIONS: [&str; 8] =
-    ["--groups", "1", "--segment-mib", "8", "--set", "disk_keep_bytes=125829120", "--set", "snapshot_linger_ms=5000"];
+const OPTIONS: [&str; 6] =
+    ["--segment-mib", "8", "--set", "disk_keep_bytes=125829120", "--set", "snapshot_linger_ms=5000"];
 
 /// Sends `count` messages of 1 MiB to node 1, which forwards them if it is not the leader. Returns
 /// the number of rejections.
@@ -52,7 +52,7 @@ fn come_back(cluster: &Cluster, id: u64, sends_per_look: usize) -> Result<usize>
 fn members_go_and_come_back_on_disks_that_retention_keeps_full() {
     let _turn = alone::share().unwrap();
     let disks = Disks::sized(FileSystem::Ext4, (DISK_MIB as u64) << 20).unwrap();
-    let mut cluster = Cluster::start_in_with(disks.dir(), &OPTIONS).unwrap();
+    let mut cluster = Cluster::legacy(&OPTIONS).start_in(disks.dir()).unwrap();
     send(&cluster, DISK_MIB).unwrap();
 
     cluster.kill(3).unwrap();

@@ -9,7 +9,7 @@ use ledgermq_tests::{filtering, scenario};
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn filtered_go_groups_get_exactly_what_matches_when_a_leader_dies() {
-    let mut stage = Stage::start(Library::Go).unwrap();
+    let mut stage = Stage::legacy(Library::Go, 1).unwrap();
     filtering::groups_get_exactly_what_matches_when_a_leader_dies(&mut stage, &[Library::Go]).unwrap();
 }
 
@@ -27,7 +27,7 @@ fn three_go_members_share_the_queues_and_two_take_over_from_a_dead_one() {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn go_and_old_java_clients_live_through_the_death_of_a_leader() {
-    let mut stage = Stage::start(Library::Go).unwrap();
+    let mut stage = Stage::legacy(Library::Go, 1).unwrap();
     scenario::lives_through_the_death_of_leaders(&mut stage, &[Library::Go, Library::Java4], 1).unwrap();
 }
 
@@ -36,7 +36,7 @@ fn go_and_old_java_clients_live_through_the_death_of_a_leader() {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn every_way_of_consuming_goes_on_when_a_leader_dies() {
-    let mut stage = Stage::start_with(Library::Go, 3).unwrap();
+    let mut stage = Stage::legacy(Library::Go, 3).unwrap();
     scenario::every_way_of_consuming_goes_on_when_a_leader_dies(&mut stage, &[Library::Go, Library::Java4]).unwrap();
 }
 
@@ -45,6 +45,6 @@ fn every_way_of_consuming_goes_on_when_a_leader_dies() {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn ordered_go_consumers_keep_the_order_when_a_leader_dies_and_one_follows_another() {
-    let stage = Stage::start_with(Library::Go, 3).unwrap();
+    let stage = Stage::legacy(Library::Go, 3).unwrap();
     scenario::ordered_consumers_keep_the_order(&stage, false).unwrap();
 }

@@ -31,7 +31,7 @@ fn failures(history: &History) -> Vec<&Event> {
 #[ignore = "drill: a series of faults"]
 fn three_groups_are_led_by_three_nodes_and_a_node_that_comes_back_leads_again() {
     const SPREAD: [(u64, usize); 3] = [(1, 1), (2, 1), (3, 1)];
-    let mut cluster = Cluster::start_alone_with(&["--groups", "3"]).unwrap();
+    let mut cluster = Cluster::legacy(&["--groups", "3"]).alone().start().unwrap();
     cluster.await_led(&SPREAD).unwrap();
     let first = cluster.led().unwrap();
     cluster.kill(1).unwrap();
@@ -56,7 +56,7 @@ fn three_groups_are_led_by_three_nodes_and_a_node_that_comes_back_leads_again() 
 /// across a kill.
 #[test]
 fn a_single_node_serves_alone_and_says_that_it_is_for_development() {
-    let mut cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let mut cluster = Cluster::builder().nodes(1, "a single node is the subject").start().unwrap();
     let warns = || Ok(std::fs::read_to_string(cluster.dir().join("dev.log"))?.contains("for development only"));
     await_that("dev warns", PATIENCE, warns).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -76,7 +76,7 @@ fn a_single_node_serves_alone_and_says_that_it_is_for_development() {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn no_send_fails_when_a_leader_is_told_to_stop() {
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("drained")).unwrap();
     let options = [
@@ -126,7 +126,7 @@ fn no_send_fails_when_a_leader_is_told_to_stop() {
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn no_send_of_an_official_client_with_its_defaults_fails_when_a_leader_is_told_to_stop() {
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let start = |library: Library| {
         let topic = format!("lingering-{}", library.name());
@@ -175,7 +175,7 @@ fn no_send_of_an_official_client_with_its_defaults_fails_when_a_leader_is_told_t
 #[test]
 #[ignore = "drill: a series of faults"]
 fn clients_go_on_while_name_servers_die_and_come_back() {
-    let mut cluster = Cluster::start_alone_with(&["--groups", "1", "--namesrvs", "3"]).unwrap();
+    let mut cluster = Cluster::legacy(&["--namesrvs", "3"]).alone().start().unwrap();
     assert_eq!(cluster.namesrv().split(';').count(), 3, "{}", cluster.namesrv());
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start(cluster.namesrv(), dir.path(), &plan("names")).unwrap();

@@ -68,7 +68,7 @@ fn live_through(name: &str, crowd: impl FnOnce(&CrowdContext<'_>) -> Result<()> 
     let disks = Disks::sized(FileSystem::Ext4, DISK_BYTES)?;
     let limits = MemoryLimits::new(disks.dir(), MEMORY_BYTES)?;
     let mut cluster =
-        Cluster::start_in_with(disks.dir(), &[&USUAL_SEGMENTS[..], &["--under", &limits.command()]].concat())?;
+        Cluster::legacy(&[&USUAL_SEGMENTS[..], &["--under", &limits.command()]].concat()).start_in(disks.dir())?;
     let (leader, nodes) = (cluster.await_leader(None)?, cluster.nodes()?);
     let mut calm = Connection::open(leader.address())?;
     load::lone_send(&mut calm, TOPIC, "first")?;

@@ -30,7 +30,7 @@ fn transfer_to_first_node(cluster: &Cluster) -> Result<()> {
 #[test]
 #[ignore = "release: a series of kills"]
 fn the_java_client_loses_neither_messages_nor_receipts() {
-    let mut cluster = Cluster::start_alone().unwrap();
+    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
     let mut witness = Witness::start(&cluster, &access_points(&cluster)).unwrap();
     let mut outages = Vec::new();
     for kill in 0..drill::rounds(25).unwrap() {
@@ -71,7 +71,7 @@ fn the_java_client_loses_neither_messages_nor_receipts() {
 #[test]
 #[ignore = "release: a series of faults"]
 fn the_drills_pass_over_grpc() {
-    let cluster = Cluster::start_alone_with(&["--groups", "2"]).unwrap();
+    let cluster = Cluster::legacy(&["--groups", "2"]).alone().start().unwrap();
     for kind in ["kill", "pause", "partition", "rolling-restart", "replace-node"] {
         let mut command = Command::new(program::ledgermq().unwrap());
         command.args(["drill", kind, "--grpc", "--repeat", "1", "--rate", "500", "--dir"]).arg(cluster.dir());

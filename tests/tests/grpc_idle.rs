@@ -193,7 +193,7 @@ fn measure(place: &str, choose: fn(&Cluster) -> Result<Node>) {
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
     // Raise the connection limit: with the default, no connection would be left for the test's own
     // requests.
-    let cluster = Cluster::start_alone_with(&["--groups", "1", "--set", "limits={connections_max=11000}"]).unwrap();
+    let cluster = Cluster::legacy(&["--set", "limits={connections_max=11000}"]).alone().start().unwrap();
     program::run(&mut cluster.admin(&["topic", "create", TOPIC]).unwrap()).unwrap();
     (0..CONSUMER_GROUPS).try_for_each(|group| create_consumer_group(&cluster, &group_name(group))).unwrap();
     let nodes = cluster.nodes().unwrap();

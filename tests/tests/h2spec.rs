@@ -27,7 +27,7 @@ const EXCLUDED: [&str; 1] = [
 #[test]
 #[ignore = "release: builds h2spec, and waits for the timeout of an excluded case"]
 fn the_grpc_port_passes_h2spec() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::legacy(&["--nodes", "1"]).start().unwrap();
     let address: SocketAddr = cluster.leader().unwrap().grpc.unwrap().parse().unwrap();
     for tls in ["-tls=false", "-tls=true"] {
         let mut h2spec = go::h2spec().unwrap();

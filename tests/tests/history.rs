@@ -177,8 +177,8 @@ fn await_calm(cluster: &Cluster) -> Result<()> {
 #[test]
 fn java_clients_read_a_topic_that_the_log_has_lost() {
     let store = TestStore::start().unwrap();
-    let options = ["--secure", "--segment-mib", "1", "--set", "retention_bytes=4MiB", "--set", "lag_hold_ms=1s"];
-    let mut cluster = Cluster::start_with(&store.options(&options)).unwrap();
+    let options = ["--segment-mib", "1", "--set", "retention_bytes=4MiB", "--set", "lag_hold_ms=1s"];
+    let mut cluster = Cluster::builder().options(&store.options(&options)).start().unwrap();
     let producers = Producers::start(&cluster).unwrap();
     producers.await_bytes(48 << 20).unwrap();
     let sends = producers.stop().unwrap();
@@ -202,8 +202,8 @@ fn java_clients_read_a_topic_that_the_log_has_lost() {
 fn a_topic_of_ten_times_the_disks_is_read_whole_through_faults() {
     let _turn = alone::share().unwrap();
     let (store, disks) = (TestStore::start().unwrap(), Disks::sized(FileSystem::Ext4, DISK_BYTES).unwrap());
-    let options = ["--secure", "--segment-mib", "2", "--set", "disk_keep_bytes=64MiB"];
-    let mut cluster = Cluster::start_in_with(disks.dir(), &store.options(&options)).unwrap();
+    let options = ["--groups", "3", "--secure", "--segment-mib", "2", "--set", "disk_keep_bytes=64MiB"];
+    let mut cluster = Cluster::legacy(&store.options(&options)).start_in(disks.dir()).unwrap();
     let producers = Producers::start(&cluster).unwrap();
     producers.await_bytes(2 * DISK_BYTES).unwrap();
     store.cut_off().unwrap();

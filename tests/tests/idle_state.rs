@@ -222,7 +222,7 @@ fn load(cluster: &Cluster, leaders: &[Leader]) -> Result<Receipt> {
 #[test]
 #[ignore = "release: measures processor time for minutes"]
 fn stored_state_costs_idle_nodes_little_time() -> Result<()> {
-    let cluster = Cluster::start_alone_with(&["--groups", "3"])?;
+    let cluster = Cluster::legacy(&["--groups", "3"]).alone().start()?;
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)])?;
     let (nodes, led) = (cluster.nodes()?, cluster.led()?);
     let leaders: Vec<_> =

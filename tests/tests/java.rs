@@ -11,7 +11,7 @@ use ledgermq_tests::{filtering, replicas, scenario};
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn filtered_groups_get_exactly_what_matches_when_a_leader_dies() {
-    let mut stage = Stage::start(Library::Java5).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 1).unwrap();
     let libraries = [Library::Java5, Library::Java4];
     filtering::groups_get_exactly_what_matches_when_a_leader_dies(&mut stage, &libraries).unwrap();
     replicas::judge(&mut stage.cluster).unwrap();
@@ -41,7 +41,7 @@ fn three_members_of_a_group_share_the_queues_and_two_take_over_from_a_dead_one()
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn ordered_consumers_keep_the_order_when_a_leader_dies_and_a_member_leaves() {
-    let stage = Stage::start_with(Library::Java5, 3).unwrap();
+    let stage = Stage::legacy(Library::Java5, 3).unwrap();
     scenario::ordered_consumers_keep_the_order(&stage, true).unwrap();
 }
 
@@ -50,7 +50,7 @@ fn ordered_consumers_keep_the_order_when_a_leader_dies_and_a_member_leaves() {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn a_producer_and_a_consumer_live_through_the_death_of_two_leaders() {
-    let mut stage = Stage::start(Library::Java5).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 1).unwrap();
     scenario::lives_through_the_death_of_leaders(&mut stage, &[Library::Java5], 2).unwrap();
     replicas::judge(&mut stage.cluster).unwrap();
 }
@@ -59,7 +59,7 @@ fn a_producer_and_a_consumer_live_through_the_death_of_two_leaders() {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn every_way_of_consuming_goes_on_when_a_leader_dies() {
-    let mut stage = Stage::start_with(Library::Java5, 3).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 3).unwrap();
     scenario::every_way_of_consuming_goes_on_when_a_leader_dies(&mut stage, &[Library::Java5]).unwrap();
     replicas::judge(&mut stage.cluster).unwrap();
 }
@@ -69,7 +69,7 @@ fn every_way_of_consuming_goes_on_when_a_leader_dies() {
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn a_producer_with_its_defaults_sees_no_call_fail_when_one_of_three_leaders_dies() {
-    let mut stage = Stage::start_with(Library::Java5, 3).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 3).unwrap();
     scenario::no_call_fails_when_one_of_several_leaders_dies(&stage).unwrap();
     replicas::judge(&mut stage.cluster).unwrap();
 }
@@ -79,6 +79,6 @@ fn a_producer_with_its_defaults_sees_no_call_fail_when_one_of_three_leaders_dies
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn ordered_consumers_of_the_client_4_keep_the_order_when_a_leader_dies() {
-    let stage = Stage::start(Library::Java4).unwrap();
+    let stage = Stage::legacy(Library::Java4, 1).unwrap();
     scenario::ordered_consumers_keep_the_order(&stage, true).unwrap();
 }

@@ -46,7 +46,7 @@ fn state(master: &mut Connection) -> Result<Vec<Vec<u8>>> {
 
 /// Checks a source without an obstacle, and then a target that already has messages.
 fn a_plain_source_can_move(source: &Rocketmq, master: &mut Connection, options: &[&str]) -> Result<Cluster> {
-    let target = Cluster::start_with(&["--groups", "3", "--secure"])?;
+    let target = Cluster::legacy(&["--groups", "3", "--secure"]).start()?;
     create_topic(master, "Orders", "")?;
     for n in 0..200 {
         master.call(code::SEND_V2, &send_fields("shop", "Orders", n % 4, ""), &[b'x'; 10_240])?.success("a send")?;
@@ -120,7 +120,8 @@ fn release_5_is_checked_with_its_users_with_apache_rocketmq() -> Result<()> {
 /// The target's own address is the likeliest wrong one.
 #[test]
 fn a_wrong_source_is_named() -> Result<()> {
-    let (target, (unused_port, _claim)) = (Cluster::start()?, claim_ports()?);
+    let target = Cluster::builder().without_users("the check asks the target as a source, without a user").start()?;
+    let (unused_port, _claim) = claim_ports()?;
     for (source, words) in [
         (target.namesrv(), "which is no release of RocketMQ"),
         (&format!("127.0.0.1:{unused_port}"), "cannot ask the source's name servers"),

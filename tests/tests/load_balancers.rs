@@ -44,7 +44,7 @@ fn the_java_remoting_client_works_through_haproxy() {
             ("LEDGERMQ_PROXY_PROTOCOL_FROM", "127.0.0.1".to_owned()),
         ]
     };
-    let cluster = Cluster::start_with_variables(&["--nodes", "1", "--groups", "1"], variables).unwrap();
+    let cluster = Cluster::legacy(&["--nodes", "1"]).variables(variables).start().unwrap();
     let addresses: Vec<_> = PRINTED.map(str::to_owned).into_iter().zip(real(cluster.base_port())).collect();
     let balancer = Balancer::start("HAProxy for Remoting", &addresses, cluster.dir()).unwrap();
     let stage = Stage::over(Library::Java5, cluster).unwrap();

@@ -31,7 +31,7 @@ fn a_lost_log_line_ends_no_server() {
 /// renewed certificates must then be in use.
 #[test]
 fn sighup_ends_no_server() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--tls"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     let pids = || (cluster.node(1).unwrap().pid, cluster.namesrv_pids().unwrap());
     let (node, namesrvs) = pids();
     let mut renew = std::process::Command::new(program::ledgermq().unwrap());

@@ -37,14 +37,10 @@ const TRIMMED: [&str; 13] = [
     "transactions",
 ];
 
-fn open_stage(library: Library) -> Stage {
-    stage_with(library, &[])
-}
-
-/// Starts a cluster with access control, whose test clients may send and consume but have no other
-/// right.
+/// Starts a cluster whose test clients may send and consume but have no other right.
 fn secure_stage(library: Library) -> Stage {
-    let (mut stage, user) = (stage_with(library, &["--secure"]), User::named("application"));
+    let mut stage = open_stage(library);
+    let user = User::named("application");
     stage.cluster.create_user(&user).unwrap();
     stage.cluster.allow(&user, "Pub,Sub", &["Topic:*"]).unwrap();
     stage.cluster.allow(&user, "Sub", &["Group:*"]).unwrap();
@@ -52,9 +48,10 @@ fn secure_stage(library: Library) -> Stage {
     stage
 }
 
-fn stage_with(library: Library, more: &[&str]) -> Stage {
-    let options = [&["--groups", "3"], more, &LARGE_MESSAGES, &transactions::ASKING_SOON].concat();
-    let mut stage = Stage::over(library, Cluster::start_with(&options).unwrap()).unwrap();
+/// Starts a cluster whose test clients sign as its Super user.
+fn open_stage(library: Library) -> Stage {
+    let cluster = Cluster::builder().options(&LARGE_MESSAGES).options(&transactions::ASKING_SOON).start().unwrap();
+    let mut stage = Stage::over(library, cluster).unwrap();
     stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
     stage.create_trimmed(&TRIMMED).unwrap();
     stage

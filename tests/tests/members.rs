@@ -63,8 +63,9 @@ impl Member {
         let child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .arg(program::ledgermq()?)
-            .args(["consume", "--namesrv", cluster.namesrv(), "--topic", TOPIC, "--group", GROUP, "--follow", "--json"])
+            .args(["consume", "--topic", TOPIC, "--group", GROUP, "--follow", "--json"])
             .args(options)
+            .envs(cluster.environment())
             .stdin(Stdio::null())
             .stdout(File::create_new(&out)?)
             .stderr(File::create_new(&errors)?)
@@ -154,7 +155,7 @@ fn await_all_consumed(history: &History, members: &mut [Member]) -> Result<Durat
 /// of a member must lose nothing.
 #[test]
 fn members_take_over_from_each_other_and_follow_the_leader() {
-    let mut cluster = Cluster::start_with(&["--groups", "1"]).unwrap();
+    let mut cluster = Cluster::start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load =
         Load::start(cluster.namesrv(), dir.path(), &Plan { topic: TOPIC.into(), producers: 4, size: 256 }).unwrap();
@@ -212,7 +213,7 @@ fn members_take_over_from_each_other_and_follow_the_leader() {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn ordered_members_hand_queues_over_without_a_message_twice() {
-    let cluster = Cluster::start_with(&["--groups", "1"]).unwrap();
+    let cluster = Cluster::legacy(&[]).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load =
         Load::start(cluster.namesrv(), dir.path(), &Plan { topic: TOPIC.into(), producers: 4, size: 256 }).unwrap();

@@ -28,11 +28,21 @@ fn promtool(words: &[&str]) -> Command {
 }
 
 fn run(cluster: &Cluster, words: &[&str]) {
-    let mut command = Command::new(program::ledgermq().unwrap());
-    program::run(command.args(words).args(["--namesrv", cluster.namesrv()])).unwrap();
+    program::run(cluster.command().unwrap().args(words)).unwrap();
 }
 
+/// Starts a cluster whose name server serves HTTP. Returns the cluster and that address.
+fn watched(options: &[&str]) -> (Cluster, String) {
+    let http = |base_port: u16| format!("127.0.0.1:{}", base_port + 2);
+    let variables = |base_port| vec![("LEDGERMQ_NAMESRV_HTTP_LISTEN", http(base_port))];
+    let cluster = Cluster::builder().options(options).variables(variables).start().unwrap();
+    let address = http(cluster.base_port());
+    (cluster, address)
+}
+
+/// Stores a message in the first Raft group.
 fn produce(cluster: &Cluster, topic: &str) {
+    run(cluster, &["admin", "topic", "create", topic, "--broker", "broker-a"]);
     run(cluster, &["produce", "--topic", topic, "hello"]);
 }
 
@@ -46,7 +56,8 @@ fn body(answer: &str) -> String {
 /// with either kind of certificate. Together they have a series of every metric.
 pub(crate) fn pages() -> Vec<String> {
     let store = TestStore::folder().unwrap();
-    let cluster = Cluster::start_watched(&store.options(&["--groups", "1"])).unwrap();
+    let (cluster, namesrv_http) = watched(&store.options(&[]));
+    run(&cluster, &["admin", "quota", "set", "Topic:Limited", "--send-bytes", "1"]);
     produce(&cluster, "Orders");
     run(&cluster, &["consume", "--topic", "Orders", "--group", "billing", "--max", "1"]);
     let mut page = String::new();
@@ -56,15 +67,10 @@ pub(crate) fn pages() -> Vec<String> {
         Ok(series.iter().all(|series| page.contains(series)))
     };
     await_that("the leader shows the consumer", PATIENCE, is_whole).unwrap();
-    let namesrv = body(&http_get(&cluster.namesrv_http(), "/metrics").unwrap());
-    let secured = ["--tls", "--secure"].map(|option| {
-        let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", option]).unwrap();
-        if option == "--secure" {
-            program::run(&mut cluster.admin(&["quota", "set", "Topic:Orders", "--send-bytes", "1"]).unwrap()).unwrap();
-        }
-        body(&cluster.metrics_page(1).unwrap())
-    });
-    [page, namesrv].into_iter().chain(secured).collect()
+    let namesrv = body(&http_get(&namesrv_http, "/metrics").unwrap());
+    let with_peer_tls =
+        Cluster::builder().without_users("--tls excludes --secure").options(&["--tls"]).start().unwrap();
+    vec![page, namesrv, body(&with_peer_tls.metrics_page(1).unwrap())]
 }
 
 /// Returns each alert's name, query, summary and runbook.
@@ -151,9 +157,8 @@ fn every_alert_has_a_runbook_and_a_unit_test() {
 /// A name server's probes must work, and only a node that was killed may report a crash.
 #[test]
 fn name_servers_have_probes_and_nodes_remember_a_crash() {
-    let cluster = Cluster::start_watched(&["--groups", "1"]).unwrap();
-    let http = cluster.namesrv_http();
-    let is_ready = |answer: String| answer.contains(" 200 ") && answer.ends_with("broker-a: 3 members, one leads\n");
+    let (cluster, http) = watched(&[]);
+    let is_ready = |answer: String| answer.contains(" 200 ") && answer.ends_with("broker-c: 3 members, one leads\n");
     let lists_all = || http_get(&http, "/readyz").map(is_ready);
     await_that("the name server lists the group", PATIENCE, lists_all).unwrap();
     run(&cluster, &["admin", "health", &http]);

@@ -1,7 +1,6 @@
 //! Runs RocketMQ's `mqadmin` against a real cluster and checks the values that it prints.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ledgermq_tests::cluster::{Cluster, GROUP, NODES, PATIENCE};
@@ -18,7 +17,8 @@ const CLUSTER: &str = "DefaultCluster";
 const BODIES: [&str; 3] = ["first words", "second words", "third words"];
 
 fn start(release: &str, dir: &Path) -> (Cluster, Mqadmin) {
-    let cluster = Cluster::start_with(&["--groups", "1"]).unwrap();
+    let shape = Cluster::builder().groups(1, "the expected tables have the rows of one broker name");
+    let cluster = shape.without_users("the producers and consumers beside mqadmin do not sign").start().unwrap();
     cluster.await_leader(None).unwrap();
     let mqadmin = Mqadmin::start_of(release, cluster.namesrv(), dir).unwrap();
     (cluster, mqadmin)
@@ -132,9 +132,9 @@ fn a_reset_to_a_message(cluster: &Cluster, mqadmin: &mut Mqadmin, topic: &str, u
     mqadmin.run(&["updateSubGroup", "-c", CLUSTER, "-g", group]).unwrap();
     let printed = mqadmin.run(&["queryMsgByOffset", "-t", topic, "-b", GROUP, "-i", "2", "-o", "1"]).unwrap();
     let reset = |id: &str, how: &str| -> serde_json::Value {
-        let mut command = Command::new(program::ledgermq().unwrap());
+        let mut command = cluster.command().unwrap();
         command.args(["admin", "offset", "reset", "--group", group, "--topic", topic, "--message-id", id]);
-        let output = program::output(command.args([how, "--json", "--namesrv", cluster.namesrv()])).unwrap();
+        let output = program::output(command.args([how, "--json"])).unwrap();
         assert!(output.status.success(), "{}", program::words(&output));
         let said: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!((&said["queues"][2]["to"], &said["queues"][2]["end"]), (&1.into(), &3.into()), "{id}: {said}");

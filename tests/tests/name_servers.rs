@@ -44,7 +44,7 @@ fn new_clients_send_and_consume(stage: &mut Stage, fault: &str) -> Result<()> {
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn clients_start_while_the_first_name_server_hangs_or_is_dead() {
-    let cluster = Cluster::start_with(&["--groups", "1", "--namesrvs", "2"]).unwrap();
+    let cluster = Cluster::legacy(&["--namesrvs", "2"]).start().unwrap();
     let mut stage = Stage::over(Library::Java5, cluster).unwrap();
     signal(stage.cluster.namesrv_pids().unwrap()[0], Signal::STOP).unwrap();
     let while_it_hangs = new_clients_send_and_consume(&mut stage, "hanging");

@@ -26,8 +26,8 @@ impl NetworkDrill {
         let network = Network::new(NODES as u8)?;
         let folder = tempfile::Builder::new().prefix("ledgermq-test-").tempdir()?;
         let options = network.options();
-        let options: Vec<&str> = ["--groups", "1"].into_iter().chain(options.iter().map(String::as_str)).collect();
-        let cluster = Cluster::start_in_with(folder.path(), &options)?;
+        let options: Vec<&str> = options.iter().map(String::as_str).collect();
+        let cluster = Cluster::legacy(&options).start_in(folder.path())?;
         Ok(NetworkDrill { drill: Drill::start(name, cluster)?, network, _folder: folder, _alone: alone })
     }
 

@@ -17,7 +17,7 @@ fn others(cluster: &Cluster, id: u64) -> Result<Vec<Node>> {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn sleepers_wake_up_and_nothing_is_lost() {
-    let mut drill = Drill::start("sleepers", Cluster::start_alone().unwrap()).unwrap();
+    let mut drill = Drill::start("sleepers", Cluster::legacy(&[]).alone().start().unwrap()).unwrap();
     let sleeps: &[u64] = if drill::long() { &[2, 20] } else { &[2] };
     for _ in 0..drill::rounds(1).unwrap() {
         for seconds in sleeps {
@@ -47,7 +47,7 @@ fn sleepers_wake_up_and_nothing_is_lost() {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn pauses_and_deaths_together_lose_nothing() {
-    let mut drill = Drill::start("pauses-and-deaths", Cluster::start_alone().unwrap()).unwrap();
+    let mut drill = Drill::start("pauses-and-deaths", Cluster::legacy(&[]).alone().start().unwrap()).unwrap();
     for round in 0..drill::rounds(2).unwrap() {
         let leader = drill.cluster.await_leader(None).unwrap();
         let followers = others(&drill.cluster, leader.id).unwrap();

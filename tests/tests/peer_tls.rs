@@ -46,7 +46,7 @@ fn renew_and_await(cluster: &Cluster) -> Result<()> {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn nothing_acknowledged_is_lost_when_leaders_are_killed_over_tls() {
-    let mut cluster = Cluster::start_with(&["--groups", "1", "--tls"]).unwrap();
+    let mut cluster = Cluster::legacy(&["--tls"]).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start_patient(cluster.namesrv(), dir.path(), &plan("tls-leaders")).unwrap();
     for _ in 0..5 {
@@ -68,7 +68,7 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed_over_tls() {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn certificates_are_replaced_under_load_without_a_failed_send() {
-    let mut cluster = Cluster::start_with(&["--groups", "1", "--tls"]).unwrap();
+    let mut cluster = Cluster::legacy(&["--tls"]).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load = Load::start_patient(cluster.namesrv(), dir.path(), &plan("tls-renewed")).unwrap();
     for _ in 0..2 {
@@ -93,7 +93,7 @@ fn certificates_are_replaced_under_load_without_a_failed_send() {
 /// `--check-config` and then fail to start.
 #[test]
 fn a_certificate_saved_on_windows_is_loaded() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--tls"]).unwrap();
+    let cluster = Cluster::builder().without_users("--tls excludes --secure").options(&["--tls"]).start().unwrap();
     let ca = cluster.dir().join("tls/ca.pem");
     let text = format!("\u{feff}{}", std::fs::read_to_string(&ca).unwrap().replace('\n', "\r\n"));
     std::fs::write(&ca, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
@@ -104,7 +104,7 @@ fn a_certificate_saved_on_windows_is_loaded() {
 /// the failure for as long as it lasts.
 #[test]
 fn the_metrics_show_a_failed_renewal() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1", "--tls"]).unwrap();
+    let cluster = Cluster::builder().without_users("--tls excludes --secure").options(&["--tls"]).start().unwrap();
     let await_metrics = |value: u64| {
         for name in ["ledgermq_tls_certificate_reload_failed", "ledgermq_peer_certificate_reload_failed"] {
             await_that(name, PATIENCE, || Ok(cluster.figure(1, name)? == value)).unwrap();

@@ -138,7 +138,7 @@ pub(crate) fn urgent_messages_are_popped_first(stage: &Stage) -> Result<()> {
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
 fn java_5_pops_while_members_leaders_and_modes_change() {
-    let mut stage = Stage::start(Library::Java5).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 1).unwrap();
     let (topic, group) = (stage.name("popped"), stage.name("poppers"));
     stage.create_everywhere(&topic).unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Seek, Write};
 use std::process::{Command, Output, Stdio};
 
-use ledgermq_client::{Client, ClientConfig, ReceivedMessage};
+use ledgermq_client::{Client, ReceivedMessage};
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, signal};
-use ledgermq_tests::program;
 use rustix::process::Signal;
 use serde_json::Value;
 
 fn command(cluster: &Cluster, words: &[&str]) -> Command {
-    let mut command = Command::new(program::ledgermq().unwrap());
-    command.args(["produce", "--json"]).args(words).env("NAMESRV_ADDR", cluster.namesrv());
+    let mut command = cluster.command().unwrap();
+    command.args(["produce", "--json"]).args(words);
     command
 }
 
@@ -34,7 +33,7 @@ fn receipts(cluster: &Cluster, words: &[&str], input: impl AsRef<[u8]>) -> Vec<V
 /// id. Waits for a delayed message to become due.
 fn message(cluster: &Cluster, receipt: &Value, id: &str) -> ReceivedMessage {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let admin = Client::new(ClientConfig::new([cluster.namesrv()])).unwrap().admin();
+    let admin = Client::new(cluster.client_config()).unwrap().admin();
     let (topic, id) = (receipt["topic"].as_str().unwrap(), receipt[id].as_str().unwrap());
     let mut found = None;
     await_that("the message is found", PATIENCE, || {
@@ -53,7 +52,8 @@ fn queue(receipt: &Value) -> String {
 /// one queue, in order.
 #[test]
 fn lines_are_stored_with_their_keys_and_in_order() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "2"]).unwrap();
+    let cluster =
+        Cluster::builder().groups(2, "the test has keys whose queues it knows for two groups").start().unwrap();
     for broker in cluster.brokers().unwrap() {
         cluster.await_leading(&broker).unwrap();
     }
@@ -96,7 +96,7 @@ fn lines_are_stored_with_their_keys_and_in_order() {
 /// resend and store the message twice.
 #[test]
 fn an_unknown_outcome_has_exit_status_3() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::builder().nodes(1, "another node would take over from the stopped one").start().unwrap();
     let mut command = command(&cluster, &["-t", "orders", "--order", "k"]);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
@@ -116,7 +116,7 @@ fn an_unknown_outcome_has_exit_status_3() {
 /// On a signal, `produce` must report which lines are stored, so that an import can be resumed.
 #[test]
 fn a_signal_ends_the_input_and_tells_what_is_stored() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     let mut command = command(&cluster, &["-t", "orders"]);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
@@ -133,7 +133,7 @@ fn a_signal_ends_the_input_and_tells_what_is_stored() {
 /// A file from Windows must give the messages that its author typed, and binary input its bytes.
 #[test]
 fn saved_text_is_decoded_and_binary_input_is_not() {
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     let bodies = |words: &[&str], input: &[u8]| -> Vec<Vec<u8>> {
         let receipts = receipts(&cluster, &[&["-t", "saved"], words].concat(), input);
         assert_eq!(receipts.iter().map(queue).collect::<BTreeSet<_>>().len(), 1);

@@ -196,7 +196,7 @@ fn table_bytes(folder: &Path) -> Result<u64> {
 #[test]
 #[ignore = "drill: a series of faults"]
 fn messages_are_found_after_deaths_of_the_leader_and_of_all_nodes() {
-    let mut cluster = Cluster::start().unwrap();
+    let mut cluster = Cluster::legacy(&[]).start().unwrap();
     let first = cluster.await_leader(None).unwrap();
     let mut connection = Connection::open(first.address()).unwrap();
     let mut sent: Vec<Sent> = (0..MESSAGES_PER_LEADER).map(|n| send(&mut connection, n).unwrap()).collect();

@@ -107,7 +107,7 @@ struct Tenants {
 
 impl Tenants {
     fn start() -> Tenants {
-        let cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
+        let cluster = Cluster::legacy(&["--groups", "3", "--secure"]).start().unwrap();
         let [calm, greedy] = [("calm", "Orders"), ("greedy", "Clicks")].map(|(name, topic)| {
             let user = User::named(name);
             admin(&cluster, &format!("topic create {topic} --queues 1"));

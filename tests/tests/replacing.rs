@@ -74,7 +74,7 @@ impl LoadedCluster {
         // Let a stopping node forward requests only briefly. That suffices, because these clients
         // switch to the leader that it names.
         let linger = "drain_linger_ms=2000";
-        let cluster = Cluster::start_alone_with(&["--groups", "1", "--nodes", &nodes.to_string(), "--set", linger])?;
+        let cluster = Cluster::legacy(&["--nodes", &nodes.to_string(), "--set", linger]).alone().start()?;
         cluster.await_leader(None)?;
         let folder = tempfile::tempdir()?;
         let plan = Plan { topic: TOPIC.to_owned(), producers: 4, size: 256 };

@@ -79,7 +79,7 @@ pub(crate) fn every_request_is_answered(stage: &Stage) -> anyhow::Result<()> {
 #[test]
 #[ignore = "release: a rare combination"]
 fn every_request_is_answered_from_the_first_one_on() {
-    let mut stage = Stage::start_with(Library::Java5, 3).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 3).unwrap();
     for library in LIBRARIES {
         stage.play_on(library);
         every_request_is_answered(&stage).unwrap();
@@ -92,7 +92,7 @@ fn every_request_is_answered_from_the_first_one_on() {
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn requests_are_answered_again_after_the_death_of_the_leader() {
-    let mut stage = Stage::start(Library::Java5).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 1).unwrap();
     let mut talks = LIBRARIES.map(|library| {
         stage.play_on(library);
         RequestPair::begin(&stage, &[("poll-ms", "1000"), ("timeout-ms", "3000")])

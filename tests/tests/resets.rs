@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ledgermq_tests::cluster::{GROUP, PATIENCE};
+use ledgermq_tests::cluster::{Cluster, GROUP, PATIENCE};
 use ledgermq_tests::history::{Event, History};
 use ledgermq_tests::mqadmin::{Mqadmin, rows, value};
 use ledgermq_tests::peer::{Library, Peer};
@@ -129,7 +128,7 @@ fn reset(mqadmin: &mut Mqadmin, words: &[&str], sum: u64) {
 /// Resets groups backwards while they run, backwards while they are stopped, and forwards over a
 /// backlog. Each time they must receive exactly the messages after the new offset.
 fn groups_go_where_they_are_put(library: Library, ways: &[ConsumeMode]) {
-    let mut stage = Stage::start(library).unwrap();
+    let mut stage = Stage::legacy(library, 1).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut mqadmin = Mqadmin::start(stage.cluster.namesrv(), dir.path()).unwrap();
     let topic = stage.name("rewound");
@@ -217,8 +216,8 @@ fn a_group_of_go_goes_where_it_is_put() {
 
 /// Runs `ledgermq admin --yes --json …` and returns its output.
 fn admin(stage: &Stage, words: &[&str]) -> serde_json::Value {
-    let mut command = Command::new(program::ledgermq().unwrap());
-    command.args(["admin", "--yes", "--json", "--namesrv", stage.cluster.namesrv()]).args(words);
+    let mut command = stage.cluster.command().unwrap();
+    command.args(["admin", "--yes", "--json"]).args(words);
     serde_json::from_slice(&program::run(&mut command).unwrap().stdout).unwrap()
 }
 
@@ -226,7 +225,8 @@ fn admin(stage: &Stage, words: &[&str]) -> serde_json::Value {
 /// group must receive exactly the messages from there on again, and nothing after a dry run.
 #[test]
 fn a_group_at_work_goes_where_our_own_command_puts_it() {
-    let mut stage = Stage::start(Library::Java5).unwrap();
+    let cluster = Cluster::builder().groups(1, "the test names each queue by its number alone").start().unwrap();
+    let mut stage = Stage::over(Library::Java5, cluster).unwrap();
     let (topic, group) = (stage.name("rewound-by-hand"), stage.name("rewinders"));
     stage.create_everywhere(&topic).unwrap();
     // Send slowly, so that no two messages have the same store time.
@@ -298,7 +298,7 @@ fn a_reset_outlives_the_leader_that_made_it() {
         (Library::Java5, POPPING_SOON),
         (Library::Java5, PULLING),
     ];
-    let mut stage = Stage::start(Library::Java5).unwrap();
+    let mut stage = Stage::legacy(Library::Java5, 1).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut mqadmin = Mqadmin::start(stage.cluster.namesrv(), dir.path()).unwrap();
     let topic = "failed-over";

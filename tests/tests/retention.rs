@@ -21,8 +21,7 @@ const SEGMENT: u64 = 1 << 20;
 const KEPT: u64 = 6 * SEGMENT;
 
 /// Options of `ledgermq dev` for the cluster of the retention tests.
-const OPTIONS: [&str; 8] =
-    ["--groups", "1", "--segment-mib", "1", "--set", "retention_bytes=6291456", "--set", "retention_ms=0"];
+const OPTIONS: [&str; 6] = ["--segment-mib", "1", "--set", "retention_bytes=6291456", "--set", "retention_ms=0"];
 
 /// Number of segments allowed beyond [`KEPT`]: the active one, one that can only be deleted as a
 /// whole, and files prepared for future segments.
@@ -145,8 +144,8 @@ fn check_kept(history: &History, broker: &str, begins: &[u64]) -> Result<usize> 
 
 /// Runs `ledgermq consume` as the group `late` and returns the queue and offset of each message.
 fn consume(cluster: &Cluster, topic: &str, more: &[&str]) -> Result<Vec<(u64, u64)>> {
-    let mut command = std::process::Command::new(program::ledgermq()?);
-    command.args(["consume", "--namesrv", cluster.namesrv(), "--topic", topic, "--group", "late", "--json"]).args(more);
+    let mut command = cluster.command()?;
+    command.args(["consume", "--topic", topic, "--group", "late", "--json"]).args(more);
     let done = program::output(&mut command)?;
     ensure!(done.status.success(), "consume: {}", program::words(&done));
     let number = |message: &serde_json::Value, name: &str| message[name].as_u64().context("not a message");
@@ -170,7 +169,7 @@ fn inspect(command: &str, folder: &Path) -> Result<()> {
 /// let files pile up.
 #[test]
 fn a_log_that_is_kept_short_loses_nothing_that_it_keeps() {
-    let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
+    let mut cluster = Cluster::builder().options(&OPTIONS).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "short".into(), producers: 4, size: 8_192 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();
@@ -234,11 +233,10 @@ fn a_log_that_is_kept_short_loses_nothing_that_it_keeps() {
 /// A topic's retention must go on under each new leader, and leave the other topics whole.
 #[test]
 fn a_topic_expires_beside_one_that_is_kept() {
-    let mut cluster = Cluster::start_with(&["--groups", "1", "--segment-mib", "1"]).unwrap();
+    let mut cluster = Cluster::builder().options(&["--segment-mib", "1"]).start().unwrap();
     let retain = |cluster: &Cluster, time: &str| {
-        let mut command = std::process::Command::new(program::ledgermq().unwrap());
-        let options = ["admin", "topic", "create", "clicks", "--yes", "--retention", time, "-n", cluster.namesrv()];
-        program::run(command.args(options)).unwrap();
+        program::run(&mut cluster.admin(&["topic", "create", "clicks", "--yes", "--retention", time]).unwrap())
+            .unwrap();
     };
     let loads = ["clicks", "audit"].map(|topic| {
         let (dir, plan) = (tempfile::tempdir().unwrap(), Plan { topic: topic.into(), producers: 2, size: 512 });
@@ -276,7 +274,7 @@ fn a_log_comes_to_rest_when_more_waits_than_is_to_be_kept() {
     /// Time for eight retention checks by the leader. A slow machine makes fewer, which does not
     /// fail the test.
     const AT_REST: Duration = Duration::from_secs(2);
-    let mut cluster = Cluster::start_with(&["--groups", "1", "--segment-mib", "1"]).unwrap();
+    let mut cluster = Cluster::builder().options(&["--segment-mib", "1"]).start().unwrap();
     let leader = cluster.await_leader(None).unwrap();
     let mut connection = Connection::open(leader.address()).unwrap();
     let waiting = SENDS * 3 / 7;
@@ -315,7 +313,7 @@ fn a_log_comes_to_rest_when_more_waits_than_is_to_be_kept() {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn a_member_that_is_down_holds_the_log_back() {
-    let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
+    let mut cluster = Cluster::legacy(&OPTIONS).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "held".into(), producers: 4, size: 8_192 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();
@@ -356,8 +354,8 @@ fn messages_are_kept_for_so_long_and_not_much_longer() {
     /// How much later than `retention_ms` a message may be deleted, in ms: only whole segments are
     /// deleted, and retention runs at intervals.
     const LATE_MS: i64 = 5_000;
-    let options = ["--groups", "1", "--segment-mib", "1", "--set", "retention_ms=3000"];
-    let mut cluster = Cluster::start_with(&options).unwrap();
+    let options = ["--segment-mib", "1", "--set", "retention_ms=3000"];
+    let mut cluster = Cluster::legacy(&options).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "young".into(), producers: 4, size: 8_192 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();

@@ -2,11 +2,10 @@
 //! node with an error that names the file. No acknowledged message may be lost.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use ledgermq_tests::checker::{Expect, check};
-use ledgermq_tests::cluster::{Cluster, NODES, Node, PATIENCE, await_that, report, signal};
+use ledgermq_tests::cluster::{Builder, Cluster, NODES, Node, PATIENCE, await_that, report, signal};
 use ledgermq_tests::load::{self, Load, Plan};
 use ledgermq_tests::{program, replicas};
 use rustix::process::Signal;
@@ -21,8 +20,8 @@ struct FilledCluster {
 }
 
 impl FilledCluster {
-    fn start(options: &[&str]) -> Result<FilledCluster> {
-        let cluster = Cluster::start_with(&[&["--groups", "1", "--segment-mib", "1"], options].concat())?;
+    fn start(shape: Builder<'_>) -> Result<FilledCluster> {
+        let cluster = shape.options(&["--segment-mib", "1"]).start()?;
         let folder = tempfile::tempdir()?;
         let load =
             Load::start(cluster.namesrv(), folder.path(), &Plan { topic: TOPIC.into(), producers: 6, size: 2_048 })?;
@@ -64,9 +63,7 @@ impl FilledCluster {
 
     /// Makes this node the leader, then reads and checks all messages.
     fn read_from(&self, node: &Node) -> Result<()> {
-        let mut command = Command::new(program::ledgermq()?);
-        command.args(["admin", "--namesrv", self.cluster.namesrv(), "raft", "transfer", &node.id.to_string()]);
-        program::run(&mut command)?;
+        program::run(&mut self.cluster.admin(&["raft", "transfer", &node.id.to_string(), "-g", "broker-a"])?)?;
         let leader = self.cluster.await_leader(None)?;
         ensure!(leader.id == node.id, "node {} leads instead of {}", leader.id, node.id);
         let history = load::history(&self.cluster, TOPIC, &self.histories)?;
@@ -95,7 +92,7 @@ fn files(dir: &Path, prefix: &str, suffix: &str) -> Vec<PathBuf> {
 fn a_flipped_bit_in_any_file_is_mended_or_named() {
     // Run the background verification of the log (scrubbing) often, because only it reads the
     // padding at the end of a segment.
-    let mut scene = FilledCluster::start(&["--set", "limits={scrub_pause_ms=1000}"]).unwrap();
+    let mut scene = FilledCluster::start(Cluster::legacy(&["--set", "limits={scrub_pause_ms=1000}"])).unwrap();
     let leader = scene.cluster.await_leader(None).unwrap().id;
     let id = leader % NODES + 1;
     let group = scene.cluster.node(id).unwrap().data_dir.join("broker-a");
@@ -156,7 +153,7 @@ fn a_flipped_bit_in_any_file_is_mended_or_named() {
 /// the node by hand.
 #[test]
 fn damage_in_entries_that_a_start_replays_is_mended() {
-    let mut scene = FilledCluster::start(&[]).unwrap();
+    let mut scene = FilledCluster::start(Cluster::builder()).unwrap();
     let id = scene.cluster.follower().unwrap().id;
     let node = scene.cluster.node(id).unwrap();
     // The node has stored too little data to have flushed its ConsumeQueue files, so its next start
@@ -184,7 +181,7 @@ fn damage_in_entries_that_a_start_replays_is_mended() {
 /// or to none.
 #[test]
 fn a_flipped_bit_in_a_queue_file_is_mended_from_the_log() {
-    let mut scene = FilledCluster::start(&[]).unwrap();
+    let mut scene = FilledCluster::start(Cluster::builder()).unwrap();
     let leader = scene.cluster.await_leader(None).unwrap().id;
     let node = scene.cluster.node(leader % NODES + 1).unwrap();
     scene.stop_node(&node).unwrap();

@@ -181,7 +181,7 @@ kill_process(0)";
 #[test]
 #[should_panic = "BROKEN PROMISE: thread 'apply' panicked"]
 fn the_panic_of_a_node_fails_its_test() {
-    let mut cluster = Cluster::start_with(&["--nodes", "1", "--groups", "1"]).unwrap();
+    let mut cluster = Cluster::start().unwrap();
     cluster.stop().unwrap();
     std::fs::write(cluster.dir().join("node-1/broker.log"), "thread 'apply' panicked").unwrap();
 }

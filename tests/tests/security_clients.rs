@@ -128,7 +128,7 @@ fn each_user_does_only_its_own_work(cluster: &Cluster, library: Library) -> Resu
 /// a form that it understands.
 #[test]
 fn official_clients_and_mqadmin_work_within_their_rights() {
-    let mut cluster = Cluster::start_with(&["--groups", "1", "--secure"]).unwrap();
+    let mut cluster = Cluster::start().unwrap();
     together::play(&[
         ("mqadmin", &|| security_mqadmin::every_command_prints_what_rocketmq_prints(&cluster)),
         ("java 5", &|| each_user_does_only_its_own_work(&cluster, Library::Java5)),
@@ -144,7 +144,7 @@ fn official_clients_and_mqadmin_work_within_their_rights() {
 #[test]
 #[ignore = "release: a rare combination"]
 fn no_official_client_sends_without_its_password() {
-    let cluster = Cluster::start_with(&["--groups", "1", "--secure"]).unwrap();
+    let cluster = Cluster::legacy(&["--secure"]).start().unwrap();
     for library in LIBRARIES {
         let application = Application::create(&cluster, library).unwrap();
         for user in [None, Some(&User::new(&application.writer.name, "a wrong password"))] {
@@ -200,7 +200,7 @@ fn send_by_ledgermq(cluster: &Cluster, user: &User, topic: &str) -> Result<Optio
 #[test]
 #[ignore = "release: waits for the timers of official clients"]
 fn a_change_of_rights_survives_the_leader() {
-    let mut cluster = Cluster::start_with(&["--groups", "1", "--secure"]).unwrap();
+    let mut cluster = Cluster::legacy(&["--secure"]).start().unwrap();
     change_rights_and_kill_leaders(&cluster).unwrap();
     replicas::judge(&mut cluster).unwrap();
 }
@@ -254,7 +254,7 @@ fn change_rights_and_kill_leaders(cluster: &Cluster) -> Result<()> {
 #[ignore = "release: builds a second version of the Go client"]
 fn a_later_go_client_sends_and_consumes_over_tls() {
     let mut peer = ledgermq_tests::go::with_tls().unwrap();
-    let cluster = Cluster::start_with(&["--groups", "1", "--secure", "--require-tls"]).unwrap();
+    let cluster = Cluster::legacy(&["--secure", "--require-tls"]).start().unwrap();
     let user = User::named("go");
     program::run(&mut cluster.admin(&["topic", "create", "Tls"]).unwrap()).unwrap();
     cluster.create_user(&user).unwrap();

@@ -110,7 +110,7 @@ fn a_normal_user_manages_nothing(cluster: &Cluster, operator: &mut Operator) -> 
 /// name. A list must reach only the Raft group that it is sent to.
 #[test]
 fn lists_are_deleted_only_with_a_right_on_every_name() {
-    let cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
     let (mut operator, tenant) = (Operator::start(&cluster).unwrap(), User::named("tenant"));
     let admin = User::read(&cluster.credentials()).unwrap();
@@ -152,7 +152,7 @@ fn lists_are_deleted_only_with_a_right_on_every_name() {
 #[test]
 #[ignore = "release: repeats a test with more groups"]
 fn mqadmin_manages_the_users_of_three_groups_across_a_failover() {
-    let mut cluster = Cluster::start_with(&["--groups", "3", "--secure"]).unwrap();
+    let mut cluster = Cluster::legacy(&["--groups", "3", "--secure"]).start().unwrap();
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
     every_command_prints_what_rocketmq_prints(&cluster).unwrap();
 

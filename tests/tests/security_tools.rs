@@ -25,10 +25,6 @@ struct Shell(Cluster);
 const ADMIN: &str = "credentials";
 
 impl Shell {
-    fn start(groups: &str) -> Shell {
-        Shell(Cluster::start_with(&["--groups", groups, "--secure", "--require-tls"]).unwrap())
-    }
-
     fn command(&self, user: &str, line: &str) -> Command {
         let mut command = Command::new(program::ledgermq().unwrap());
         command.args(line.split(' ')).current_dir(self.0.dir()).env("NAMESRV_ADDR", self.0.namesrv());
@@ -57,7 +53,7 @@ impl Shell {
 /// may not do.
 #[test]
 fn every_command_signs_in_and_shows_what_is_denied() {
-    let shell = Shell::start("2");
+    let shell = Shell(Cluster::builder().options(&["--require-tls"]).start().unwrap());
     shell.ok(ADMIN, "admin topic create Orders --queues 1");
     users_get_only_the_rights_that_they_are_granted(&shell);
     strangers_are_told_how_to_sign_in(&shell);
@@ -67,7 +63,7 @@ fn every_command_signs_in_and_shows_what_is_denied() {
     let status = shell.json("admin acl status");
     assert_eq!((&status["mode"], &status["ordering_group"]), (&json!("enforce"), &json!("broker-a")), "{status}");
     let nodes = status["servers"].as_array().unwrap().iter().filter(|server| server["kind"] == "node");
-    assert_eq!(nodes.count(), 3, "a node with two groups is listed once: {status}");
+    assert_eq!(nodes.count(), 3, "a node with three groups is listed once: {status}");
     shell.ok(ADMIN, "admin acl move broker-b --yes");
     shell.ok(ADMIN, "admin acl reseal");
     assert_eq!(shell.json("admin acl status")["ordering_group"], "broker-b");
@@ -187,7 +183,7 @@ fn a_node_s_files_replace_a_lost_password(shell: &Shell) {
 #[test]
 #[ignore = "drill: runs benchmarks and drills"]
 fn benchmarks_and_drills_use_the_credentials_of_their_folder() {
-    let shell = Shell::start("1");
+    let shell = Shell(Cluster::legacy(&["--secure", "--require-tls"]).start().unwrap());
     for line in [
         "bench produce --count 2000 --warm-up 0.2 --no-limits",
         "bench consume --count 2000 --no-limits",

@@ -73,8 +73,8 @@ fn configure(cluster: &Cluster, broker: &str, setting: &str) -> Result<()> {
 fn three_groups_on_unequal_disks_lose_only_what_the_majority_needs() -> Result<()> {
     let _turn = alone::share()?;
     let disks = Disks::sized(FileSystem::Ext4, 512 * MIB)?;
-    let options = ["--groups", "3", "--segment-mib", "1", "--set", "disk_keep_bytes=64MiB"];
-    let cluster = Cluster::start_in_with(disks.dir(), &options)?;
+    let options = ["--segment-mib", "1", "--set", "disk_keep_bytes=64MiB"];
+    let cluster = Cluster::builder().options(&options).start_in(disks.dir())?;
     let [audit, orders, clicks] = [("broker-a", "Audit"), ("broker-b", "Orders"), ("broker-c", "Clicks")]
         .map(|(broker, name)| Topic { cluster: &cluster, broker, name });
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)])?;
@@ -117,8 +117,8 @@ fn three_groups_on_unequal_disks_lose_only_what_the_majority_needs() -> Result<(
 /// operator has chosen a retention.
 #[test]
 fn a_restored_group_keeps_the_messages_that_expired_in_the_backup() -> Result<()> {
-    let options = ["--nodes", "1", "--groups", "1", "--segment-mib", "1", "--set", "retention_ms=7654321"];
-    let cluster = Cluster::start_with(&options)?;
+    let options = ["--segment-mib", "1", "--set", "retention_ms=7654321"];
+    let cluster = Cluster::builder().nodes(1, "the only node stands for the restored one").options(&options).start()?;
     let orders = Topic { cluster: &cluster, broker: "broker-a", name: "Orders" };
     orders.send(3)?;
     cluster.kill(1)?;

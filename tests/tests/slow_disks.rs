@@ -61,7 +61,7 @@ fn with_busy_neighbours(cluster: &Cluster, fault: impl FnOnce() -> Result<()>) -
 }
 
 fn kill_leaders(name: &'static str, groups: usize) -> Result<()> {
-    let cluster = Cluster::start_alone_with(&["--groups", &groups.to_string()])?;
+    let cluster = Cluster::legacy(&["--groups", &groups.to_string()]).alone().start()?;
     // Create the topic in every group, because the final check reads them all.
     let mut admin = Command::new(program::ledgermq()?);
     admin.args(["admin", "-n", cluster.namesrv(), "topic", "create", name, "--queues", &QUEUES.to_string()]);
@@ -81,7 +81,7 @@ fn kill_leaders(name: &'static str, groups: usize) -> Result<()> {
 #[test]
 fn a_hanging_sync_delays_no_other_group() {
     const HANG: Duration = Duration::from_secs(1_800);
-    let cluster = Cluster::start_alone_with(&["--groups", "3"]).unwrap();
+    let cluster = Cluster::builder().alone().start().unwrap();
     let fields = wire::send_fields("tests", "neighbours", 0, "");
     program::run(&mut cluster.admin(&["topic", "create", "neighbours"]).unwrap()).unwrap();
     let connect = |broker| Connection::open(&cluster.await_leading(broker).unwrap()).unwrap();

@@ -6,16 +6,14 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ledgermq_tests::cluster::{Cluster, GROUP, Node, PATIENCE, await_that, report};
+use ledgermq_tests::cluster::{Builder, Cluster, GROUP, Node, PATIENCE, await_that, report};
 use ledgermq_tests::load::{Load, Plan};
 use ledgermq_tests::{program, replicas};
 use serde_json::Value;
 
 /// Cluster options for a short log, whose old segments are deleted even if lagging members need
 /// them.
-pub(crate) const OPTIONS: [&str; 14] = [
-    "--groups",
-    "1",
+pub(crate) const OPTIONS: [&str; 12] = [
     "--segment-mib",
     "1",
     "--set",
@@ -71,7 +69,7 @@ fn is_pulling(node: &Node) -> bool {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn a_follower_behind_the_log_comes_back_by_a_snapshot_under_load() {
-    let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
+    let mut cluster = Cluster::legacy(&OPTIONS).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "behind".into(), producers: 4, size: 4_096 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();
@@ -97,7 +95,7 @@ fn a_follower_behind_the_log_comes_back_by_a_snapshot_under_load() {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn taker_and_giver_are_killed_while_a_snapshot_is_taken() {
-    let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
+    let mut cluster = Cluster::legacy(&OPTIONS).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "killed".into(), producers: 4, size: 4_096 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();
@@ -146,17 +144,19 @@ fn raft(cluster: &Cluster, args: &[&str]) -> Result<Value> {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn an_empty_node_takes_the_place_of_a_lost_one_behind_the_logs_begin() {
-    an_empty_node_replaces_a_lost_one(&OPTIONS).unwrap();
+    an_empty_node_replaces_a_lost_one(Cluster::legacy(&[])).unwrap();
 }
 
 /// A new node must be able to join and receive a snapshot over TLS.
 #[test]
 fn an_empty_node_takes_the_place_of_a_lost_one_over_tls() {
-    an_empty_node_replaces_a_lost_one(&[&OPTIONS[..], &["--tls"]].concat()).unwrap();
+    let reason = "the test replaces one member by hand";
+    let shape = Cluster::builder().groups(1, reason).listed(reason).without_users("--tls excludes --secure");
+    an_empty_node_replaces_a_lost_one(shape.options(&["--tls"])).unwrap();
 }
 
-fn an_empty_node_replaces_a_lost_one(options: &[&str]) -> Result<()> {
-    let mut cluster = Cluster::start_with(options)?;
+fn an_empty_node_replaces_a_lost_one(shape: Builder<'_>) -> Result<()> {
+    let mut cluster = shape.options(&OPTIONS).start()?;
     let dir = tempfile::tempdir()?;
     let plan = Plan { topic: "replaced".into(), producers: 4, size: 4_096 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan)?;
@@ -183,7 +183,7 @@ fn an_empty_node_replaces_a_lost_one(options: &[&str]) -> Result<()> {
 #[test]
 #[ignore = "drill: a rare combination"]
 fn a_replica_without_its_state_takes_anothers() {
-    let mut cluster = Cluster::start_with(&OPTIONS).unwrap();
+    let mut cluster = Cluster::legacy(&OPTIONS).start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let plan = Plan { topic: "stateless".into(), producers: 4, size: 4_096 };
     let load = Load::start(cluster.namesrv(), dir.path(), &plan).unwrap();

@@ -10,8 +10,6 @@ use ledgermq_tests::store::{SECRET, TestStore};
 use ledgermq_tests::wire::Connection;
 use serde_json::Value;
 
-const ONE_NODE: [&str; 4] = ["--nodes", "1", "--groups", "1"];
-
 /// Runs `ledgermq broker` with the config of node 1 and these keys of `[store]`. Returns whether
 /// the command has succeeded, and its output.
 fn broker(cluster: &Cluster, store: &toml::Table, option: Option<&str>) -> (bool, String) {
@@ -38,7 +36,7 @@ fn await_health(cluster: &Cluster, finding: &str) {
 /// Checks that each mistake, and then another cluster's claim, fails both the check and the start.
 /// A mistake is a config key, its wrong value, and the expected reason.
 fn assert_refusals(store: &TestStore, mistakes: &[(&str, &str, &str)]) {
-    let mut cluster = Cluster::start_with(&ONE_NODE).unwrap();
+    let mut cluster = Cluster::start().unwrap();
     cluster.stop().unwrap();
     let assert_refused = |table: &toml::Table, reason: &str| {
         for option in [Some("--check-config"), None] {
@@ -54,7 +52,7 @@ fn assert_refusals(store: &TestStore, mistakes: &[(&str, &str, &str)]) {
     let (passes, words) = broker(&cluster, &store.table(), Some("--check-config"));
     assert!(passes, "{words}");
     // This cluster starts only if the check has claimed nothing.
-    let owner = Cluster::start_with(&store.options(&ONE_NODE)).unwrap();
+    let owner = Cluster::builder().options(&store.options(&[])).start().unwrap();
     assert_refused(&store.table(), "belongs to another cluster");
     for shown in [owner.log(1).unwrap(), admin(&owner, &["config", "--json"])] {
         assert!(shown.contains(store.url()) && !shown.contains(SECRET), "{shown}");
@@ -87,7 +85,11 @@ fn a_missing_or_foreign_folder_is_refused() {
 #[test]
 fn a_node_restarts_and_serves_while_its_store_is_away() {
     for store in [TestStore::folder().unwrap(), TestStore::start().unwrap()] {
-        let cluster = Cluster::start_with(&store.options(&ONE_NODE)).unwrap();
+        let cluster = Cluster::builder()
+            .nodes(1, "the restarted node itself must serve")
+            .options(&store.options(&[]))
+            .start()
+            .unwrap();
         cluster.kill(1).unwrap();
         store.stall().unwrap();
         // systemd starts the node only if this check passes.
@@ -105,7 +107,7 @@ fn a_node_restarts_and_serves_while_its_store_is_away() {
 #[test]
 fn health_names_a_node_with_another_store() {
     let (store, other) = (TestStore::folder().unwrap(), TestStore::folder().unwrap());
-    let cluster = Cluster::start_with(&store.options(&["--groups", "1"])).unwrap();
+    let cluster = Cluster::builder().options(&store.options(&[])).start().unwrap();
     await_health(&cluster, "all is well");
     cluster.kill(3).unwrap();
     cluster.configure(3, store.url(), other.url()).unwrap();
@@ -123,7 +125,8 @@ fn backup_age(cluster: &Cluster) -> f64 {
 #[test]
 fn a_failing_backup_shows_until_the_store_returns() {
     let store = TestStore::folder().unwrap();
-    let cluster = Cluster::start_with(&store.options(&["--groups", "1"])).unwrap();
+    let reason = "the test reads a page of the console without signing in";
+    let cluster = Cluster::builder().without_users(reason).options(&store.options(&[])).start().unwrap();
     await_that("a backup is made", PATIENCE, || Ok(backup_age(&cluster).is_finite())).unwrap();
     store.cut_off().unwrap();
     for node in 1..=3 {

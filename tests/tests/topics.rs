@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 const ALL: [&str; 3] = ["broker-a", "broker-b", "broker-c"];
 
-/// A cluster of one node with three Raft groups.
+/// A cluster with three Raft groups.
 struct Scene(Cluster);
 
 impl Scene {
     fn start(options: &[&str]) -> Scene {
-        let cluster = Cluster::start_with(&[&["--nodes", "1", "--groups", "3"], options].concat()).unwrap();
+        let cluster = Cluster::builder().options(options).start().unwrap();
         for broker in ALL {
             cluster.await_leading(broker).unwrap();
         }
@@ -24,8 +24,8 @@ impl Scene {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(program::ledgermq().unwrap());
-        command.args(line.split(' ')).args(["-n", self.0.namesrv()]).stdin(Stdio::null());
+        let mut command = self.0.command().unwrap();
+        command.args(line.split(' ')).stdin(Stdio::null());
         command
     }
 
@@ -187,7 +187,8 @@ fn automatically_created_topics_spread_over_the_groups() {
 /// A Raft group that is down must get the changes of its topics when it returns.
 #[test]
 fn changes_reach_a_group_that_is_down() {
-    let scene = Scene(Cluster::start_with(&["--groups", "3"]).unwrap());
+    let scene =
+        Scene(Cluster::builder().listed("the fourth group must keep its only replica on node 3").start().unwrap());
     let (cluster, birth) = (&scene.0, scene.0.dir().join("d.json"));
     let (node, birth) = (cluster.node(3).unwrap(), birth.display());
     let (port, _ports) = claim_ports().unwrap();

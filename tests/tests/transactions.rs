@@ -55,8 +55,8 @@ fn consumers_see_what_producers_have_committed_whoever_dies() {
 }
 
 fn transactions(rounds: usize, count: usize) -> Result<()> {
-    let options = [&["--groups", "1"][..], &ASKING_SOON].concat();
-    let mut stage = Stage::over(LIBRARIES[0], Cluster::start_with(&options)?)?;
+    let options = ASKING_SOON;
+    let mut stage = Stage::over(LIBRARIES[0], Cluster::legacy(&options).start()?)?;
     let mut files = LIBRARIES.map(|_| Vec::new());
     let immune = IMMUNE_S.to_string();
     let mut topics = Vec::new();
@@ -148,8 +148,6 @@ fn parked_and_ended() -> Result<()> {
     // With these options the broker stops checking a half message two seconds after its second
     // check. That is enough time for a producer's answer to arrive.
     let options = [
-        "--groups",
-        "1",
         "--set",
         "transaction_timeout_ms=500",
         "--set",
@@ -157,7 +155,7 @@ fn parked_and_ended() -> Result<()> {
         "--set",
         "transaction_check_max=2",
     ];
-    let mut stage = Stage::over(LIBRARIES[0], Cluster::start_with(&options)?)?;
+    let mut stage = Stage::over(LIBRARIES[0], Cluster::legacy(&options).start()?)?;
     let mut producers = Vec::new();
     for library in LIBRARIES {
         stage.play_on(library);

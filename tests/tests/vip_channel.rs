@@ -13,9 +13,8 @@ use serde_json::{Map, Value, json};
 #[test]
 fn the_java_client_reaches_each_group_at_its_vip_port() {
     const COUNT: usize = 48;
-    // Use five Raft groups, because from the fifth on `ledgermq dev` gives the node a larger port
-    // range.
-    let cluster = Cluster::start_with(&["--nodes", "1", "--groups", "5"]).unwrap();
+    let reason = "from the fifth listed group on, `ledgermq dev` gives a node a larger port range";
+    let cluster = Cluster::builder().groups(5, reason).listed(reason).start().unwrap();
     let stage = Stage::over(Library::Java4, cluster).unwrap();
     stage.create_everywhere("vip").unwrap();
     let vip = ("vip", "1");
@@ -32,13 +31,14 @@ fn the_java_client_reaches_each_group_at_its_vip_port() {
 /// port, as the retry of an asynchronous send can.
 #[test]
 fn a_java_send_goes_to_the_group_that_it_names() {
-    let cluster = Cluster::start_with(&["--groups", "2"]).unwrap();
+    let cluster = Cluster::start().unwrap();
     let mut leaders = ["broker-a", "broker-b"].map(|name| {
         let mut leader = Connection::open(&cluster.await_leading(name).unwrap()).unwrap();
         leader.call(code::SEND_V2, &wire::send_fields("P", "T", 0, ""), b"first").unwrap().success("a send").unwrap();
         leader
     });
-    let fields = wire::send_fields("P", "T", 0, "").into_iter().chain([("n", "broker-b".to_owned())]);
+    let fields = Vec::from_iter(wire::send_fields("P", "T", 0, "").into_iter().chain([("n", "broker-b".to_owned())]));
+    let fields = cluster.super_user().unwrap().sign(&fields, b"second try").into_iter();
     let fields: Map<String, Value> = fields.map(|(name, value)| (name.to_owned(), value.into())).collect();
     let header = json!({"code": code::SEND_V2, "language": "JAVA", "opaque": 7, "flag": 0, "extFields": fields});
     // Send through every node: one leads the Raft group that the send names, and the others must

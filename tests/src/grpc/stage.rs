@@ -12,7 +12,7 @@ use super::peer::Peer;
 use super::topics::create_topic;
 use super::{Language, Scene};
 use crate::balancer::Balancer;
-use crate::cluster::{Cluster, LARGE_MESSAGES, NODES, PATIENCE, await_that, http_get, report, tail};
+use crate::cluster::{Builder, Cluster, LARGE_MESSAGES, NODES, PATIENCE, await_that, http_get, report, tail};
 use crate::replicas;
 use crate::together;
 use crate::trimmed::create_trimmed;
@@ -82,13 +82,13 @@ pub struct Stage {
 impl Stage {
     /// Starts a cluster with this number of Raft groups, in which no node will be killed.
     pub fn calm(language: Language, groups: usize) -> Result<Stage> {
-        Stage::start(language, &["--groups", &groups.to_string()])
+        Stage::start(language, Cluster::legacy(&["--groups", &groups.to_string()]))
     }
 
-    /// Starts a calm cluster of three Raft groups, in which retention has already trimmed the
-    /// topics of these scenarios. The scenarios' consumer groups have no offsets.
+    /// Starts the usual cluster, in which retention has already trimmed the topics of these
+    /// scenarios. The scenarios' consumer groups have no offsets.
     pub fn trimmed(language: Language, scenarios: &[Scenario]) -> Result<Stage> {
-        let stage = Stage { is_trimmed: true, ..Stage::calm(language, 3)? };
+        let stage = Stage { is_trimmed: true, ..Stage::start(language, Cluster::builder())? };
         stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)])?;
         create_trimmed(&stage.cluster, &Vec::from_iter(scenarios.iter().map(|(name, _)| (*name).to_owned())))?;
         Ok(stage)
@@ -96,7 +96,8 @@ impl Stage {
 
     /// Starts a calm cluster behind the load balancer whose config has this heading in the manual.
     pub fn behind(language: Language, heading: &str, takes_tls: bool) -> Result<Stage> {
-        let stage = Stage::start(language, &["--groups", "2", "--set", "proxy_protocol_from=['127.0.0.1']"])?;
+        let stage =
+            Stage::start(language, Cluster::legacy(&["--groups", "2", "--set", "proxy_protocol_from=['127.0.0.1']"]))?;
         let (cluster, mut addresses) = (&stage.cluster, Vec::new());
         // The last ports of the cluster's range are free.
         let spare = |n: u64| format!("127.0.0.1:{}", u64::from(cluster.base_port()) + 90 + n);
@@ -117,7 +118,7 @@ impl Stage {
 
     /// Starts a secure cluster. The clients may send and consume, and have no other right.
     pub fn secure(language: Language) -> Result<Stage> {
-        let (mut stage, user) = (Stage::start(language, &["--groups", "1", "--secure"])?, User::named("application"));
+        let (mut stage, user) = (Stage::start(language, Cluster::legacy(&["--secure"]))?, User::named("application"));
         stage.cluster.create_user(&user)?;
         stage.cluster.allow(&user, "Pub,Sub", &["Topic:*"])?;
         stage.cluster.allow(&user, "Sub", &["Group:*"])?;
@@ -152,18 +153,18 @@ impl Stage {
         Stage { stays_down: true, ..self }
     }
 
-    fn start(language: Language, options: &[&str]) -> Result<Stage> {
+    fn start(language: Language, shape: Builder<'_>) -> Result<Stage> {
         let checks = ["--set", "transaction_timeout_ms=1000", "--set", "transaction_check_interval_ms=2000"];
         // A scenario may leave transaction checks unanswered for minutes, and the broker must not
         // give up on the transaction.
         let patient = ["--set", "transaction_check_max=1000"];
-        let cluster = Cluster::start_with(&[options, &LARGE_MESSAGES, &checks, &patient].concat())?;
+        let cluster = shape.options(&LARGE_MESSAGES).options(&checks).options(&patient).start()?;
         Ok(Stage {
             peer: Peer::start(language, &cluster.dir().join(CLIENT_LOGS), &cluster.authority())?,
+            user: cluster.super_user(),
             cluster,
             language,
             fault: None,
-            user: None,
             request_timeout: PATIENT_TIMEOUT,
             is_trimmed: false,
             balancer: None,

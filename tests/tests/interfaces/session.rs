@@ -33,7 +33,9 @@ impl Session {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         // Users need a cluster secret.
         let secret = |_| vec![("LEDGERMQ_CLUSTER_SECRET", "the secret of a cluster in a test".to_owned())];
-        let cluster = Cluster::start_with_variables(&["--groups", "1"], secret)?;
+        let reason = "the records of the first releases were made on this shape";
+        let cluster =
+            Cluster::builder().groups(1, reason).listed(reason).without_users(reason).variables(secret).start()?;
         let mut session = Session { cluster, mute: listener.local_addr()?, consumer: None };
         std::thread::spawn(move || listener.incoming().flatten().for_each(|mut it| drop(it.read(&mut [0; 4096]))));
         program::run(Command::new("cp").arg("-r").arg(record.join("configs")).arg(session.cluster.dir()))?;

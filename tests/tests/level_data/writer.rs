@@ -34,7 +34,7 @@ const OPTIONS: &str = "--groups 2 --segment-mib 1 --set retention_forced=false -
 /// Runs the program under test to write the test data folder of its data format level into
 /// `parent`. Returns that folder.
 pub(super) fn write(parent: &Path, revision: String) -> Result<PathBuf> {
-    let mut cluster = Cluster::start_with(&OPTIONS.split_whitespace().collect::<Vec<_>>())?;
+    let mut cluster = Cluster::legacy(&OPTIONS.split_whitespace().collect::<Vec<_>>()).start()?;
     let [level, _] = folders::levels(&cluster.node(1)?.data_dir.join(WHOLE).join("meta"))?;
     let folder = parent.join(format!("level-{level}"));
     std::fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;

@@ -104,7 +104,7 @@ fn java_goes_on(target: &Cluster, is_five: bool) -> Result<()> {
 }
 
 fn everything_moves(release: Release) -> Result<()> {
-    let (mut shop, target) = (Shop::open(release)?, Cluster::start_with(&["--groups", "3", "--secure"])?);
+    let (mut shop, target) = (Shop::open(release)?, Cluster::legacy(&["--groups", "3", "--secure"]).start()?);
     let create = format!("create --source {}", shop.rocketmq.namesrv());
     shop.take_orders()?;
     shop.transact("early")?;
@@ -198,7 +198,7 @@ fn everything_moves_from_release_4_with_apache_rocketmq() -> Result<()> {
 #[test]
 #[ignore = "release: starts Apache's brokers"]
 fn a_broken_copy_stops_and_starts_anew_with_apache_rocketmq() -> Result<()> {
-    let (mut shop, target) = (Shop::open(Release::Five)?, Cluster::start_with(&["--groups", "3", "--secure"])?);
+    let (mut shop, target) = (Shop::open(Release::Five)?, Cluster::legacy(&["--groups", "3", "--secure"]).start()?);
     let create = format!("create --source {}", shop.rocketmq.namesrv());
     shop.take_orders()?;
     shop.send("Jobs", 1, "old", "")?;
@@ -234,7 +234,7 @@ fn a_source_restarts_and_trims_with_apache_rocketmq() -> Result<()> {
     let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
     let trims = format!("mappedFileSizeCommitLog=1048576\ndeleteWhen={hours}\n");
     let (mut shop, target) =
-        (Shop::open_with(Release::Five, &trims)?, Cluster::start_with(&["--groups", "3", "--secure"])?);
+        (Shop::open_with(Release::Five, &trims)?, Cluster::legacy(&["--groups", "3", "--secure"]).start()?);
     let create = format!("create --source {}", shop.rocketmq.namesrv());
     shop.send("Orders", 0, "first", "")?;
     follow(&target, &create, || {

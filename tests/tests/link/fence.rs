@@ -30,7 +30,7 @@ fn pop(shop: &mut Shop, invisible_ms: i64) -> Result<Option<String>> {
 #[test]
 #[ignore = "release: starts Apache's brokers"]
 fn pops_that_expire_behind_a_fence_come_again_with_apache_rocketmq() -> Result<()> {
-    let (mut shop, target) = (Shop::open(Release::Five)?, Cluster::start_with(&["--groups", "3", "--secure"])?);
+    let (mut shop, target) = (Shop::open(Release::Five)?, Cluster::legacy(&["--groups", "3", "--secure"]).start()?);
     let mut jobs = BTreeSet::from_iter((0..JOBS).map(|n| format!("job-{n}")));
     jobs.iter().try_for_each(|id| shop.send("Jobs", 0, id, "").map(drop))?;
     link(&target, &format!("create --source {}", shop.rocketmq.namesrv()))?.unwrap();

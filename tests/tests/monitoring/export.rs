@@ -18,20 +18,22 @@ const METRICS_BY_GRPC: &str = "path=/opentelemetry.proto.collector.metrics.v1.Me
 
 fn exporting_to(collector: SocketAddr) -> Cluster {
     let endpoint = format!("http://{collector}");
-    Cluster::start_with_variables(&["--groups", "1"], |_| {
-        [
-            ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
-            ("OTEL_EXPORTER_OTLP_HEADERS", "tenant=a%20b"),
-            ("OTEL_EXPORTER_OTLP_TIMEOUT", "2000"),
-            ("OTEL_RESOURCE_ATTRIBUTES", "cluster=test"),
-            ("OTEL_METRIC_EXPORT_INTERVAL", "500"),
-            ("OTEL_BSP_SCHEDULE_DELAY", "200"),
-            ("OTEL_TRACES_SAMPLER_ARG", "1"),
-        ]
-        .map(|(name, value)| (name, value.to_owned()))
-        .into()
-    })
-    .unwrap()
+    Cluster::builder()
+        .variables(|_| {
+            [
+                ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
+                ("OTEL_EXPORTER_OTLP_HEADERS", "tenant=a%20b"),
+                ("OTEL_EXPORTER_OTLP_TIMEOUT", "2000"),
+                ("OTEL_RESOURCE_ATTRIBUTES", "cluster=test"),
+                ("OTEL_METRIC_EXPORT_INTERVAL", "500"),
+                ("OTEL_BSP_SCHEDULE_DELAY", "200"),
+                ("OTEL_TRACES_SAMPLER_ARG", "1"),
+            ]
+            .map(|(name, value)| (name, value.to_owned()))
+            .into()
+        })
+        .start()
+        .unwrap()
 }
 
 /// A collector that hangs must not disturb the cluster. Once it answers, it must get the metrics of
@@ -86,7 +88,11 @@ fn collector(tls: Option<TlsAcceptor>) -> (Collector, String) {
 fn node_with(variables: &[(&'static str, &str)]) -> Cluster {
     let quick = [("OTEL_METRIC_EXPORT_INTERVAL", "500"), ("OTEL_BSP_SCHEDULE_DELAY", "200")];
     let all = |_| quick.iter().chain(variables).map(|(name, value)| (*name, (*value).to_owned())).collect();
-    Cluster::start_with_variables(&["--nodes", "1", "--groups", "1"], all).unwrap()
+    Cluster::builder()
+        .nodes(1, "the tests wait for the exports and the log of the same node")
+        .variables(all)
+        .start()
+        .unwrap()
 }
 
 fn await_log(cluster: &Cluster, words: &str) {

@@ -102,7 +102,7 @@ impl Scene {
     pub(super) fn open(release: Release, shape: Shape, settings: &str) -> Result<Scene> {
         let [mover, shop] = ["mover", "shop"].map(|name| (shape == Shape::TwoNames).then(|| User::named(name)));
         let options: &[&str] = if mover.is_some() { &["--groups", "3", "--secure"] } else { &["--groups", "3"] };
-        let target = Cluster::start_with(options)?;
+        let target = Cluster::legacy(options).start()?;
         let source = Rocketmq::start_as(release, shape, mover.as_ref(), &format!("{SOURCE_SETTINGS}{settings}"))?;
         let credentials = mover.as_ref().map(|_| target.dir().join("source-credentials.toml"));
         if let Some((User { name, password }, file)) = mover.zip(credentials.as_ref()) {
