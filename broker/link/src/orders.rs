@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ledgermq_protocol::link::{LinkState, RELAY_SILENCE_SECONDS_MAX, Stage};
+use ledgermq_protocol::link::{LinkState, Progress, RELAY_SILENCE_SECONDS_MAX, Stage};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{LinkError, Result};
@@ -23,9 +23,9 @@ impl Link {
     /// [`LinkError`] if no relay runs, or if it gives the cut-over up. The source then goes on
     /// serving.
     pub async fn promote_by_relay(&self, pause_max: Duration) -> Result<Option<u64>> {
+        let is_alive = has_running_relay(&Steps::open(&self.target).await?.progress).await;
         let wish = |steps: &mut Steps| {
             steps.require_copy()?;
-            let is_alive = !steps.progress.is_silent(now_ms());
             let relay = steps.progress.relay.as_mut().filter(|_| is_alive && steps.stage == Some(Stage::Relay));
             let relay = relay.ok_or_else(|| LinkError::stopped("no relay waits for an order", NO_RELAY))?;
             (relay.wanted_pause_ms, relay.refusal) = (Some(pause_max.as_millis() as u64), None);
@@ -71,5 +71,60 @@ impl Link {
             steps.stage.filter(|stage| *stage == Stage::Promoted).ok_or_else(unpromoted)
         };
         Steps::interject(&self.target, finish).await.map(drop)
+    }
+}
+
+/// Whether the link's relay runs. A relay whose copy is far behind counts as silent, so the relay's
+/// port decides then.
+async fn has_running_relay(progress: &Progress) -> bool {
+    let Some(relay) = &progress.relay else { return false };
+    !progress.is_silent(now_ms()) || relay::is_alive(relay).await
+}
+
+#[cfg(test)]
+mod tests {
+    use ledgermq_client::{Client, ClientConfig};
+    use ledgermq_protocol::extension::code;
+    use ledgermq_protocol::remoting::command::RemotingCommand;
+    use serde_json::json;
+
+    use super::*;
+    use crate::relay::tests::{End, listen};
+
+    /// Orders a promotion from a relay at `relay_address`, whose copy is an hour behind.
+    async fn promote_far_behind(relay_address: &str) -> Result<Option<u64>> {
+        let (listener, leader_address) = listen().await;
+        let admin = Client::new(ClientConfig::new([&leader_address])).unwrap().admin();
+        admin.pin_leader("b", &leader_address);
+        let link = Link::new(admin.clone(), admin, "b");
+        let relay = json!({"address": relay_address, "pause_ms": 7});
+        let progress = json!({"copied_until_ms": now_ms() - 3_600_000, "relay": relay});
+        let lead = async {
+            let mut leader = End::accept(&listener).await;
+            let mut stage = "relay";
+            loop {
+                let request = leader.next().await;
+                if request.code == code::LEDGER_LINK_STAGE {
+                    stage = "promoted";
+                }
+                let status = json!({"state": {"stage": stage, "run": 1, "step": 1, "progress": progress}});
+                leader.send(RemotingCommand::response_to(&request, 0).with_body(status.to_string())).await;
+            }
+        };
+        tokio::select! {
+            promoted = link.promote_by_relay(Duration::from_secs(1)) => promoted,
+            never = lead => never,
+        }
+    }
+
+    /// A relay that still copies a backlog must take an order. A dead relay must get none, or the
+    /// order would wait for nobody.
+    #[tokio::test]
+    async fn a_relay_that_is_far_behind_takes_an_order() {
+        let (port, address) = listen().await;
+        assert_eq!(promote_far_behind(&address).await.unwrap(), Some(7));
+        drop(port);
+        let refusal = promote_far_behind(&address).await.unwrap_err().to_string();
+        assert!(refusal.contains("no relay waits for an order"), "{refusal}");
     }
 }
