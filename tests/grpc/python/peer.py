@@ -1,5 +1,6 @@
 """Runs a test's commands on the official Python gRPC client. tests/src/grpc/peer.rs defines the commands."""
 
+import asyncio
 import itertools
 import json
 import os
@@ -20,6 +21,7 @@ from rocketmq import (
     TransactionResolution,
 )
 from rocketmq.grpc_protocol import FilterType
+from rocketmq.v5.client.connection import RpcClient
 
 Json = dict[str, Any]
 
@@ -112,6 +114,8 @@ def run(command: Json) -> Json | list[Json] | None:
         # A client whose start takes over a second writes its settings twice at once, and loses its stream.
         with starting:
             clients[command["client"]] = create(command)
+            # If the route arrives quickly, this thread opens the telemetry stream. That fails without an event loop.
+            asyncio.set_event_loop(RpcClient.get_channel_io_loop())
             clients[command["client"]].startup()
         return None
     client = clients[command["client"]]

@@ -33,7 +33,14 @@ impl Language {
     }
 
     /// Whether the client soon reopens a broken telemetry stream, which carries transaction checks.
+    /// Go and Python reopen it only with their next settings, which they send every five minutes.
     pub(super) fn reopens_telemetry(self) -> bool {
+        matches!(self, Language::Java | Language::Node)
+    }
+
+    /// Whether a simple consumer's start waits until a node has accepted its subscription. Python
+    /// does not wait, and Rust names its topic only in its first receive.
+    pub(super) fn subscribes_at_start(self) -> bool {
         matches!(self, Language::Java | Language::Go | Language::Node)
     }
 

@@ -5,7 +5,7 @@ use ledgermq_grpc::{MessagingServiceClient, header, pb, signature};
 use ledgermq_protocol::remoting::signature::SigningKey;
 use serde_json::{Value, json};
 
-use super::{Language, Scene};
+use super::Scene;
 use crate::cluster::{Cluster, PATIENCE, await_that};
 use crate::load::{self, QUEUES};
 use crate::program;
@@ -42,13 +42,13 @@ impl Scene<'_> {
         // knows their settings.
         groups.iter().try_for_each(|group| self.create_group(group))?;
         create_topic(&self.stage.cluster, self.name, message_type)?;
-        groups.iter().try_for_each(|group| match (self.stage.is_trimmed, self.stage.language) {
+        groups.iter().try_for_each(|group| match (self.stage.is_trimmed, self.stage.language.subscribes_at_start()) {
             (false, _) => self.rewind(group.name),
-            // This client names its topic only in its first receive, which comes after the sends.
-            (true, Language::Rust) => self
+            // The group could start at its first receive, and would skip the sends before it.
+            (true, false) => self
                 .admin(&["offset", "reset", "--yes", "-g", group.name, "-t", self.name, "--time", "first"])
                 .map(drop),
-            (true, _) => Ok(()),
+            (true, true) => Ok(()),
         })
     }
 
