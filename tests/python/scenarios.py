@@ -11,6 +11,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from rocketmq.client import Message, Producer, PullConsumer, PushConsumer, RecvMessage, SendStatus
@@ -39,6 +40,20 @@ class Delivery(NamedTuple):
         return Delivery(body, tag, keys, colour, message.reconsume_times)
 
 
+def await_first_heartbeats() -> None:
+    """Waits until the library has logged the heartbeat of its start, and that of its timer 10 ms later.
+
+    After the first send, that timer would connect to every broker. The library fails each concurrent send at once.
+    """
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        logs = b"".join(path.read_bytes() for path in Path.home().glob("logs/rocketmq-cpp/*"))
+        if logs.count(b"sendheartbeat brokeradd is empty") >= 2:
+            return
+        assert time.monotonic() < deadline, "the library has not logged its first two heartbeats"
+        time.sleep(0.02)
+
+
 class Stage:
     """A topic, and a producer for it."""
 
@@ -48,6 +63,7 @@ class Stage:
         self.producer = Producer(f"{topic}-producers", timeout=PATIENCE_S * 1000)
         self.producer.set_namesrv_addr(namesrv)
         self.producer.start()
+        await_first_heartbeats()
         # A consumer stops when Python frees it.
         self.consumers: list[PushConsumer | PullConsumer] = []
 
