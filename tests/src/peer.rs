@@ -137,9 +137,14 @@ impl Peer {
     /// Fails when no send is acknowledged for [`PATIENCE`], or the program ends.
     pub fn await_done(&mut self) -> Result<()> {
         let is_done = |event: &Event| matches!(event, Event::Mark { what, .. } if what == "done");
+        // The programs `Later` and `Transact` record an acknowledgement as a note.
+        let is_acknowledgement = |event: &&Event| match event {
+            Event::Mark { what, .. } => what.starts_with("sent ") || what.starts_with("half "),
+            other => matches!(other, Event::Ok { .. }),
+        };
         let progress = |history: &History| match history.events.iter().any(is_done) {
             true => usize::MAX,
-            false => history.events.iter().filter(|event| matches!(event, Event::Ok { .. })).count(),
+            false => history.events.iter().filter(is_acknowledgement).count(),
         };
         self.await_count("the note 'done'", usize::MAX, progress)
     }

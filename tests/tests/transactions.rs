@@ -130,7 +130,7 @@ fn check_immunity(files: &[PathBuf]) -> Result<()> {
 
 /// Kills a producer in the middle of its work.
 fn end_victim(mut victim: Peer, count: usize) -> Result<PathBuf> {
-    victim.await_history("some of its transactions", PATIENCE, |history| acknowledged(history) >= count)?;
+    victim.await_count("some of its transactions", count, acknowledged)?;
     victim.kill()
 }
 
