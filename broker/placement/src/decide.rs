@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use uuid::Builder;
 
 use crate::cancel::cancel_moves;
-use crate::layout::{Balancing, Group, GroupState, Layout, Member, NodeAddress, Reason};
+use crate::layout::{Balancing, Group, GroupState, LAYOUT_LEVEL, Layout, Member, Newcomer, NodeAddress, Reason};
 use crate::model::{Model, Shift};
 use crate::names::is_broker_name;
 use crate::observe::{observe, retire};
@@ -194,11 +194,25 @@ fn add_groups(
             founders.push(founder);
             model.apply(Shift { group, from: None, to: Some(target), reason: Reason::TooFewVoters });
         }
-        founded.push((name.clone(), Group { id, state: GroupState::Founding(founders), ..empty.clone() }));
+        let founding_level = founding_level(layout, reports, &founders);
+        let state = GroupState::Founding(founders);
+        founded.push((name.clone(), Group { id, state, founding_level, ..empty.clone() }));
     }
     layout.groups.extend(founded);
     stable::place_groups(layout);
     Ok(())
+}
+
+/// Returns the [`Group::founding_level`] of a new group: the level that the cluster has reached, if
+/// each founder's program supports it. A higher level would prevent a return to the old release. A
+/// lower level would make a finished upgrade unfinished again.
+fn founding_level(layout: &Layout, reports: &Reports, founders: &[Newcomer]) -> Option<u32> {
+    let mut level = reports.views(layout).values().map(|view| view.level).max()?;
+    // `upgrade finish` does not check a node without replicas, which may run an older program.
+    for founder in founders {
+        level = level.min(reports.fresh(&founder.node)?.program_level?);
+    }
+    (level > LAYOUT_LEVEL).then_some(level)
 }
 
 fn retire_group(layout: &mut Layout, reports: &Reports, name: &str, drains: bool) -> Result<(), Refusal> {

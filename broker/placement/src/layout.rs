@@ -120,6 +120,10 @@ pub struct Group {
     pub state: GroupState,
     /// Size of a log segment in bytes.
     pub segment_bytes: u64,
+    /// The data format level at which the founders create the group. `None` means
+    /// [`LAYOUT_LEVEL`], because release 0.3.0 does not know this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub founding_level: Option<u32>,
     /// The members, as the group's leader has last reported them.
     pub members: Vec<Member>,
     /// The Raft index at which the leader reported `members`. An older report is ignored.

@@ -110,6 +110,8 @@ pub struct NodeReport {
     pub folder: Option<Uuid>,
     /// How a load balancer reaches the node.
     pub entrance: Option<Entrance>,
+    /// The highest data format level that the node's program supports. `None` from release 0.3.0.
+    pub program_level: Option<u32>,
     /// Time since the node has opened its replicas.
     pub uptime_ms: u64,
     /// Whether the node's host is among the cluster's name servers.

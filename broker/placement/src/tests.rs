@@ -233,6 +233,29 @@ fn only_a_repeated_order_may_add_the_same_group() {
     assert_eq!(add(&added, 200), Err(Refusal::NameTaken("new".to_owned())));
 }
 
+/// A new group must neither end the way back to the old release, nor undo a finished upgrade.
+#[test]
+fn a_new_group_gets_the_level_of_the_cluster_if_its_founders_support_it() {
+    let world = cluster(&NO_ZONES, &[], &[500]);
+    let founding_level = |cluster_level: u32, program_levels: [Option<u32>; 3]| {
+        let mut reports = world.reports.clone();
+        for (heard, program_level) in reports.nodes.values_mut().zip(program_levels) {
+            heard.report.program_level = program_level;
+            for view in heard.report.replicas.iter_mut().filter_map(|replica| replica.leads.as_mut()) {
+                view.level = cluster_level;
+            }
+        }
+        let order = Order::AddGroups(vec!["new".to_owned()]);
+        let mut ids = 1..;
+        let layout = decide(&world.layout(), &reports, "broker-a", &order, &mut || ids.next().unwrap()).unwrap();
+        layout.groups["new"].founding_level
+    };
+    assert_eq!(founding_level(4, [Some(4); 3]), Some(4));
+    assert_eq!(founding_level(4, [Some(5); 3]), Some(4));
+    assert_eq!(founding_level(3, [Some(4); 3]), None);
+    assert_eq!(founding_level(4, [Some(4), Some(4), None]), None);
+}
+
 #[test]
 fn two_removals_together_cannot_empty_a_zone() {
     let mut world = cluster(&THREE_ZONES, &[Some("b"), Some("c")], &[500]);

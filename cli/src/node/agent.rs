@@ -9,6 +9,7 @@ use ledgermq_bootstrap::config::{
     BrokerConfig, GroupIdentity, HostPort, MemberConfig, NodeIdentity, SeededConfig, canonical,
 };
 use ledgermq_bootstrap::{Blueprint, DataFolder, FolderError};
+use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::log::{GroupFormat, Member};
 use ledgermq_node::{Host, Reporter, StartError};
 use ledgermq_placement::{
@@ -94,6 +95,7 @@ fn describe(config: &BrokerConfig, seeded: Option<&SeededConfig>) -> NodeReport 
     });
     NodeReport {
         entrance,
+        program_level: Some(LEVEL),
         address: canonical(&address),
         name: seeded.map_or_else(|| format!("node-{}", config.node_id), |seeded| seeded.name.clone()),
         zone: seeded.and_then(|seeded| seeded.zone.clone()),
@@ -271,7 +273,7 @@ fn founder(cluster_id: Uuid, name: &str, group: &Group, raft_id: u64, own: &Newc
         cluster_id,
         name: name.to_owned(),
         id: group.id,
-        format: GroupFormat { segment_size: group.segment_bytes, level: LAYOUT_LEVEL },
+        format: GroupFormat { segment_size: group.segment_bytes, level: group.founding_level.unwrap_or(LAYOUT_LEVEL) },
         founders: Blueprint::founders_of(&members),
         own: Member { raft_id, replica: own.replica },
         preferred_leader: preferred.map(|member| member.raft_id),

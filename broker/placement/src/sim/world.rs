@@ -416,6 +416,7 @@ impl World {
             name: address.trim_end_matches(":1").to_owned(),
             zone: machine.zone.clone(),
             folder: machine.folder,
+            program_level: None,
             uptime_ms: (self.now - machine.starts_at) * TICK_MS,
             runs_namesrv: false,
             is_seed: false,
