@@ -208,8 +208,11 @@ impl Plan {
             clock_skew: if rng.random_bool(0.5) { 0 } else { rng.random_range(0..300_000) },
             ..Plan::calm(birth, nodes)
         };
-        if SmallRng::seed_from_u64(seed ^ 0x6c65_766c).random_ratio(1, 4) {
-            plan.level = LEVEL - 1;
+        let upgrade = &mut SmallRng::seed_from_u64(seed ^ 0x6c65_766c);
+        if upgrade.random_ratio(1, 4) {
+            // A group at the previous level refuses only the commands of the newest level, which
+            // may have none. Older levels keep the refusals tested.
+            plan.level = upgrade.random_range(2..LEVEL);
         }
         let loss = &mut SmallRng::seed_from_u64(seed ^ 0x6c6f_7373);
         if plan.level == LEVEL && loss.random_ratio(1, 6) {

@@ -1,4 +1,4 @@
-//! A rolling upgrade during the faults: members start at the previous data format level, are
+//! A rolling upgrade during the faults: members start at an earlier data format level, are
 //! upgraded or rolled back, and finally the group raises its level.
 //!
 //! A member that is not upgraded runs the current code but reports the old data format level. A
