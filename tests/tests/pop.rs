@@ -32,6 +32,10 @@ const FAILING: usize = 20;
 const PRIORITIES: usize = 4;
 const OF_EACH: usize = 64;
 
+/// Invisible time of the messages with priorities. It outlasts the consumer's start, and a
+/// redelivery still comes within [`PATIENCE`].
+const URGENT_INVISIBLE_MS: u64 = 45_000;
+
 /// Retry delay that the client requests after a message's first failure.
 const FIRST_RETRY_MS: u64 = 10_000;
 
@@ -94,26 +98,29 @@ fn send_by_priority(stage: &Stage, mqadmin: &mut Mqadmin, topic: &str, groups: &
 
 /// Checks that the messages with the highest priority are popped first.
 fn what_is_urgent_comes_first(stage: &Stage, topic: &str, group: &str) -> Result<()> {
-    let mut popper = stage.consume(group, topic, group, &[("pop-ms", "60000"), ("threads", "1")])?;
+    // A timeout or a closed connection loses a pop's response. Its messages come again after their
+    // invisible time, behind less urgent ones. No such redelivery can come before this time.
+    let redeliveries_from = monotonic_ns() + URGENT_INVISIBLE_MS * 1_000_000;
+    let invisible_ms = URGENT_INVISIBLE_MS.to_string();
+    let mut popper = stage.consume(group, topic, group, &[("pop-ms", &invisible_ms), ("threads", "1")])?;
     let count = PRIORITIES * OF_EACH * stage.cluster.brokers()?.len();
     popper.await_count("all of them", count, |h| h.delivered_ids().len())?;
     let history = History::read(&[popper.stop()?])?;
     // The client pops from all Raft groups at once, so priorities hold within each of them.
     let mut by_raft_group = std::collections::BTreeMap::<_, Vec<usize>>::new();
     for event in &history.events {
-        if let Event::Deliver { id, queue, .. } = event {
+        if let Event::Deliver { t, id, queue, .. } = event
+            && *t < redeliveries_from
+        {
             let number: usize = id.rsplit('-').next().context("an id without a number")?.parse()?;
             by_raft_group.entry(queue / 1_000).or_default().push(number % PRIORITIES);
         }
     }
-    // The messages must arrive in blocks of descending priority. Only most messages of each block
-    // need to have the block's priority, because two pop responses may be reordered inside the
-    // client.
-    for came in by_raft_group.values() {
-        for (some, priority) in came.chunks(OF_EACH).zip((0..PRIORITIES).rev()) {
-            let fit = some.iter().filter(|of| **of == priority).count();
-            ensure!(fit > OF_EACH / 2, "only {fit} of {OF_EACH} have priority {priority} in their turn: {came:?}");
-        }
+    let judged: usize = by_raft_group.values().map(Vec::len).sum();
+    report(&format!("{group}: {judged} of {count} messages came early enough for a check of their order"));
+    // The client has one pop open in each Raft group, and one thread consumes all responses.
+    for priorities in by_raft_group.values() {
+        ensure!(priorities.iter().rev().is_sorted(), "the priorities came in the order {priorities:?}");
     }
     Ok(())
 }
