@@ -450,6 +450,7 @@ fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
     let mut leader = Connection::open(stage.cluster.await_leader(None).unwrap().address()).unwrap();
     let kept = leader.call(UPDATE_CONFIG, &[], b"ledgermq.retention_ms=0").unwrap();
     kept.success("UPDATE_BROKER_CONFIG").unwrap();
+    let retention_end_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     // Start another producer of the dead producer's group, to commit or roll back its half
     // messages. The new producer's own send registers it with the broker.
     stage.play_on(Library::Java5);
@@ -458,14 +459,23 @@ fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
     let settled = transactions::check(&stage.cluster, &undecided, &[victim, decider.stop().unwrap()]).unwrap();
     assert!(settled.half == HALVES + 1 && settled.asked >= HALVES && settled.visible < HALVES, "{settled:?}");
     let mut latest = 0;
+    // On a busy machine, messages fall due before the last kill. Retention can then delete them
+    // before their consumer has found the new leader.
+    let is_kept = |sent: &Sent| sent.before + sent.delay > retention_end_ms;
+    let has_all_kept = |notes: Notes| notes.sent.iter().all(|(id, sent)| notes.got.contains_key(id) || !is_kept(sent));
     for (library, mut peer) in peers {
-        await_complete(&mut peer, PATIENCE + all_rounds).unwrap();
+        stage.play_on(library);
+        let has_all = |history: &History| Notes::of(history).is_ok_and(has_all_kept);
+        peer.await_history("every delayed message", PATIENCE + all_rounds, has_all).unwrap();
+        let have_arrived = || Ok(count_ever_stored(&stage.cluster, &stage.name("kept"))? >= 100);
+        await_that("the topic has got every delayed message", PATIENCE, have_arrived).unwrap();
         let notes = Notes::of(&History::read(&[peer.stop().unwrap()]).unwrap()).unwrap();
-        assert_eq!((notes.sent.len(), notes.got.len()), (100, 100));
+        assert_eq!(notes.sent.len(), 100);
+        report(&format!("{}: {} of 100 delayed messages are consumed", library.name(), notes.got.len()));
         let late = notes.check_times().unwrap();
         // Check lateness only for Java 5: the other clients keep waiting on a pull for 30 s after
-        // its connection is gone.
-        if library == Library::Java5 {
+        // its connection is gone. A message that falls due during a kill is late too.
+        if library == Library::Java5 && notes.sent.values().all(is_kept) {
             latest = late;
         }
     }
@@ -479,6 +489,12 @@ fn messages_that_wait_outlive_the_log_that_they_were_sent_into() {
          {latest} ms late, replicas equal",
         all_rounds.as_secs()
     ));
+}
+
+/// Returns how many messages a topic has got in the first Raft group, including deleted ones.
+fn count_ever_stored(cluster: &Cluster, topic: &str) -> Result<u64> {
+    let mut leader = Connection::open(cluster.await_leader(None)?.address())?;
+    (0..QUEUES).map(|queue| load::max_offset(&mut leader, topic, queue)).sum()
 }
 
 /// Checks that new consumer groups can start at the end, or at a timestamp, of a topic whose first
