@@ -90,8 +90,10 @@ fn each_message_is_stored_once_though_answers_are_lost_and_leaders_die() {
     let mut killed = 0;
     for kill in 0..kills {
         lossy.await_acks(sends * kill + sends / 2, PATIENCE).unwrap();
-        let led = stage.cluster.led().unwrap();
-        let leader = *led.iter().find(|(_, names)| names.contains(&home)).unwrap().0;
+        // The route can lack a leader, because a restarted node takes its Raft group back.
+        let address = stage.cluster.await_leading(&home).unwrap();
+        let nodes = stage.cluster.nodes().unwrap();
+        let leader = nodes.iter().find(|node| node.groups.get(&home) == Some(&address)).unwrap().id;
         killed = monotonic_ns();
         stage.cluster.kill(leader).unwrap();
         lossy.await_acks(lossy.acks() + sends / 10, PATIENCE).unwrap();

@@ -34,6 +34,9 @@ const TOPIC: &str = "idle";
 const LONG_POLL: Duration = Duration::from_secs(20);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Longest time from the end of a consumer's poll until its next poll is parked.
+const BETWEEN_POLLS_MAX: Duration = Duration::from_millis(200);
+
 /// The events that the consumers report to the test.
 #[derive(Debug, Clone, Copy)]
 enum Event {
@@ -205,7 +208,10 @@ fn measure(place: &str, choose: fn(&Cluster) -> Result<Node>) {
     // free.
     crowd.await_count(Event::PolledOnce, CONSUMERS).unwrap();
     // Not all long polls are parked at once: some consumers are always between two polls.
-    let are_parked = || Ok(cluster.total("ledgermq_parked_pops")? >= CONSUMERS * 99 / 100);
+    let are_parked = || {
+        let parked_share = LONG_POLL.div_duration_f64(LONG_POLL + cluster.stretch(BETWEEN_POLLS_MAX));
+        Ok(cluster.total("ledgermq_parked_pops")? as f64 >= CONSUMERS as f64 * parked_share)
+    };
     await_that("the polls are parked", PATIENCE, are_parked).unwrap();
     let costs_mib: Vec<u64> = memory_mib().zip(&before_mib).map(|(now, before)| now.saturating_sub(*before)).collect();
     report(&format!(

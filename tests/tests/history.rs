@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ledgermq_tests::checker::{self, BROKEN_PROMISE, Expect};
-use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, report};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, POLL, await_that, report};
 use ledgermq_tests::fault::{Disks, FileSystem};
 use ledgermq_tests::grpc::{Replay, STARTS_MAX};
 use ledgermq_tests::history::{Event, monotonic_ns};
@@ -59,6 +59,21 @@ impl Producers {
     fn await_bytes(&self, bytes: u64) -> Result<()> {
         let share = bytes.div_ceil(BODY_BYTES * self.audit.len() as u64);
         self.audit.iter().try_for_each(|load| load.await_acked(share.saturating_sub(load.acked())))
+    }
+
+    /// Waits until a node refuses sends. A slow machine may take any time to fill a disk, as long
+    /// as sends are acknowledged.
+    fn await_full_disks(&self, cluster: &Cluster) -> Result<()> {
+        let refuses_sends = || Ok::<_, anyhow::Error>(cluster.total("ledgermq_refuses_sends")? > 0);
+        let acked = || self.audit.iter().map(Load::acked).sum::<u64>();
+        let acked_max = acked() + 2 * DISK_BYTES / BODY_BYTES;
+        while !refuses_sends()? {
+            let before = acked();
+            ensure!(before < acked_max, "the nodes have taken twice their disks' size without the store");
+            await_that("a send is acknowledged or refused", PATIENCE, || Ok(acked() > before || refuses_sends()?))?;
+            sleep(POLL);
+        }
+        Ok(())
     }
 
     /// Returns the files with the sends to [`AUDIT`].
@@ -210,7 +225,7 @@ fn a_topic_of_ten_times_the_disks_is_read_whole_through_faults() {
     report("the store is cut off under the producers");
     kill_leader(&cluster, "broker-a").unwrap();
     sleep(OUTAGE);
-    await_that("the disks are full", PATIENCE, || Ok(cluster.total("ledgermq_refuses_sends")? > 0)).unwrap();
+    producers.await_full_disks(&cluster).unwrap();
     store.bring_back().unwrap();
     for (disks_sent, broker) in [(5, "broker-b"), (8, "broker-c")] {
         producers.await_bytes(disks_sent * DISK_BYTES).unwrap();

@@ -173,17 +173,17 @@ fn messages(mqadmin: &mut Mqadmin, topic: &str, ids: &[String; 3], between: &str
     assert!(value(&second, "Properties").unwrap().contains(&ids[1]), "{second}");
     assert!(second.contains("WARN: No Consumer"), "{second}");
 
-    let by_key = mqadmin.run(&["queryMsgByKey", "-t", topic, "-k", "key-1"]).unwrap();
+    let by_key = query_by_key(mqadmin, &["queryMsgByKey", "-t", topic, "-k", "key-1"]);
     for (offset, id) in ["0", "1", "2"].iter().zip(ids) {
         let [row] = &rows(&by_key, id)[..] else { panic!("{by_key}") };
         assert_eq!(row[..3], [id.as_str(), "2", *offset], "{by_key}");
     }
     for (bound, within) in [("-b", &ids[1..]), ("-e", &ids[..1])] {
-        let printed = mqadmin.run(&["queryMsgByKey", "-t", topic, "-k", "key-1", bound, between]).unwrap();
+        let printed = query_by_key(mqadmin, &["queryMsgByKey", "-t", topic, "-k", "key-1", bound, between]);
         let found: Vec<&String> = ids.iter().filter(|id| printed.contains(id.as_str())).collect();
         assert_eq!(found, within.iter().collect::<Vec<_>>(), "{bound} {between}: {printed}");
     }
-    let by_unique_key = mqadmin.run(&["queryMsgByUniqueKey", "-t", topic, "-i", &ids[1]]).unwrap();
+    let by_unique_key = query_by_key(mqadmin, &["queryMsgByUniqueKey", "-t", topic, "-i", &ids[1]]);
     for name in ["Topic", "Tags", "Keys", "Queue ID", "Queue Offset", "CommitLog Offset", "Store Timestamp"] {
         assert_eq!(value(&by_unique_key, name), value(&second, name), "{name}: {by_unique_key}");
     }
@@ -203,6 +203,13 @@ fn messages(mqadmin: &mut Mqadmin, topic: &str, ids: &[String; 3], between: &str
         }
     }
     second
+}
+
+/// Repeats a query by key until it finds a message. `mqadmin` reports a failed connection or a
+/// timeout as an empty result.
+fn query_by_key(mqadmin: &mut Mqadmin, words: &[&str]) -> String {
+    let is_empty = |printed: &str| printed.contains("query message by key finished, but no message");
+    mqadmin.run_until(words, "found", |printed| !is_empty(printed)).unwrap()
 }
 
 /// Queries the same message by its offset id, which names the broker that stored it. Retries,

@@ -10,7 +10,8 @@ use rustix::process::Signal;
 
 /// Number of times that a consumer is started. The Java client begins with a random name server.
 /// The client's `start` throws if that server is dead, and in release 4 also if that server hangs.
-const STARTS_MAX: usize = 10;
+/// All starts of a consumer meet that server once in a million runs.
+const STARTS_MAX: usize = 20;
 
 /// The exceptions of those starts.
 const START_FAILURES: [&str; 2] = ["RemotingConnectException", "RemotingTimeoutException"];
