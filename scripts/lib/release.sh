@@ -6,7 +6,11 @@
 # shellcheck shell=bash
 
 # The released commits, oldest first, and the latest of them.
-RELEASED_COMMITS=(5cd83a755307e0aa03a512477a8beb5a361560e4 ea079aa482383bf301ad9d1cd3b26dbfb8065f55)
+RELEASED_COMMITS=(
+    5cd83a755307e0aa03a512477a8beb5a361560e4
+    ea079aa482383bf301ad9d1cd3b26dbfb8065f55
+    fca4aeb333ec83ac8e983e2734194dda51b6016d
+)
 # shellcheck disable=SC2034 # The scripts that source this file read it.
 RELEASED_COMMIT=${RELEASED_COMMITS[-1]}
 

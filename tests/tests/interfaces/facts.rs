@@ -93,6 +93,42 @@ pub(super) fn of_metric_macros(code: &str) -> Facts {
     code.lines().filter_map(metric).collect()
 }
 
+/// Extracts the config keys, or the metrics with their types and labels, from the tables of a page
+/// that is generated from the code.
+pub(super) fn of_generated_page(page: &str) -> Facts {
+    let mut facts = Facts::new();
+    let mut section = String::new();
+    let mut header = "";
+    for line in page.lines() {
+        if let Some(heading) = line.strip_prefix("## ") {
+            // The heading "Broker: `[tls]`" gives `broker.tls.`.
+            let server = if heading.starts_with("Name server") { "namesrv" } else { "broker" };
+            let table = between(heading, "`", '`').map(|table| format!("{}.", table.trim_matches(['[', ']'])));
+            section = format!("{server}.{}", table.unwrap_or_default());
+        }
+        let Some(row) = line.strip_prefix("| `") else {
+            header = if line.starts_with("|-") { header } else { line };
+            continue;
+        };
+        let cells = Vec::from_iter(row.split('|').map(|cell| cell.trim_matches([' ', '`'])));
+        if header.starts_with("| Key | Default |") {
+            facts.insert(format!("{section}{}", cells[0]));
+        } else if header.starts_with("| Metric | Type | Labels |") {
+            facts.insert(format!("{}:{}", cells[0], cells[1]));
+            let labels = cells[2].split(", ").filter(|label| !label.is_empty());
+            facts.extend(labels.map(|label| format!("{}{{{label}}}", cells[0])));
+        }
+    }
+    facts
+}
+
+/// Extracts the options that a Python script adds to its parser.
+pub(super) fn of_python_script(script: &str) -> Facts {
+    let arguments = script.split("add(").skip(1).chain(script.split("add_argument(").skip(1));
+    let names = arguments.filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
+    names.filter(|name| name.starts_with("--")).chain(["exists"]).map(str::to_owned).collect()
+}
+
 /// The options in a script's `case` patterns, and the variables that it reads with a default or
 /// names in its help.
 pub(super) fn of_script(script: &str) -> Facts {

@@ -21,7 +21,7 @@ pub(super) const ANY: &str = ":any";
 const LINE_WIDTH: usize = 130;
 
 /// The released commits, oldest first. Each names the folder of its record.
-const RELEASES: [&str; 2] = ["5cd83a7", "ea079aa"];
+const RELEASES: [&str; 3] = ["5cd83a7", "ea079aa", "fca4aeb"];
 
 /// Returns the folders of the records to check, or only the latest one while it is being recorded.
 pub(super) fn folders() -> impl Iterator<Item = PathBuf> {
@@ -61,7 +61,7 @@ impl Record {
 
     /// Repeats each probe (a command or request) for up to `patience`, until its output shows the
     /// facts recorded for the release. While recording, writes the facts instead.
-    pub(super) fn check(&self, patience: Duration, observe: impl Fn(&str) -> Result<Facts>) {
+    pub(super) fn check(&self, patience: Duration, mut observe: impl FnMut(&str) -> Result<Facts>) {
         if released_sources().is_some() {
             return self.write(patience.min(Duration::from_millis(500)), observe);
         }
@@ -82,7 +82,7 @@ impl Record {
 
     /// Records what each probe (a command or request to try) shows of the release's interface.
     /// There is no expected result to wait for yet, so it sleeps for `pause` before each.
-    fn write(&self, pause: Duration, observe: impl Fn(&str) -> Result<Facts>) {
+    fn write(&self, pause: Duration, mut observe: impl FnMut(&str) -> Result<Facts>) {
         let mut text = String::new();
         for (line, _) in &self.lines {
             text += line;

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, report};
 use ledgermq_tests::program;
+use ledgermq_tests::store::TestStore;
 use ledgermq_tests::wire::{Answer, Connection, code, send_fields};
 
 use super::facts;
@@ -25,18 +26,32 @@ pub(super) struct Session {
     /// Address of a server that reads a request and closes the connection.
     mute: SocketAddr,
     consumer: Option<Child>,
+    _store: Option<TestStore>,
 }
 
 impl Session {
     /// Starts a cluster, with a copy of the sample configs in the folder of a release's `record`.
     pub(super) fn start(record: &Path) -> Result<Session> {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
         // Users need a cluster secret.
         let secret = |_| vec![("LEDGERMQ_CLUSTER_SECRET", "the secret of a cluster in a test".to_owned())];
         let reason = "the records of the first releases were made on this shape";
         let cluster =
             Cluster::builder().groups(1, reason).listed(reason).without_users(reason).variables(secret).start()?;
-        let mut session = Session { cluster, mute: listener.local_addr()?, consumer: None };
+        Session::over(cluster, None, record)
+    }
+
+    /// Like [`Session::start`], for a cluster with seeds, zones, users and a store. The shell acts
+    /// as its Super user.
+    pub(super) fn start_seeded(record: &Path) -> Result<Session> {
+        let store = TestStore::folder()?;
+        let options = store.options(&["--zones", "3"]);
+        let shape = Cluster::builder().groups(1, "the probes add the second Raft group");
+        Session::over(shape.options(&options).start()?, Some(store), record)
+    }
+
+    fn over(cluster: Cluster, store: Option<TestStore>, record: &Path) -> Result<Session> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let mut session = Session { cluster, mute: listener.local_addr()?, consumer: None, _store: store };
         std::thread::spawn(move || listener.incoming().flatten().for_each(|mut it| drop(it.read(&mut [0; 4096]))));
         program::run(Command::new("cp").arg("-r").arg(record.join("configs")).arg(session.cluster.dir()))?;
         await_that("the cluster takes the samples", PATIENCE, || {
@@ -77,6 +92,9 @@ impl Session {
         shell.args(["-c", &format!("{FUNCTIONS}{line}")]).current_dir(self.cluster.dir());
         shell.env("LEDGERMQ", std::path::absolute(program::ledgermq()?)?);
         shell.env("NAMESRV", self.cluster.namesrv()).env("MUTE", self.mute.to_string());
+        if self.cluster.credentials().try_exists()? {
+            shell.env("LEDGERMQ_CREDENTIALS", self.cluster.credentials());
+        }
         // Give the shell the addresses of the nodes. A stopped cluster has none, which is not an
         // error.
         for node in self.cluster.nodes().unwrap_or_default() {
