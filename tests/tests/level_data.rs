@@ -4,25 +4,33 @@
 mod expected;
 mod folders;
 mod revived;
+mod seeded;
 mod states;
 mod writer;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_tests::cluster::{PATIENCE, await_that, report};
 use ledgermq_tests::program;
+use serde_json::Value;
 
 use self::expected::When;
 use self::revived::Revived;
 
 const FINISH: [&str; 2] = ["upgrade", "finish"];
+const VERIFY: [&str; 3] = ["backup", "verify", "--history"];
 const PRUNE: [&str; 4] = ["subscription", "prune", "--unused-for", "30d"];
 
 fn folder_of(level: u32) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/level-{level}"))
+}
+
+/// Returns the levels from `first` on that have archived data. Only the current level may lack it.
+fn archived_levels(first: u32) -> impl Iterator<Item = u32> {
+    (first..=LEVEL).filter(|level| *level < LEVEL || folder_of(*level).is_dir())
 }
 
 /// Starts the archived cluster in `folder` and checks that all stored data is there.
@@ -45,13 +53,37 @@ fn outlive_kills(cluster: &mut Revived) -> Result<()> {
     Ok(())
 }
 
-fn raise_level(cluster: &Revived) -> Result<()> {
-    // Retry raising the data format level: a node that has just started may not be connected yet.
+/// Restores the archived cluster in `folder` from its store alone, and checks that all stored data
+/// is there.
+fn restore(folder: &Path) -> Result<Revived> {
+    let mut cluster = Revived::unpack(folder, None)?;
+    cluster.restore()?;
+    cluster.start_all(When::AtOnce)?;
+    cluster.check_answers(When::AtOnce)?;
+    ensure!(cluster.is_at(cluster.head().level)?, "the restore has changed the format level");
+    Ok(cluster)
+}
+
+/// Repeats an admin command until it succeeds, because a node that has just started may not be
+/// connected yet. Returns the command's output.
+fn carry_out(cluster: &Revived, command: &[&str]) -> Result<Vec<u8>> {
     cluster.retry(|| {
-        let output = cluster.admin(&FINISH)?;
-        ensure!(output.status.success(), "{}", program::words(&output));
-        Ok(())
-    })?;
+        let output = cluster.admin(command)?;
+        ensure!(output.status.success(), "{command:?}: {}", program::words(&output));
+        Ok(output.stdout)
+    })
+}
+
+/// Adds a Raft group, and returns its data format level.
+fn add_group(cluster: &Revived, name: &str) -> Result<u64> {
+    carry_out(cluster, &["group", "add", name])?;
+    let shown: Value = serde_json::from_slice(&carry_out(cluster, &["upgrade", "--json"])?)?;
+    let added = shown["groups"].as_array().into_iter().flatten().find(|group| group["group"] == name);
+    added.and_then(|group| group["level"].as_u64()).with_context(|| format!("{name} has no level: {shown}"))
+}
+
+fn raise_level(cluster: &Revived) -> Result<()> {
+    carry_out(cluster, &FINISH)?;
     await_that("both slots of every meta file have the new level", PATIENCE, || cluster.is_at(LEVEL)).map(drop)
 }
 
@@ -80,13 +112,40 @@ fn assert_start_refused(cluster: &mut Revived, node: u64, group: &str, meta: &[u
 }
 
 /// The archived data of every released data format level must be readable before and after the
-/// level is raised. Only the current level may lack an archive.
+/// level is raised.
 #[test]
 fn the_data_of_every_level_is_found_before_and_after_the_step() {
-    for level in (1..=LEVEL).filter(|level| *level < LEVEL || folder_of(*level).is_dir()) {
+    for level in archived_levels(1) {
         report(&format!("level {level}"));
         let mut cluster = open(&folder_of(level), None).unwrap();
         assert_eq!(cluster.head().level, level);
+        raise_level(&cluster).unwrap();
+        outlive_kills(&mut cluster).unwrap();
+    }
+}
+
+/// A released cluster with seeds and a store must keep its layout, its history and its backup,
+/// before and after the level is raised. A new Raft group must take the cluster's level each time.
+#[test]
+fn a_seeded_cluster_of_every_level_reads_its_history_and_grows() {
+    for level in archived_levels(seeded::FIRST_LEVEL) {
+        let mut cluster = open(&folder_of(level).join(seeded::FOLDER), None).unwrap();
+        carry_out(&cluster, &VERIFY).unwrap();
+        assert_eq!(add_group(&cluster, "before").unwrap(), u64::from(level));
+        raise_level(&cluster).unwrap();
+        cluster.await_reported_level(LEVEL).unwrap();
+        assert_eq!(add_group(&cluster, "after").unwrap(), u64::from(LEVEL));
+        outlive_kills(&mut cluster).unwrap();
+    }
+}
+
+/// The backup of every released level must restore whole, with the history that it refers to. The
+/// restored cluster must continue the backup, and must be able to raise its level.
+#[test]
+fn the_backup_of_every_level_is_restored_whole() {
+    for level in archived_levels(seeded::FIRST_LEVEL) {
+        let mut cluster = restore(&folder_of(level).join(seeded::FOLDER)).unwrap();
+        carry_out(&cluster, &VERIFY).unwrap();
         raise_level(&cluster).unwrap();
         outlive_kills(&mut cluster).unwrap();
     }
@@ -175,4 +234,9 @@ fn a_program_writes_the_data_of_its_level_and_finds_it() {
     let parent = std::env::var_os("LEDGERMQ_DATA_INTO").map_or_else(|| scratch.path().to_owned(), PathBuf::from);
     let folder = writer::write(&parent, std::env::var("LEDGERMQ_DATA_REVISION").unwrap_or_default()).unwrap();
     outlive_kills(&mut open(&folder, None).unwrap()).unwrap();
+    let seeded = folder.join(seeded::FOLDER);
+    if seeded.is_dir() {
+        outlive_kills(&mut open(&seeded, None).unwrap()).unwrap();
+        outlive_kills(&mut restore(&seeded).unwrap()).unwrap();
+    }
 }

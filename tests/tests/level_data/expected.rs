@@ -94,7 +94,7 @@ impl Request {
         let fields: Vec<_> = self.fields.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
         let answer = connection.call(self.code, &fields, body)?;
         let mut shown = json!({"code": answer.code, "remark": answer.remark, "fields": answer.fields});
-        if answer.body.starts_with(b"{") {
+        if answer.body.starts_with(b"{") || answer.body.starts_with(b"[") {
             shown["json"] = serde_json::from_slice(&answer.body)?;
         } else if !answer.body.is_empty() {
             shown["messages"] = wire::records(&answer.body)?.iter().map(show).collect();

@@ -11,6 +11,12 @@ use ledgermq_tests::program;
 
 const ARCHIVE: &str = "nodes.tar.gz";
 
+/// The store's folder in an archive, beside the nodes' folders.
+pub(super) const STORE: &str = "store";
+
+/// The file beside a seeded config that says that the node has been a member.
+pub(super) const BIRTH_MARK: &str = "broker.toml.born";
+
 /// Offset of the data format level in each of the two copies (slots) in a meta file
 /// (docs/internals/formats.md).
 const LEVEL_AT: usize = 80;

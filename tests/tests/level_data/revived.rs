@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::time::{Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_protocol::extension::code::LEDGER_RAFT_STATUS;
+use ledgermq_protocol::extension::code::{LEDGER_PLACEMENT, LEDGER_RAFT_STATUS};
 use ledgermq_tests::alone::{self, Alone};
 use ledgermq_tests::checker::BROKEN_PROMISE;
 use ledgermq_tests::cluster::{PATIENCE, POLL, alive, await_that, signal};
@@ -23,7 +23,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::expected::{Expected, Head, Request, State, When};
-use super::folders;
+use super::folders::{self, BIRTH_MARK, STORE};
 
 /// A process that is killed when this is dropped.
 struct Process(Child);
@@ -47,8 +47,10 @@ impl Drop for Process {
 
 pub(super) struct Revived {
     expected: Expected,
-    /// The command line of a node.
-    broker: Vec<String>,
+    /// The words that run the program in a node's folder, with the archive's clock and store.
+    program: Vec<String>,
+    /// The name of a bug that the nodes plant.
+    bug: Option<String>,
     running: BTreeMap<u64, Process>,
     _namesrv: Process,
     dir: tempfile::TempDir,
@@ -70,10 +72,14 @@ impl Revived {
         enter_own_network()?;
         let namesrv = [ledgermq.as_str(), "namesrv", "--listen", &expected.head.namesrv].map(str::to_owned);
         let namesrv = Process::start(dir.path(), &namesrv)?;
-        let broker = ["env", "LD_PRELOAD=../clock.so", "CLOCK_FILE=../clock", &ledgermq, "broker", "-c", "broker.toml"];
-        let plant = bug.into_iter().flat_map(|bug| ["--plant", bug]);
-        let broker = broker.into_iter().chain(plant).map(str::to_owned).collect();
-        Ok(Revived { expected, broker, running: BTreeMap::new(), _namesrv: namesrv, dir, _alone: alone })
+        let mut program = Vec::from(["env", "LD_PRELOAD=../clock.so", "CLOCK_FILE=../clock"].map(str::to_owned));
+        let store = dir.path().join(STORE);
+        if store.try_exists()? {
+            program.push(format!("LEDGERMQ_STORE_URL={}", store.display()));
+        }
+        program.push(ledgermq);
+        let bug = bug.map(str::to_owned);
+        Ok(Revived { expected, program, bug, running: BTreeMap::new(), _namesrv: namesrv, dir, _alone: alone })
     }
 
     pub(super) fn head(&self) -> &Head {
@@ -115,14 +121,42 @@ impl Revived {
     /// Kills the nodes that run, sets the clock, and starts all nodes.
     pub(super) fn start_all(&mut self, when: When) -> Result<()> {
         self.running.clear();
-        let later_s = if when == When::TenDaysLater { 10 * 86_400 } else { 0 };
-        let off_s = self.head().written_s + later_s - UNIX_EPOCH.elapsed()?.as_secs() as i64;
-        std::fs::write(self.dir.path().join("clock"), off_s.to_string())?;
+        self.set_clock(when)?;
         self.nodes().into_iter().try_for_each(|node| self.start(node))
     }
 
+    fn set_clock(&self, when: When) -> Result<()> {
+        let later_s = if when == When::TenDaysLater { 10 * 86_400 } else { 0 };
+        let off_s = self.head().written_s + later_s - UNIX_EPOCH.elapsed()?.as_secs() as i64;
+        Ok(std::fs::write(self.dir.path().join("clock"), off_s.to_string())?)
+    }
+
     pub(super) fn start(&mut self, node: u64) -> Result<()> {
-        self.running.insert(node, Process::start(&self.node_dir(node), &self.broker)?);
+        let plant = self.bug.as_ref().map(|bug| format!("--plant={bug}"));
+        self.spawn(node, ["broker".to_owned()].into_iter().chain(plant))
+    }
+
+    /// Runs a command of the program with a node's config.
+    fn spawn(&mut self, node: u64, command: impl IntoIterator<Item = String>) -> Result<()> {
+        let mut words = self.program.clone();
+        words.extend(command);
+        words.push("--config=broker.toml".to_owned());
+        self.running.insert(node, Process::start(&self.node_dir(node), &words)?);
+        Ok(())
+    }
+
+    /// Deletes all data of the stopped nodes, and restores the cluster from its store.
+    pub(super) fn restore(&mut self) -> Result<()> {
+        self.set_clock(When::AtOnce)?;
+        for node in self.nodes() {
+            std::fs::remove_dir_all(self.data_dir(node))?;
+            std::fs::remove_file(self.node_dir(node).join(BIRTH_MARK))?;
+            self.spawn(node, ["restore", "--take-over"].map(str::to_owned))?;
+        }
+        for node in self.nodes() {
+            let code = self.await_end(node)?;
+            ensure!(code == Some(0), "{BROKEN_PROMISE}: node {node} cannot restore: {}", self.output(node)?);
+        }
         Ok(())
     }
 
@@ -194,6 +228,18 @@ impl Revived {
             })?;
         }
         program::output(Command::new(program::ledgermq()?).args(["admin", "--yes", "--namesrv", namesrv]).args(words))
+    }
+
+    /// Waits until a leader has reported this data format level to the balancer. Nodes report once
+    /// a second.
+    pub(super) fn await_reported_level(&self, level: u32) -> Result<()> {
+        self.retry(|| {
+            let overview = ask(&self.await_leader(&self.groups()[0])?, LEDGER_PLACEMENT)?;
+            let nodes = overview["reports"]["nodes"].as_object().into_iter().flat_map(|nodes| nodes.values());
+            let mut replicas = nodes.filter_map(|node| node["report"]["replicas"].as_array()).flatten();
+            ensure!(replicas.any(|it| it["leads"]["level"] == level), "no leader reports level {level}: {overview}");
+            Ok(())
+        })
     }
 
     /// Waits until all replicas of a group have applied the stored log and are at the same index.

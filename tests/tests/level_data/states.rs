@@ -4,6 +4,8 @@
 //! When a data format level adds a kind of state, add it here. The requests must also work against
 //! released programs.
 
+mod level_3;
+
 use std::io::Write;
 
 use anyhow::{Context, Result, ensure};

@@ -11,13 +11,13 @@ use ledgermq_tests::cluster::{Cluster, Node, PATIENCE, await_that};
 use ledgermq_tests::{program, replicas};
 
 use super::expected::{Expected, Head, Question, State, When};
-use super::folders;
 use super::states::Author;
+use super::{folders, seeded};
 
 /// The Raft group whose first log segments are deleted by retention.
-const TRUNCATED: &str = "broker-a";
+pub(super) const TRUNCATED: &str = "broker-a";
 
-/// The group that keeps its whole log. It uses asynchronous flush.
+/// The group that keeps its whole log.
 pub(super) const WHOLE: &str = "broker-b";
 
 const GROUPS: [&str; 2] = [TRUNCATED, WHOLE];
@@ -28,27 +28,23 @@ const MEMBERS: [u64; 3] = [1, 2, 4];
 /// Time without a new entry after which a group counts as settled.
 const SETTLING: Duration = Duration::from_secs(4);
 
-const OPTIONS: &str = "--groups 2 --segment-mib 1 --set retention_forced=false --set transaction_timeout_ms=100 \
-                       --set transaction_check_interval_ms=100 --set transaction_check_max=2";
+/// The options of `ledgermq dev` on which [`Author`] relies.
+pub(super) const SETTINGS: &str = "--segment-mib 1 --set retention_forced=false --set transaction_timeout_ms=100 \
+                                   --set transaction_check_interval_ms=100 --set transaction_check_max=2";
 
 /// Runs the program under test to write the test data folder of its data format level into
 /// `parent`. Returns that folder.
 pub(super) fn write(parent: &Path, revision: String) -> Result<PathBuf> {
-    let mut cluster = Cluster::legacy(&OPTIONS.split_whitespace().collect::<Vec<_>>()).start()?;
+    let reason = "one reader checks the data of all levels, and level 1 has this shape";
+    let shape = Cluster::builder().groups(2, reason).listed(reason).without_users(reason);
+    let mut cluster = shape.options(&Vec::from_iter(SETTINGS.split_whitespace())).start()?;
     let [level, _] = folders::levels(&cluster.node(1)?.data_dir.join(WHOLE).join("meta"))?;
     let folder = parent.join(format!("level-{level}"));
     std::fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
 
     let mut questions = fill(&cluster, level)?;
     let written_s = UNIX_EPOCH.elapsed()?.as_secs() as i64 + 1;
-    for question in questions.iter_mut().filter(|it| it.when == When::AtOnce) {
-        let found = question.ask(|| cluster.await_leading(&question.group))?;
-        // Add the messages and their checksum to the expected response, so that a later release
-        // must return every byte of the records unchanged.
-        for part in ["messages", "crc"].into_iter().filter(|part| !found[part].is_null()) {
-            question.answer[part] = found[part].clone();
-        }
-    }
+    add_records(&cluster, &mut questions)?;
     let states = settled_states(&cluster)?;
     let nodes = cluster.nodes()?;
     cluster.stop()?;
@@ -56,14 +52,31 @@ pub(super) fn write(parent: &Path, revision: String) -> Result<PathBuf> {
     let members = MEMBERS.map(|node| [format!("node-{node}/broker.toml"), format!("node-{node}/data")]);
     folders::pack(cluster.dir(), members.as_flattened(), &folder)?;
     let nodes = nodes.into_iter().map(|node| (node.id, node.groups)).collect();
-    let head = Head { level, revision, written_s, namesrv: cluster.namesrv().to_owned(), nodes, states };
+    let namesrv = cluster.namesrv().to_owned();
+    let head = Head { level, revision: revision.clone(), written_s, namesrv, nodes, states };
     Expected { head, questions }.write(&folder)?;
+    drop(cluster);
+    if level >= seeded::FIRST_LEVEL {
+        seeded::write(&folder.join(seeded::FOLDER), level, revision)?;
+    }
     Ok(folder)
+}
+
+/// Adds the messages and their checksum to the expected responses, so that a later release must
+/// return every byte of the records unchanged.
+pub(super) fn add_records(cluster: &Cluster, questions: &mut [Question]) -> Result<()> {
+    for question in questions.iter_mut().filter(|it| it.when == When::AtOnce) {
+        let found = question.ask(|| cluster.await_leading(&question.group))?;
+        for part in ["messages", "crc"].into_iter().filter(|part| !found[part].is_null()) {
+            question.answer[part] = found[part].clone();
+        }
+    }
+    Ok(())
 }
 
 /// Returns the state of each group, once it has stopped changing. From level 2 on, a leader marks
 /// each consumer group as unused some seconds after its last request.
-fn settled_states(cluster: &Cluster) -> Result<BTreeMap<String, State>> {
+pub(super) fn settled_states(cluster: &Cluster) -> Result<BTreeMap<String, State>> {
     let state = |group: &str| Ok((group.to_owned(), State::at(&cluster.await_leading(group)?)?));
     let mut states = BTreeMap::new();
     await_that("the states stay as they are", PATIENCE, || {
@@ -77,6 +90,9 @@ fn settled_states(cluster: &Cluster) -> Result<BTreeMap<String, State>> {
 fn fill(cluster: &Cluster, level: u32) -> Result<Vec<Question>> {
     let mut questions = Vec::new();
     cluster.await_led(&[(1, 1), (2, 1)])?;
+    if level >= 3 {
+        Author::of(cluster, WHOLE, &mut questions)?.aborted_link()?;
+    }
     for group in GROUPS {
         let mut author = Author::of(cluster, group, &mut questions)?;
         author.settings()?;
@@ -84,10 +100,7 @@ fn fill(cluster: &Cluster, level: u32) -> Result<Vec<Question>> {
         author.half_messages()?;
     }
     Author::of(cluster, TRUNCATED, &mut questions)?.truncated_log()?;
-    for node in cluster.nodes()? {
-        let first = node.data_dir.join(format!("{TRUNCATED}/log/{:020}", 0));
-        await_that("the first segment is deleted", PATIENCE, || Ok(!first.try_exists()?))?;
-    }
+    await_truncation(cluster)?;
     replace_node_3(cluster)?;
     if level >= 2 {
         add_secret_and_grpc_address(cluster)?;
@@ -95,6 +108,9 @@ fn fill(cluster: &Cluster, level: u32) -> Result<Vec<Question>> {
     restart_with_async_flush(cluster)?;
     if level >= 2 {
         Author::of(cluster, TRUNCATED, &mut questions)?.users()?;
+    }
+    if level >= 3 {
+        Author::of(cluster, TRUNCATED, &mut questions)?.quotas()?;
     }
     for group in GROUPS {
         let mut author = Author::of(cluster, group, &mut questions)?;
@@ -106,6 +122,14 @@ fn fill(cluster: &Cluster, level: u32) -> Result<Vec<Question>> {
         if level >= 2 {
             author.pruned_groups()?;
             author.renewed_pops()?;
+        }
+        if level >= 3 {
+            author.catalogued_topic()?;
+            author.expiring_messages()?;
+            author.purged_messages()?;
+            author.reset_with_unacknowledged_message()?;
+            author.consumer_start()?;
+            author.member_filters()?;
         }
     }
     // Kill a follower, so that a later start must replay the tail of its log and fetch the rest
@@ -120,6 +144,15 @@ fn fill(cluster: &Cluster, level: u32) -> Result<Vec<Question>> {
         author.locks()?;
     }
     Ok(questions)
+}
+
+/// Waits until each node has deleted the first segment of the group [`TRUNCATED`].
+pub(super) fn await_truncation(cluster: &Cluster) -> Result<()> {
+    for node in cluster.nodes()? {
+        let first = node.data_dir.join(format!("{TRUNCATED}/log/{:020}", 0));
+        await_that("the first segment is deleted", PATIENCE, || Ok(!first.try_exists()?))?;
+    }
+    Ok(())
 }
 
 fn replace_node_3(cluster: &Cluster) -> Result<()> {
@@ -163,7 +196,7 @@ fn restart_with_async_flush(cluster: &Cluster) -> Result<()> {
 
 /// Removes this machine's paths from a node's files: deletes RocksDB's info logs and makes the
 /// config's data folder relative.
-fn remove_paths(cluster: &Cluster, node: &Node) -> Result<()> {
+pub(super) fn remove_paths(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.configure(node.id, &node.data_dir.to_string_lossy(), "data")?;
     let dir = cluster.dir().to_string_lossy();
     for (path, bytes) in folders::contents(&node.data_dir)? {
