@@ -28,28 +28,32 @@ pub fn await_same_state(cluster: &Cluster) -> Result<()> {
 }
 
 fn await_same_state_of(cluster: &Cluster, group: &str) -> Result<()> {
+    await_same_state_at(&Vec::from_iter(cluster.nodes()?.iter().map(|node| node.groups[group].clone())))
+}
+
+/// Like [`await_same_state`], for the client addresses of one group's replicas.
+pub fn await_same_state_at(addresses: &[String]) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
     // Under load, all nodes are rarely at one index in one poll. Two nodes often are, and the
     // digests of earlier polls count too.
-    let mut digests_by_index = BTreeMap::<u64, BTreeMap<u64, String>>::new();
-    let mut first_indexes = BTreeMap::<u64, u64>::new();
+    let mut digests_by_index = BTreeMap::<u64, BTreeMap<&String, String>>::new();
+    let mut first_indexes = BTreeMap::<&String, u64>::new();
     loop {
-        let nodes = cluster.nodes()?;
-        let states = states_at_once(&nodes, group);
-        for (node, state) in nodes.iter().zip(&states) {
+        let states = states_at_once(addresses);
+        for (address, state) in addresses.iter().zip(&states) {
             let Ok((applied, digest)) = state else { continue };
-            first_indexes.entry(node.id).or_insert(*applied);
+            first_indexes.entry(address).or_insert(*applied);
             let digests = digests_by_index.entry(*applied).or_default();
-            digests.insert(node.id, digest.clone());
+            digests.insert(address, digest.clone());
             let are_equal = digests.values().all(|other| other == digest);
             ensure!(are_equal, "{BROKEN_PROMISE}: digests differ at index {applied}: {digests:?}");
         }
         // Two nodes that lag alike prove nothing about the entries that a third one had already.
         let needed = first_indexes.values().copied().max().unwrap_or(0);
-        let is_compared = |node: &Node| {
-            digests_by_index.range(needed..).any(|(_, it)| it.contains_key(&node.id) && it.contains_key(&nodes[0].id))
+        let is_compared = |address: &String| {
+            digests_by_index.range(needed..).any(|(_, it)| it.contains_key(address) && it.contains_key(&addresses[0]))
         };
-        if nodes.iter().all(is_compared) {
+        if addresses.iter().all(is_compared) {
             return Ok(());
         }
         ensure!(Instant::now() < deadline, "the nodes do not reach the same applied index: {states:?}");
@@ -58,10 +62,10 @@ fn await_same_state_of(cluster: &Cluster, group: &str) -> Result<()> {
 }
 
 /// Asks all nodes at the same time, because the log grows while one node computes its digest.
-fn states_at_once(nodes: &[Node], group: &str) -> Vec<Result<(u64, String)>> {
-    let state_of = |node: &Node| state(&node.groups[group]).with_context(|| format!("node {}", node.id));
+fn states_at_once(addresses: &[String]) -> Vec<Result<(u64, String)>> {
+    let state_at = |address: &String| state(address).context(address.clone());
     std::thread::scope(|scope| {
-        let askers: Vec<_> = nodes.iter().map(|node| scope.spawn(move || state_of(node))).collect();
+        let askers: Vec<_> = addresses.iter().map(|address| scope.spawn(move || state_at(address))).collect();
         askers.into_iter().map(|asker| asker.join().expect("a request does not panic")).collect()
     })
 }
