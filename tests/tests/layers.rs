@@ -19,7 +19,7 @@ use graph::{Arrow, Graph};
 const CIRCLE_FILES_MAX: usize = 10;
 
 /// These crates list no layers, so only the size of their import cycles is checked.
-const FLAT: [&str; 5] = ["broker/gateway", "broker/node", "broker/sim", "dledger/sim", "tests"];
+const FLAT: [&str; 6] = ["broker/gateway", "broker/node", "broker/sim", "dledger/sim", "tests", "tests/random"];
 
 /// Returns each top-level module named in the header of `lib.rs`, with its layer. The top layer
 /// is 0.

@@ -1,0 +1,37 @@
+//! Checks that planned steps fail no call of an application.
+
+use crate::finding::Rule;
+use crate::item::Item;
+use crate::scene::Scene;
+use crate::traffic::{FailedCall, Traffic};
+use crate::workload::SCRATCH;
+
+/// The shortest timeout of a client. A slower failure may be the busy machine's, and would make the
+/// test flaky.
+const TIMEOUT_NS: u64 = 2_000_000_000;
+
+/// `schedule_began` is the end of the set-up, CLOCK_MONOTONIC in ns.
+pub(crate) fn check(scene: &Scene, traffic: &Traffic, schedule_began: u64) {
+    let calls = traffic.failed_calls.lock().clone();
+    let unexcused = Vec::from_iter(calls.iter().filter(|call| call.began > schedule_began && !is_excused(scene, call)));
+    if let Some(first) = unexcused.first() {
+        let at_ms = scene.journal.wall_ms(first.began);
+        let FailedCall { library, topic, error, .. } = first;
+        let text = format!("{} sends have failed. {library:?} to {topic} at {at_ms} ms: {error}", unexcused.len());
+        scene.find(Rule::FailedCall, text);
+    }
+}
+
+fn is_excused(scene: &Scene, call: &FailedCall) -> bool {
+    let board = scene.board.lock();
+    // These items refuse sends on purpose, or close the producer under its own calls.
+    let refuses_sends = |item: &Item| match item {
+        Item::LeaveGroup { topic, .. } => topic == call.topic,
+        Item::RestartProducers { library } => *library == call.library,
+        _ => false,
+    };
+    call.topic == SCRATCH
+        || call.ended - call.began >= TIMEOUT_NS
+        || !board.is_calm(call.began, call.ended)
+        || board.was_near(call.began, call.ended, refuses_sends)
+}

@@ -1,0 +1,143 @@
+//! The combinations that are known to fail. Daily seeds leave them out, and `--known-failures` puts
+//! them in. The repair of a failure deletes its row.
+
+use std::collections::BTreeSet;
+
+use crate::finding::{Finding, Rule};
+use crate::item::{Item, Object};
+use crate::schedule::Shape;
+use crate::workload::{CLICKS, PAYMENTS, SCRATCH, SHARED_GROUP, Service};
+
+/// One fault of the product that has no repair yet.
+pub(crate) struct Known {
+    pub(crate) name: &'static str,
+    scope: Scope,
+    /// Whether these items form the combination.
+    is_formed: fn(&Shape, &[&Item]) -> bool,
+    /// The findings that the failure causes, each as a rule and a part of the text.
+    symptoms: &'static [(Rule, &'static str)],
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// The items are anywhere in one schedule. A daily seed draws another step.
+    Run,
+    /// The items overlap. In a daily seed, the later one waits.
+    Moment,
+}
+
+pub(crate) const KNOWN: [Known; 11] = [
+    Known {
+        name: "a stalled node carries out an old order",
+        scope: Scope::Moment,
+        is_formed: |_, items| {
+            any(items, Item::stalls_requests) && (any(items, deletes_queues) || repeat_a_subject(items))
+        },
+        symptoms: &[(Rule::Lost, SCRATCH), (Rule::Model, "")],
+    },
+    Known {
+        name: "a send creates a topic anew while its Raft groups are down",
+        scope: Scope::Moment,
+        is_formed: |shape, items| shape.creates_topics && hindered_per_group(items) >= 3,
+        symptoms: &[(Rule::Model, PAYMENTS), (Rule::Duplicate, PAYMENTS)],
+    },
+    Known {
+        name: "a removed node that boots is a member again",
+        scope: Scope::Run,
+        is_formed: |_, items| items.contains(&&Item::BootRemovedNode),
+        symptoms: &[(Rule::Model, "removed")],
+    },
+    Known {
+        name: "a Raft group that learns late of a deletion keeps the topic",
+        scope: Scope::Moment,
+        is_formed: |_, items| items.contains(&&Item::DeleteTopic) && hindered_per_group(items) >= 2,
+        symptoms: &[(Rule::Undeleted, SCRATCH)],
+    },
+    Known {
+        name: "one damaged piece of the log prevents a restore",
+        scope: Scope::Run,
+        is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Piece, .. })),
+        symptoms: &[(Rule::Restore, "lacks the entries")],
+    },
+    Known {
+        name: "a Raft group that a rehearsal adds writes into the real backup",
+        scope: Scope::Run,
+        is_formed: |_, items| any(items, rehearses_a_new_group),
+        symptoms: &[(Rule::Restore, "never had"), (Rule::Restore, "two backups")],
+    },
+    Known {
+        name: "the log deletes the last copy of a damaged pack",
+        scope: Scope::Run,
+        is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Pack, .. })),
+        symptoms: &[(Rule::Unreadable, "packs/"), (Rule::Restore, "packs/")],
+    },
+    Known {
+        name: "`topic leave` deletes a history",
+        scope: Scope::Run,
+        is_formed: |shape, items| {
+            any(items, |it| matches!(it, Item::LeaveGroup { topic, .. } if shape.keeps_for_ever(topic)))
+        },
+        symptoms: &[(Rule::Lost, "nothing is there")],
+    },
+    Known {
+        name: "`topic leave` overlooks a stopped service of a shared consumer group",
+        scope: Scope::Moment,
+        is_formed: |_, items| any(items, |item| matches!(item, Item::LeaveGroup { .. })) && any(items, stops_a_sharer),
+        symptoms: &[(Rule::Undelivered, SHARED_GROUP)],
+    },
+    Known {
+        name: "retention deletes unread messages or retries, and nothing says so",
+        scope: Scope::Run,
+        is_formed: |shape, _| shape.reads_clicks || (shape.trims_logs && shape.has_retries),
+        symptoms: &[(Rule::Undelivered, CLICKS), (Rule::Undelivered, "fails-once")],
+    },
+    Known {
+        name: "the store times stay ahead after the clocks of a majority were wrong",
+        scope: Scope::Moment,
+        is_formed: |_, items| items.iter().filter(|item| matches!(item, Item::WrongClock { .. })).count() >= 2,
+        symptoms: &[(Rule::Messages, "early")],
+    },
+];
+
+fn any(items: &[&Item], holds: impl Fn(&Item) -> bool) -> bool {
+    items.iter().any(|item| holds(item))
+}
+
+fn deletes_queues(item: &Item) -> bool {
+    matches!(item, Item::DeleteTopic | Item::LeaveGroup { .. })
+}
+
+fn repeat_a_subject(items: &[&Item]) -> bool {
+    let mut seen = BTreeSet::new();
+    items.iter().filter_map(|item| item.subject()).any(|subject| !seen.insert(subject))
+}
+
+fn hindered_per_group(items: &[&Item]) -> usize {
+    items.iter().map(|item| item.hindered_per_group()).sum()
+}
+
+fn rehearses_a_new_group(item: &Item) -> bool {
+    matches!(item, Item::Rehearse { commands } if commands.iter().any(|command| command == "group add"))
+}
+
+fn stops_a_sharer(item: &Item) -> bool {
+    let Item::StopService { service } = item else { return false };
+    Service::named(service).is_some_and(|service| service.group == SHARED_GROUP)
+}
+
+impl Known {
+    /// Whether this failure can be the cause of a finding.
+    pub(crate) fn explains(&self, finding: &Finding) -> bool {
+        self.symptoms.iter().any(|(rule, words)| *rule == finding.rule && finding.text.contains(words))
+    }
+}
+
+/// Returns the known failures that the items of a whole schedule invite.
+pub(crate) fn in_run<'a>(shape: &'a Shape, items: &'a [&Item]) -> impl Iterator<Item = &'static Known> + 'a {
+    KNOWN.iter().filter(move |known| known.scope == Scope::Run && (known.is_formed)(shape, items))
+}
+
+/// Returns the known failures that these items invite if they overlap.
+pub(crate) fn in_moment<'a>(shape: &'a Shape, items: &'a [&Item]) -> impl Iterator<Item = &'static Known> + 'a {
+    KNOWN.iter().filter(move |known| known.scope == Scope::Moment && (known.is_formed)(shape, items))
+}

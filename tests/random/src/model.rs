@@ -1,0 +1,106 @@
+//! The model of what the operator has ordered. A command without a clear success may have happened
+//! or not, so each fact has a set of possible values.
+
+use std::collections::BTreeMap;
+
+/// The value of a thing that does not exist.
+pub(crate) const ABSENT: &str = "absent";
+
+/// One thing that the operator can change.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fact {
+    /// A live setting.
+    Setting(String),
+    /// The settings of a topic in one Raft group.
+    Topic { topic: String, group: String },
+    /// The number of retries of the idle consumer group.
+    Tries,
+    /// The offset of the idle consumer group.
+    Offset,
+    /// Whether the guest exists.
+    User,
+    /// Whether the partner has its right.
+    Right,
+    /// The quota of the applications' user.
+    Quota,
+    /// Whether a Raft group serves or retires.
+    Group(String),
+    /// Whether a machine is a member.
+    Node(u8),
+}
+
+impl Fact {
+    pub(crate) fn topic(topic: &str, group: &str) -> Fact {
+        Fact::Topic { topic: topic.to_owned(), group: group.to_owned() }
+    }
+}
+
+/// The value of a fact, as one part of the cluster shows it.
+#[derive(Debug)]
+pub(crate) struct Sighting {
+    pub(crate) fact: Fact,
+    pub(crate) place: String,
+    pub(crate) value: String,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Model {
+    /// The possible values, in the order of their commands. A fact without an entry is [`ABSENT`].
+    possible: BTreeMap<Fact, Vec<String>>,
+}
+
+impl Model {
+    /// Notes an order. A certain order replaces all earlier values, and any other adds one.
+    pub(crate) fn order(&mut self, fact: Fact, value: impl ToString, is_certain: bool) {
+        let value = value.to_string();
+        let values = self.possible.entry(fact).or_insert_with(|| vec![ABSENT.to_owned()]);
+        values.retain(|earlier| !is_certain && *earlier != value);
+        values.push(value);
+    }
+
+    fn values(&self, fact: &Fact) -> Vec<&str> {
+        self.possible.get(fact).map_or(vec![ABSENT], |values| values.iter().map(String::as_str).collect())
+    }
+
+    pub(crate) fn allows(&self, fact: &Fact, value: &str) -> bool {
+        self.values(fact).contains(&value)
+    }
+
+    pub(crate) fn was_last_ordered(&self, fact: &Fact, value: &str) -> bool {
+        self.values(fact).last() == Some(&value)
+    }
+
+    /// Describes each sighting that no order explains.
+    pub(crate) fn differences(&self, sightings: &[Sighting]) -> Vec<String> {
+        let describe = |Sighting { fact, place, value }: &Sighting| {
+            format!("{fact:?} is {value:?} in {place}, but the orders allow only {:?}", self.values(fact))
+        };
+        sightings.iter().filter(|it| !self.allows(&it.fact, &it.value)).map(describe).collect()
+    }
+}
+
+/// Returns the value of a [`Fact::Topic`].
+pub(crate) fn topic_value(queues: u64, message_type: &str, retention_ms: Option<&str>, is_dedup: bool) -> String {
+    let retention = retention_ms.map_or(String::new(), |ms| format!(", retention {ms}"));
+    let dedup = if is_dedup { ", dedup" } else { "" };
+    format!("{queues} queues, {}{retention}{dedup}", message_type.to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unanswered_order_counts_both_ways_until_a_later_one_succeeds() {
+        let mut model = Model::default();
+        let is_allowed = |model: &Model, value: &str| {
+            let sighting = Sighting { fact: Fact::Quota, place: "the cluster".into(), value: value.into() };
+            model.differences(&[sighting]).is_empty()
+        };
+        assert!(is_allowed(&model, ABSENT) && !is_allowed(&model, "1"));
+        model.order(Fact::Quota, 1, false);
+        assert!(is_allowed(&model, ABSENT) && is_allowed(&model, "1"));
+        model.order(Fact::Quota, 2, true);
+        assert!(is_allowed(&model, "2") && !is_allowed(&model, "1") && !is_allowed(&model, ABSENT));
+    }
+}

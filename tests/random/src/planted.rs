@@ -1,0 +1,46 @@
+//! Proves that the random test finds bugs: each planted bug must fail one of a few seeds.
+
+use anyhow::Result;
+
+use crate::draw::{self, Wishes};
+use crate::finding::Rule;
+use crate::runner::Runner;
+use crate::say;
+
+/// Number of seeds in which a bug must show. A seed does not fix the timing, so one is not enough.
+const SEEDS_MAX: u64 = 6;
+
+/// A bug of `broker/state/src/plant.rs` or `dledger/src/plant.rs`.
+struct Planted {
+    name: &'static str,
+    /// The crate that has the faulty code.
+    in_crate: &'static str,
+    /// The first seed to try. It only saves time: the bug is found by ordinary schedules.
+    first_seed: u64,
+    /// The rules that the bug can break. Any other finding proves nothing.
+    rules: &'static [Rule],
+}
+
+const PLANTED: [Planted; 1] = [Planted { name: "early-ack", in_crate: "dledger", first_seed: 1, rules: &[Rule::Lost] }];
+
+/// Returns whether all bugs are found.
+pub(crate) fn find_all(runner: &Runner) -> Result<bool> {
+    let seeds = runner.each(&PLANTED, |bug| find(runner, bug))?;
+    for (Planted { name, in_crate, .. }, seed) in PLANTED.iter().zip(&seeds) {
+        let result = seed.map_or_else(|| "NOT FOUND".to_owned(), |seed| format!("found by seed {seed}"));
+        say(&format!("{name:28} in {in_crate:8} {result}"));
+    }
+    Ok(seeds.iter().all(Option::is_some))
+}
+
+/// Returns the seed that has found the bug.
+fn find(runner: &Runner, bug: &Planted) -> Result<Option<u64>> {
+    let wishes = Wishes { planted_bug: Some(bug.name.to_owned()), ..Wishes::default() };
+    for seed in bug.first_seed..bug.first_seed + SEEDS_MAX {
+        let verdict = runner.run(&draw::schedule(seed, &wishes), &format!("seed-{seed}-{}", bug.name))?;
+        if verdict.findings.iter().any(|finding| bug.rules.contains(&finding.rule)) {
+            return Ok(Some(seed));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,138 @@
+//! One run: a cluster, its applications, one schedule, and the judge.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context, Result, ensure};
+use ledgermq_tests::cluster::{PATIENCE, POLL};
+use ledgermq_tests::history::monotonic_ns;
+use ledgermq_tests::site::Site;
+use parking_lot::Mutex;
+
+use crate::board::Board;
+use crate::clients::Clients;
+use crate::finding::{Effect, Rule, Verdict};
+use crate::journal::Journal;
+use crate::judge::{self, calls, facts, health, messages, replicas, restores};
+use crate::play::changes;
+use crate::rehearsal::Copy;
+use crate::scene::{SPARE_MACHINE, Scene, persist};
+use crate::schedule::Schedule;
+use crate::servers::Servers;
+use crate::traffic::Traffic;
+use crate::workload::{Library, Service};
+use crate::{known, play, reading, set_up};
+
+/// Runs a schedule, and leaves its records and the servers' logs in `folder`. The calling thread
+/// moves into the site's network.
+pub(crate) fn run(schedule: &Schedule, folder: &Path, release: Option<PathBuf>) -> Result<Verdict> {
+    let site = Arc::new(Site::empty(SPARE_MACHINE)?);
+    let journal = Arc::new(Journal::create(folder)?);
+    let scene = Scene {
+        shape: schedule.shape.clone(),
+        servers: Servers::new(Arc::clone(&site), Arc::clone(&journal), release, schedule.planted_bug.clone()),
+        site,
+        journal,
+        roster: Mutex::default(),
+        board: Mutex::new(Board::new(schedule.shape.clone(), schedule.has_known_failures)),
+        model: Mutex::default(),
+        findings: Mutex::default(),
+        folder: folder.to_owned(),
+    };
+    let summary = with_servers(&scene, || judge::note(&scene, Rule::Harness, play_and_judge(&scene, schedule)));
+    scene.site.kill_all();
+    health::check_servers(&scene);
+    keep_logs(&scene)?;
+
+    let items = Vec::from_iter(schedule.steps.iter().map(|step| &step.item));
+    let board = scene.board.lock();
+    let mut invited = board.invited.clone();
+    invited.extend(known::in_run(&schedule.shape, &items).map(|known| known.name.to_owned()));
+    let summary = summary.unwrap_or_default();
+    Ok(Verdict { findings: scene.findings.lock().clone(), played: board.played(), invited, summary })
+}
+
+/// Keeps the servers running during `work`.
+fn with_servers<T>(scene: &Scene, work: impl FnOnce() -> T) -> T {
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed)
+                && judge::note(scene, Rule::Harness, scene.servers.attend()).is_some()
+            {
+                std::thread::sleep(POLL);
+            }
+        });
+        let result = work();
+        is_over.store(true, Ordering::Relaxed);
+        result
+    })
+}
+
+/// Returns the counts of the messages, as one line.
+fn play_and_judge(scene: &Scene, schedule: &Schedule) -> Result<String> {
+    set_up::found_cluster(scene).context("the cluster is not founded")?;
+    let clients = Clients::connect(scene)?;
+    set_up::create_names(scene)?;
+    Service::all(scene.shape.reads_clicks).try_for_each(|service| clients.start(service))?;
+    let mut copies = with_traffic(scene, &clients, |traffic| play_steps(scene, schedule, &clients, traffic))?;
+
+    let last_send_ms = scene.journal.wall_ms(monotonic_ns());
+    scene.journal.note("the producers have stopped");
+    judge::note(scene, Rule::Health, health::await_rest(scene));
+    judge::note(scene, Rule::Model, facts::await_match(scene));
+    copies.extend(judge::note(scene, Rule::Restore, restores::rehearse_last(scene, last_send_ms)));
+    messages::await_consumers(scene);
+    let mut summary = String::new();
+    if let Some(stored) = judge::note(scene, Rule::Unreadable, persist(PATIENCE / 2, || reading::all(&scene.site))) {
+        let report = messages::check(scene, &stored)?;
+        summary = format!("{} acknowledged, {} delivered, {} restores", report.acked, report.delivered, copies.len());
+        copies.iter().for_each(|copy| restores::check(scene, copy, &stored));
+    }
+    judge::check_exercise(scene, schedule.steps.len());
+    drop(clients);
+    judge::note(scene, Rule::Replicas, replicas::stop_and_compare(scene));
+    Ok(summary)
+}
+
+/// Keeps all producers sending during `work`.
+fn with_traffic<T>(scene: &Scene, clients: &Clients, work: impl FnOnce(&Traffic) -> T) -> T {
+    let traffic = &Traffic::default();
+    std::thread::scope(|scope| {
+        for library in Library::ALL {
+            for topic in library.topics() {
+                scope.spawn(move || traffic.produce(scene, clients.of(library), library, topic));
+            }
+        }
+        let result = work(traffic);
+        traffic.stop();
+        result
+    })
+}
+
+/// Plays the steps, and returns what their rehearsals have restored.
+fn play_steps(scene: &Scene, schedule: &Schedule, clients: &Clients, traffic: &Traffic) -> Result<Vec<Copy>> {
+    health::await_producers(traffic)?;
+    // An offset needs the messages before it.
+    persist(PATIENCE, || {
+        ensure!(changes::set_offset(scene, 1)? == Effect::Done, "the idle consumer group gets no offset");
+        Ok(())
+    })?;
+    scene.journal.note("the schedule begins");
+    let began = monotonic_ns();
+    let copies = play::all(scene, clients, &schedule.steps);
+    scene.journal.note("the schedule has ended");
+    judge::note(scene, Rule::Health, health::await_producers(traffic));
+    calls::check(scene, traffic, began);
+    Ok(copies)
+}
+
+fn keep_logs(scene: &Scene) -> Result<()> {
+    for log in scene.site.logs()? {
+        let name = log.strip_prefix(scene.site.dir())?.to_string_lossy().replace('/', "-");
+        fs::copy(&log, scene.folder.join(name))?;
+    }
+    Ok(())
+}
