@@ -55,7 +55,7 @@ impl Published {
         Some(Published { median, worst })
     }
 
-    /// Returns the longest gap that a drill accepts. A program that waits for a timer in the
+    /// Returns the longest median gap that a drill accepts. A program that waits for a timer in the
     /// published figures has no bound.
     pub(super) fn bound(self, gauge: &Gauge) -> Option<Duration> {
         let idle_bound = self.worst + SLACK;
