@@ -81,7 +81,7 @@ fn kill_leaders(name: &'static str, groups: usize) -> Result<()> {
 #[test]
 fn a_hanging_sync_delays_no_other_group() {
     const HANG: Duration = Duration::from_secs(1_800);
-    let cluster = Cluster::builder().alone().start().unwrap();
+    let cluster = Cluster::legacy(&["--groups", "3"]).alone().start().unwrap();
     let fields = wire::send_fields("tests", "neighbours", 0, "");
     program::run(&mut cluster.admin(&["topic", "create", "neighbours"]).unwrap()).unwrap();
     let connect = |broker| Connection::open(&cluster.await_leading(broker).unwrap()).unwrap();
