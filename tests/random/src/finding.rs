@@ -45,6 +45,15 @@ pub(crate) struct Finding {
     pub(crate) text: String,
 }
 
+/// A kind of finding: its rule, and a part of its text.
+pub(crate) type Symptom = (Rule, &'static str);
+
+impl Finding {
+    pub(crate) fn is_among(&self, symptoms: &[Symptom]) -> bool {
+        symptoms.iter().any(|(rule, words)| *rule == self.rule && self.text.contains(words))
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}: {}", self.rule, self.text)

@@ -2,7 +2,7 @@
 //!
 //! | Check | Module |
 //! |---|---|
-//! | Nothing acknowledged is lost, unless a recorded order has deleted it | [`messages`] |
+//! | Nothing acknowledged is lost, unless a recorded order has deleted it | [`messages`], [`keys`] |
 //! | Replicas are equal, and all Raft groups match the model | [`replicas`], [`facts`] |
 //! | The cluster is healthy, and nothing moves any more | [`health`] |
 //! | A planned step without a fault beside it has failed no call | [`calls`] |
@@ -13,6 +13,7 @@
 pub(crate) mod calls;
 pub(crate) mod facts;
 pub(crate) mod health;
+pub(crate) mod keys;
 pub(crate) mod messages;
 pub(crate) mod replicas;
 pub(crate) mod restores;

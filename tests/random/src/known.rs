@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::finding::{Finding, Rule};
+use crate::finding::{Rule, Symptom};
 use crate::item::{Item, Object};
 use crate::schedule::Shape;
 use crate::workload::{CLICKS, PAYMENTS, SCRATCH, SHARED_GROUP, Service};
@@ -14,8 +14,8 @@ pub(crate) struct Known {
     scope: Scope,
     /// Whether these items form the combination.
     is_formed: fn(&Shape, &[&Item]) -> bool,
-    /// The findings that the failure causes, each as a rule and a part of the text.
-    symptoms: &'static [(Rule, &'static str)],
+    /// The findings that the failure causes.
+    pub(crate) symptoms: &'static [Symptom],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) const KNOWN: [Known; 11] = [
         is_formed: |_, items| {
             any(items, Item::stalls_requests) && (any(items, deletes_queues) || repeat_a_subject(items))
         },
-        symptoms: &[(Rule::Lost, SCRATCH), (Rule::Model, "")],
+        symptoms: &[(Rule::Lost, SCRATCH), (Rule::Model, "Setting"), (Rule::Model, "User"), (Rule::Model, "Right")],
     },
     Known {
         name: "a send creates a topic anew while its Raft groups are down",
@@ -63,7 +63,7 @@ pub(crate) const KNOWN: [Known; 11] = [
         name: "a Raft group that a rehearsal adds writes into the real backup",
         scope: Scope::Run,
         is_formed: |_, items| any(items, rehearses_a_new_group),
-        symptoms: &[(Rule::Restore, "never had"), (Rule::Restore, "two backups")],
+        symptoms: &[(Rule::Restore, "has written into the store")],
     },
     Known {
         name: "the log deletes the last copy of a damaged pack",
@@ -123,13 +123,6 @@ fn rehearses_a_new_group(item: &Item) -> bool {
 fn stops_a_sharer(item: &Item) -> bool {
     let Item::StopService { service } = item else { return false };
     Service::named(service).is_some_and(|service| service.group == SHARED_GROUP)
-}
-
-impl Known {
-    /// Whether this failure can be the cause of a finding.
-    pub(crate) fn explains(&self, finding: &Finding) -> bool {
-        self.symptoms.iter().any(|(rule, words)| *rule == finding.rule && finding.text.contains(words))
-    }
 }
 
 /// Returns the known failures that the items of a whole schedule invite.

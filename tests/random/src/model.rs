@@ -66,16 +66,30 @@ impl Model {
         self.values(fact).contains(&value)
     }
 
+    pub(crate) fn may_exist(&self, fact: &Fact) -> bool {
+        self.values(fact) != [ABSENT]
+    }
+
     pub(crate) fn was_last_ordered(&self, fact: &Fact, value: &str) -> bool {
         self.values(fact).last() == Some(&value)
     }
 
-    /// Describes each sighting that no order explains.
+    /// Describes each sighting that no order explains. All places must also agree on a fact, because
+    /// an unanswered order happens everywhere or nowhere.
     pub(crate) fn differences(&self, sightings: &[Sighting]) -> Vec<String> {
-        let describe = |Sighting { fact, place, value }: &Sighting| {
-            format!("{fact:?} is {value:?} in {place}, but the orders allow only {:?}", self.values(fact))
-        };
-        sightings.iter().filter(|it| !self.allows(&it.fact, &it.value)).map(describe).collect()
+        let mut differences = Vec::new();
+        let mut first_sightings = BTreeMap::new();
+        for sighting in sightings {
+            let Sighting { fact, place, value } = sighting;
+            let first = first_sightings.entry(fact).or_insert(sighting);
+            if !self.allows(fact, value) {
+                let ordered = self.values(fact);
+                differences.push(format!("{fact:?} is {value:?} in {place}, but the orders allow only {ordered:?}"));
+            } else if first.value != *value {
+                differences.push(format!("{fact:?} is {value:?} in {place}, but {:?} in {}", first.value, first.place));
+            }
+        }
+        differences
     }
 }
 
@@ -102,5 +116,15 @@ mod tests {
         assert!(is_allowed(&model, ABSENT) && is_allowed(&model, "1"));
         model.order(Fact::Quota, 2, true);
         assert!(is_allowed(&model, "2") && !is_allowed(&model, "1") && !is_allowed(&model, ABSENT));
+    }
+
+    #[test]
+    fn an_unanswered_order_must_not_stay_half_done() {
+        let mut model = Model::default();
+        model.order(Fact::Tries, 1, false);
+        let sighting =
+            |place: &str, value: &str| Sighting { fact: Fact::Tries, place: place.into(), value: value.into() };
+        assert!(model.differences(&[sighting("a", "1"), sighting("b", "1")]).is_empty());
+        assert_eq!(model.differences(&[sighting("a", "1"), sighting("b", ABSENT)]).len(), 1);
     }
 }

@@ -35,6 +35,11 @@ impl Reply {
         self.exit_code == Some(0)
     }
 
+    /// Whether the command was refused. Such a command deletes nothing later.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.exit_code == Some(1)
+    }
+
     /// Whether every Raft group has the change, or will get it.
     pub(crate) fn is_certain(&self) -> bool {
         self.is_success() && !MISSED_WORDS.iter().any(|words| self.remarks.contains(words))

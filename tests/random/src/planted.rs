@@ -3,9 +3,10 @@
 use anyhow::Result;
 
 use crate::draw::{self, Wishes};
-use crate::finding::Rule;
+use crate::finding::{Rule, Symptom};
 use crate::runner::Runner;
 use crate::say;
+use crate::workload::{PAYMENTS, SCRATCH};
 
 /// Number of seeds in which a bug must show. A seed does not fix the timing, so one is not enough.
 const SEEDS_MAX: u64 = 6;
@@ -17,11 +18,45 @@ struct Planted {
     in_crate: &'static str,
     /// The first seed to try. It only saves time: the bug is found by ordinary schedules.
     first_seed: u64,
-    /// The rules that the bug can break. Any other finding proves nothing.
-    rules: &'static [Rule],
+    /// The findings that the bug causes. Any other finding proves nothing.
+    symptoms: &'static [Symptom],
 }
 
-const PLANTED: [Planted; 1] = [Planted { name: "early-ack", in_crate: "dledger", first_seed: 1, rules: &[Rule::Lost] }];
+const PLANTED: [Planted; 8] = [
+    Planted { name: "early-ack", in_crate: "dledger", first_seed: 10, symptoms: &[(Rule::Lost, "")] },
+    Planted { name: "timers-early", in_crate: "state", first_seed: 7, symptoms: &[(Rule::Messages, "too early")] },
+    Planted {
+        name: "offsets-forgotten",
+        in_crate: "state",
+        first_seed: 6,
+        symptoms: &[(Rule::Model, "Offset"), (Rule::Replicas, "digests differ")],
+    },
+    Planted { name: "dedup-not-restored", in_crate: "state", first_seed: 6, symptoms: &[(Rule::Duplicate, PAYMENTS)] },
+    Planted {
+        name: "incarnation-ignored",
+        in_crate: "state",
+        first_seed: 11,
+        symptoms: &[(Rule::Undeleted, SCRATCH), (Rule::Lost, SCRATCH), (Rule::Unreadable, SCRATCH)],
+    },
+    Planted {
+        name: "restore-ends-early",
+        in_crate: "archive",
+        first_seed: 7,
+        symptoms: &[(Rule::Restore, "but lacks")],
+    },
+    Planted {
+        name: "rollback-commits",
+        in_crate: "gateway",
+        first_seed: 23,
+        symptoms: &[(Rule::Messages, "failed-appeared")],
+    },
+    Planted {
+        name: "holdings-ignored",
+        in_crate: "node",
+        first_seed: 20,
+        symptoms: &[(Rule::Lost, ""), (Rule::Undelivered, "")],
+    },
+];
 
 /// Returns whether all bugs are found.
 pub(crate) fn find_all(runner: &Runner) -> Result<bool> {
@@ -38,7 +73,7 @@ fn find(runner: &Runner, bug: &Planted) -> Result<Option<u64>> {
     let wishes = Wishes { planted_bug: Some(bug.name.to_owned()), ..Wishes::default() };
     for seed in bug.first_seed..bug.first_seed + SEEDS_MAX {
         let verdict = runner.run(&draw::schedule(seed, &wishes), &format!("seed-{seed}-{}", bug.name))?;
-        if verdict.findings.iter().any(|finding| bug.rules.contains(&finding.rule)) {
+        if verdict.findings.iter().any(|finding| finding.is_among(bug.symptoms)) {
             return Ok(Some(seed));
         }
     }

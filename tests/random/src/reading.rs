@@ -41,12 +41,14 @@ impl Stored {
     }
 }
 
-/// Reads the workload's topics from the leaders.
-pub(crate) fn all(site: &Site) -> Result<Vec<Stored>> {
+/// Reads the workload's wanted topics from the leaders.
+pub(crate) fn of(site: &Site, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Stored>> {
     let names = must_ask(site, "topic list")?;
     let groups = routes::groups(site)?;
     let mut stored = Vec::new();
-    for topic in TOPICS.iter().map(|topic| topic.name).filter(|name| list(&names).contains(&(*name).into())) {
+    for topic in
+        TOPICS.iter().map(|topic| topic.name).filter(|name| is_wanted(name) && list(&names).contains(&(*name).into()))
+    {
         for queue in list(&must_ask(site, &format!("topic status {topic}"))?["queues"]) {
             let group = text(&queue["broker_name"]);
             let leader = groups.get(&group).and_then(|listed| listed.leader.as_ref());

@@ -10,9 +10,9 @@ use ledgermq_tests::program;
 use ledgermq_tests::site::{Service, Site};
 
 use crate::finding::Rule;
-use crate::operator::{self, Reply};
+use crate::operator::{self, Reply, list, text};
 use crate::reading::{self, Stored};
-use crate::scene::{SPARE_MACHINE, Scene, must_ask, persist};
+use crate::scene::{SPARE_MACHINE, Scene, ask, must_ask, persist};
 
 /// Maximum time for reading a copy. A store that is away makes its history unreadable.
 const READ_PATIENCE: Duration = Duration::from_secs(20);
@@ -43,12 +43,24 @@ pub(crate) fn rehearse(scene: &Scene, commands: &[String], time: Duration) -> Re
             operator::run_noted(&scene.journal, site.command(&["admin", "--yes"])?.args(command.split(' ')))?;
         }
         std::thread::sleep(time);
+        check_wrote_nothing(scene, &site)?;
     }
     site.kill_all();
     let log = scene.folder.join(format!("rehearsal-{}.log", scene.journal.wall_ms(began)));
     std::fs::copy(site.log_path(SPARE_MACHINE, Service::Node), log)?;
     site.check_logs().inspect_err(|panic| scene.find(Rule::Crash, format!("{panic:#}")))?;
     Ok(Copy { began, claims, stored: stored? })
+}
+
+/// A copy never writes into the store. Its Raft groups have ids of their own, so none of those may
+/// have a folder there.
+fn check_wrote_nothing(scene: &Scene, site: &Site) -> Result<()> {
+    for replica in list(&ask(site, "raft status")?.json()) {
+        if scene.store().join("groups").join(text(&replica["group"])).is_dir() {
+            scene.find(Rule::Restore, format!("a rehearsal's {} has written into the store", replica["brokerName"]));
+        }
+    }
+    Ok(())
 }
 
 fn restore(scene: &Scene, site: &Site, options: &[&str]) -> Result<Reply> {
@@ -69,5 +81,5 @@ fn start_and_read(scene: &Scene, site: &Site) -> Result<Vec<Stored>> {
     site.start_node_of(SPARE_MACHINE, &program::ledgermq()?, &scene.servers.plant_options())?;
     site.start_namesrv(SPARE_MACHINE)?;
     persist(PATIENCE, || must_ask(site, "health --all-members"))?;
-    persist(READ_PATIENCE, || reading::all(site))
+    persist(READ_PATIENCE, || reading::of(site, |topic| scene.shape.retention_s(topic).is_none()))
 }

@@ -15,7 +15,7 @@ use crate::board::Board;
 use crate::clients::Clients;
 use crate::finding::{Effect, Rule, Verdict};
 use crate::journal::Journal;
-use crate::judge::{self, calls, facts, health, messages, replicas, restores};
+use crate::judge::{self, calls, facts, health, keys, messages, replicas, restores};
 use crate::play::changes;
 use crate::rehearsal::Copy;
 use crate::scene::{SPARE_MACHINE, Scene, persist};
@@ -23,7 +23,7 @@ use crate::schedule::Schedule;
 use crate::servers::Servers;
 use crate::traffic::Traffic;
 use crate::workload::{Library, Service};
-use crate::{known, play, reading, set_up};
+use crate::{known, play, set_up};
 
 /// Runs a schedule, and leaves its records and the servers' logs in `folder`. The calling thread
 /// moves into the site's network.
@@ -81,14 +81,17 @@ fn play_and_judge(scene: &Scene, schedule: &Schedule) -> Result<String> {
 
     let last_send_ms = scene.journal.wall_ms(monotonic_ns());
     scene.journal.note("the producers have stopped");
+    judge::note(scene, Rule::Unreadable, messages::read_expiring(scene));
     judge::note(scene, Rule::Health, health::await_rest(scene));
     judge::note(scene, Rule::Model, facts::await_match(scene));
     copies.extend(judge::note(scene, Rule::Restore, restores::rehearse_last(scene, last_send_ms)));
+    messages::record_retirements(scene);
     messages::await_consumers(scene);
     let mut summary = String::new();
-    if let Some(stored) = judge::note(scene, Rule::Unreadable, persist(PATIENCE / 2, || reading::all(&scene.site))) {
-        let report = messages::check(scene, &stored)?;
+    if let Some(stored) = judge::note(scene, Rule::Unreadable, messages::read_lasting(scene)) {
+        let report = messages::check(scene);
         summary = format!("{} acknowledged, {} delivered, {} restores", report.acked, report.delivered, copies.len());
+        keys::check(scene, &stored);
         copies.iter().for_each(|copy| restores::check(scene, copy, &stored));
     }
     judge::check_exercise(scene, schedule.steps.len());

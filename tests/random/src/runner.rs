@@ -45,6 +45,8 @@ impl Runner {
         let own_program = PathBuf::from(format!("/proc/{}/exe", std::process::id()));
         let mut command = program::tied(&own_program)?;
         command.arg("--run-in").arg(&folder).args(self.release.iter().flat_map(|path| [Path::new("--release"), path]));
+        // A run that hangs or panics then leaves its site, with the servers' logs, in its folder.
+        command.env("TMPDIR", &folder);
         let output = program::output(&mut command)?;
         let verdict = read_verdict(&folder).unwrap_or_else(|_| {
             let finding = Finding { rule: Rule::Harness, text: program::words(&output) };
@@ -103,7 +105,7 @@ pub(crate) fn read_verdict(folder: &Path) -> Result<Verdict> {
 /// Returns the known failures that a run has invited, and that can explain `finding`.
 pub(crate) fn suspects(verdict: &Verdict, finding: &Finding) -> Vec<&'static str> {
     let invited = KNOWN.iter().filter(|known| verdict.invited.contains(known.name));
-    invited.filter(|known| known.explains(finding)).map(|known| known.name).collect()
+    invited.filter(|known| finding.is_among(known.symptoms)).map(|known| known.name).collect()
 }
 
 fn describe(name: &str, verdict: &Verdict, seconds: u64, folder: &Path) -> String {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::item::Item;
-use crate::workload::{AUDIT, CLICKS, GROUPS, SCRATCH};
+use crate::workload::{AUDIT, CLICKS, CLICKS_RETENTION_S, GROUPS, SCRATCH};
 
 /// Steps begin within this time.
 pub(crate) const LENGTH_MS: u64 = 90_000;
@@ -66,7 +66,17 @@ impl Shape {
 
     /// Whether a topic is kept for ever, with a history in the store.
     pub(crate) fn keeps_for_ever(&self, topic: &str) -> bool {
-        topic == AUDIT || (self.trims_logs && topic != CLICKS && topic != SCRATCH)
+        topic == AUDIT || (self.trims_logs && self.retention_s(topic).is_none())
+    }
+
+    /// Returns the retention of a topic whose messages expire during a run.
+    pub(crate) fn retention_s(&self, topic: &str) -> Option<u64> {
+        match topic {
+            CLICKS => Some(CLICKS_RETENTION_S),
+            // A topic that a send creates has no history.
+            SCRATCH if self.trims_logs && self.creates_topics => Some(LOG_RETENTION_S),
+            _ => None,
+        }
     }
 }
 

@@ -2,7 +2,9 @@
 //! reasons for which it must stay down.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -41,7 +43,7 @@ struct Server {
     not_before: Instant,
 }
 
-/// A server that has exited although nobody has told it to.
+/// A server that has exited by itself, or has crashed while it stopped.
 #[derive(Debug, Clone)]
 pub(crate) struct Exit {
     /// CLOCK_MONOTONIC in ns.
@@ -89,7 +91,7 @@ impl Servers {
     pub(crate) fn attend(&self) -> Result<()> {
         for (&(machine, service), server) in &mut *self.servers.lock() {
             if let Some(status) = self.site.collect(machine, service)?
-                && !std::mem::take(&mut server.is_doomed)
+                && !(std::mem::take(&mut server.is_doomed) && is_obedient(status))
             {
                 let log = self.site.log_tail(machine, service, 3);
                 let text = format!("the {service:?} of machine {machine} has ended with {status}: {log}");
@@ -188,4 +190,10 @@ impl Servers {
     fn change<T>(&self, unit: Unit, change: impl FnOnce(&mut Server) -> Result<T>) -> Result<T> {
         change(self.servers.lock().get_mut(&unit).with_context(|| format!("{unit:?} was never enabled"))?)
     }
+}
+
+/// Whether a server has ended as one of the test's signals demands, and not by a crash on its way.
+fn is_obedient(status: ExitStatus) -> bool {
+    let signals = [Signal::KILL, Signal::TERM, Signal::INT].map(|signal| Some(signal.as_raw()));
+    status.success() || signals.contains(&status.signal())
 }

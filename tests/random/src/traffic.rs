@@ -21,6 +21,9 @@ const BODY_BYTES: usize = 200;
 /// Size of the messages that fill a segment of each Raft group about every 30 s.
 const LARGE_BODY_BYTES: usize = 60_000;
 
+/// Number of ordering keys of one producer. A call takes the key of its number modulo this.
+pub(crate) const KEY_COUNT: usize = 7;
+
 const DELAYS_MS: [u64; 4] = [500, 3_000, 8_000, 15_000];
 
 /// The broker's clock counts whole milliseconds, and the test compares two clocks.
@@ -122,7 +125,7 @@ impl Producer {
                 self.plain((0..3).map(|part| format!("{id}.{part}")).collect())
             }
             ORDERS if call % 10 == 7 && has_retries => self.plain(vec![format!("{id}{FAILS_ONCE}")]),
-            SHIPMENTS => Draft { key: Some(format!("{}-{}", self.name, call % 7)), ..plain },
+            SHIPMENTS => Draft { key: Some(format!("{}-{}", self.name, call % KEY_COUNT)), ..plain },
             REMINDERS => Draft { delay_ms: Some(DELAYS_MS[call % DELAYS_MS.len()]), ..plain },
             TRANSFERS => {
                 Draft { transaction: Some(Plan { commits: call % 3 != 2, is_announced: call % 5 != 4 }), ..plain }

@@ -4,13 +4,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use ledgermq_tests::checker::{self, Anomaly, Expect, Report};
+use ledgermq_tests::cluster::PATIENCE;
 use ledgermq_tests::history::{Deletion, Event, Reach, monotonic_ns};
 
 use crate::finding::Rule;
-use crate::reading::Stored;
-use crate::scene::Scene;
-use crate::schedule::LOG_RETENTION_S;
-use crate::workload::{CLICKS, CLICKS_RETENTION_S, SCRATCH, Service};
+use crate::model::Fact;
+use crate::play::orders::RETIRING;
+use crate::reading::{self, Stored};
+use crate::scene::{Scene, persist};
+use crate::workload::{GROUPS, Service, TOPICS};
 
 /// Maximum wait for the next missing delivery. An official client may need two of its 30 s timers,
 /// and the lock of an ordered queue lasts a minute.
@@ -31,13 +33,41 @@ pub(crate) fn await_consumers(scene: &Scene) {
     }
 }
 
-/// Checks the history against the final reading, which has just ended.
-pub(crate) fn check(scene: &Scene, stored: &[Stored]) -> Result<Report> {
-    record_expiry(scene, CLICKS, CLICKS_RETENTION_S)?;
-    if scene.shape.trims_logs {
-        record_expiry(scene, SCRATCH, LOG_RETENTION_S)?;
+/// Reads the topics with a short retention, while their last messages must still be there.
+pub(crate) fn read_expiring(scene: &Scene) -> Result<()> {
+    read(scene, |topic| scene.shape.retention_s(topic).is_some())?;
+    let read_at = monotonic_ns();
+    let health = scene.ask("health")?.words();
+    for topic in TOPICS.iter().map(|topic| topic.name) {
+        let Some(retention_s) = scene.shape.retention_s(topic) else { continue };
+        // A retention may delete unread messages only if `health` names the group that misses them.
+        let mut readers = Service::all(scene.shape.reads_clicks).filter(|service| service.topics.contains(&topic));
+        let is_announced = readers.any(|service| health.contains(service.group));
+        scene.journal.record([Event::Deletion(Deletion {
+            t: 0,
+            until: read_at - retention_s * 1_000_000_000,
+            topic: topic.to_owned(),
+            broker: None,
+            reach: if is_announced { Reach::Any } else { Reach::Consumed },
+        })]);
     }
+    Ok(())
+}
+
+/// Reads all other topics.
+pub(crate) fn read_lasting(scene: &Scene) -> Result<Vec<Stored>> {
+    read(scene, |topic| scene.shape.retention_s(topic).is_none())
+}
+
+/// Adds the stored messages of the wanted topics to the history, and returns them.
+fn read(scene: &Scene, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Stored>> {
+    let stored = persist(PATIENCE / 2, || reading::of(&scene.site, &is_wanted))?;
     scene.journal.record(stored.iter().map(Stored::to_event));
+    Ok(stored)
+}
+
+/// Checks the history, once all topics are read.
+pub(crate) fn check(scene: &Scene) -> Report {
     let report = checker::check(&scene.journal.history(), &Expect::default());
     for (anomaly, (count, examples)) in &report.anomalies {
         let rule = match anomaly {
@@ -49,21 +79,23 @@ pub(crate) fn check(scene: &Scene, stored: &[Stored]) -> Result<Report> {
         };
         scene.find(rule, format!("{count} times {}: {}", anomaly.name(), examples.join("; ")));
     }
-    Ok(report)
+    report
 }
 
-/// Records what a retention may have deleted. It may delete unread messages only if `health` names
-/// the consumer group that has missed them.
-fn record_expiry(scene: &Scene, topic: &str, retention_s: u64) -> Result<()> {
-    let health = scene.ask("health")?.words();
-    let mut readers = Service::all(scene.shape.reads_clicks).filter(|service| service.topics.contains(&topic));
-    let is_announced = readers.all(|service| health.contains(service.group));
-    scene.journal.record([Event::Deletion(Deletion {
-        t: 0,
-        until: monotonic_ns() - retention_s * 1_000_000_000,
-        topic: topic.to_owned(),
-        broker: None,
-        reach: if is_announced { Reach::Any } else { Reach::Consumed },
-    })]);
-    Ok(())
+/// Records that a retiring Raft group may delete the consumed messages of the topics that it has. A
+/// history must outlive its consumption.
+pub(crate) fn record_retirements(scene: &Scene) {
+    let model = scene.model.lock();
+    for group in GROUPS.iter().filter(|group| model.allows(&Fact::Group((**group).to_owned()), RETIRING)) {
+        let may_go = |topic: &&str| model.may_exist(&Fact::topic(topic, group)) && !scene.shape.keeps_for_ever(topic);
+        for topic in TOPICS.iter().map(|topic| topic.name).filter(may_go) {
+            scene.journal.record([Event::Deletion(Deletion {
+                t: 0,
+                until: u64::MAX,
+                topic: topic.to_owned(),
+                broker: Some((*group).to_owned()),
+                reach: Reach::Consumed,
+            })]);
+        }
+    }
 }

@@ -9,11 +9,11 @@ use ledgermq_tests::history::{Event, History};
 
 use crate::finding::Rule;
 use crate::model::Fact;
+use crate::operator::{list, text};
 use crate::play::orders::{RETIRING, SERVING};
 use crate::reading::Stored;
 use crate::rehearsal::{self, Copy};
-use crate::scene::{Scene, persist};
-use crate::workload::{CLICKS, SCRATCH};
+use crate::scene::{Scene, must_ask, persist};
 
 /// docs/backup.md: a restore may lack the last 250 ms before its time.
 const IMPRECISION_MS: u64 = 250;
@@ -28,7 +28,16 @@ pub(crate) fn rehearse_last(scene: &Scene, since_ms: u64) -> Result<Copy> {
     });
     // A busy machine can make a copy miss its time limits.
     let copy = persist(PATIENCE / 2, || rehearsal::rehearse(scene, &[], Duration::ZERO))?;
-    caught_up.map(|()| copy)
+    caught_up?;
+    for group in list(&must_ask(&scene.site, "group list")?).iter().filter(|group| group["state"] == "active") {
+        let claim_ms = copy.claims.get(&text(&group["name"]));
+        ensure!(
+            claim_ms >= Some(&since_ms),
+            "the restore reaches {claim_ms:?} in {}, not {since_ms} ms",
+            group["name"]
+        );
+    }
+    Ok(copy)
 }
 
 /// Compares a copy with the original's final reading.
@@ -49,9 +58,7 @@ pub(crate) fn check(scene: &Scene, copy: &Copy, original: &[Stored]) {
         seen_ms.max(message.store_ms) < claim_ms.saturating_sub(IMPRECISION_MS)
     };
     let restored: HashSet<&Stored> = copy.stored.iter().collect();
-    // The copy deletes these two topics' messages by their age too.
-    let lasting = original.iter().filter(|message| message.topic != CLICKS && message.topic != SCRATCH);
-    let claimed = Vec::from_iter(lasting.filter(is_claimed));
+    let claimed = Vec::from_iter(original.iter().filter(is_claimed));
     let missing = Vec::from_iter(claimed.iter().filter(|message| !restored.contains(**message)));
     scene.journal.note(format_args!("the restore at {at_ms} ms must hold {} messages", claimed.len()));
     if let Some(first) = missing.first() {
@@ -60,25 +67,36 @@ pub(crate) fn check(scene: &Scene, copy: &Copy, original: &[Stored]) {
     }
     let sent = sent_hashes(&history);
     if let Some(foreign) = copy.stored.iter().find(|message| sent.get(message.id.as_str()) != Some(&&*message.hash)) {
-        scene.find(Rule::Restore, format!("the restore at {at_ms} ms holds {foreign:?}, which nobody has sent"));
+        scene.find(Rule::Restore, format!("the restore at {at_ms} ms holds {foreign:?}, which no send has stored"));
     }
 }
 
-/// Returns when a consumer has first received each message.
+/// Returns when a client has first learnt that each message is in its queue.
 fn first_seen(history: &History) -> HashMap<&str, u64> {
+    let mut ids = HashMap::new();
     let mut times = HashMap::new();
     for event in &history.events {
-        if let Event::Receive { t, id, .. } = event {
-            times.entry(id.as_str()).or_insert(*t);
+        match event {
+            Event::Invoke { process, op, id, .. } => _ = ids.insert((process, op), id.as_str()),
+            Event::Ok { t, process, op, .. } => _ = times.entry(ids[&(process, op)]).or_insert(*t),
+            Event::Receive { t, id, .. } => _ = times.entry(id.as_str()).or_insert(*t),
+            _ => {}
         }
     }
     times
 }
 
+/// Returns the hash of each message that a send may have stored. A rolled-back one is left out.
 fn sent_hashes(history: &History) -> HashMap<&str, &str> {
-    let hashes = history.events.iter().filter_map(|event| match event {
-        Event::Invoke { id, hash, .. } => Some((id.as_str(), hash.as_str())),
-        _ => None,
-    });
-    hashes.collect()
+    let mut calls = HashMap::new();
+    for event in &history.events {
+        match event {
+            Event::Invoke { process, op, id, hash, .. } => {
+                _ = calls.insert((process, op), (id.as_str(), hash.as_str()))
+            }
+            Event::Fail { process, op, .. } => _ = calls.remove(&(process, op)),
+            _ => {}
+        }
+    }
+    calls.into_values().collect()
 }

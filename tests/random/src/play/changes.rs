@@ -79,7 +79,8 @@ fn resets_all_groups(scene: &Scene, reply: &Reply, topic: &str) -> bool {
 }
 
 pub(super) fn create_topic(scene: &Scene, queues: u32) -> Result<Effect> {
-    let reply = scene.order(&format!("topic create {SCRATCH} --queues {queues}"))?;
+    let retention = if scene.shape.keeps_for_ever(SCRATCH) { " --retention forever" } else { "" };
+    let reply = scene.order(&format!("topic create {SCRATCH} --queues {queues}{retention}"))?;
     let mut groups = names(&reply, "brokers");
     // An empty list stands for all Raft groups. An added one may be younger than the command.
     if groups.is_empty() {
@@ -109,17 +110,18 @@ fn note_queues(scene: &Scene, topic: &str, queues: u32, reply: &Reply, named: &[
 
 pub(super) fn delete_topic(scene: &Scene) -> Result<Effect> {
     let reply = scene.order(&format!("topic delete {SCRATCH}"))?;
-    if reply.exit_code == Some(1) && reply.remarks.contains(NO_SUCH_TOPIC) {
+    if reply.is_refusal() && reply.remarks.contains(NO_SUCH_TOPIC) {
         return Ok(Effect::Skipped);
     }
     for group in GROUPS {
         scene.model.lock().order(Fact::topic(SCRATCH, group), ABSENT, reply.is_certain());
     }
     allow_automatic_topic(scene, SCRATCH, &GROUPS);
-    let until = match reply.is_success() {
-        true if reply.remarks.contains("is down") => reply.ended + LATE_DELETION_NS,
-        true => reply.ended,
-        false => u64::MAX,
+    let until = match reply.exit_code {
+        Some(0) if !reply.remarks.contains("is down") => reply.ended,
+        Some(0 | 1) => reply.ended + LATE_DELETION_NS,
+        // A command without an answer may happen at any time.
+        _ => u64::MAX,
     };
     let reach = if reply.is_certain() { Reach::All } else { Reach::Any };
     record_deletion(scene, SCRATCH, None, &reply, until, reach);
@@ -136,6 +138,9 @@ pub(super) fn purge_topic(scene: &Scene, topic: &str) -> Result<Effect> {
 
 pub(super) fn leave_group(scene: &Scene, topic: &str, group: &str) -> Result<Effect> {
     let reply = scene.order(&format!("topic leave {topic} --broker {group} --wait 20s"))?;
+    if reply.is_refusal() {
+        return Ok(Effect::Failed);
+    }
     scene.model.lock().order(Fact::topic(topic, group), ABSENT, reply.is_certain());
     allow_automatic_topic(scene, topic, &[group]);
     // The command may delete consumed messages. It may delete a history only if it says so.

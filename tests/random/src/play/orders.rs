@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::cluster::PATIENCE;
-use ledgermq_tests::history::{Deletion, Event, Reach};
 use ledgermq_tests::site::Service;
 use rustix::process::Signal;
 
@@ -13,7 +12,7 @@ use crate::model::{ABSENT, Fact};
 use crate::operator::list;
 use crate::scene::{LAST_MEMBER, Scene, must_ask, persist};
 use crate::servers::{Program, Unit};
-use crate::workload::{GROUPS, TOPICS};
+use crate::workload::GROUPS;
 
 /// The values of [`Fact::Node`]. A removed node is [`ABSENT`] too.
 pub(crate) const MEMBER: &str = "a member";
@@ -198,17 +197,8 @@ pub(super) fn add_group(scene: &Scene) -> Result<Effect> {
 
 pub(super) fn retire_group(scene: &Scene, group: &str) -> Result<Effect> {
     let reply = scene.order(&format!("group retire {group} --drain --no-wait"))?;
-    scene.model.lock().order(Fact::Group(group.to_owned()), RETIRING, reply.is_success());
-    // A refusal promises that nothing was deleted. A history must outlive its consumption.
-    let may_have_happened = reply.exit_code != Some(1);
-    for topic in TOPICS.iter().filter(|topic| may_have_happened && !scene.shape.keeps_for_ever(topic.name)) {
-        scene.journal.record([Event::Deletion(Deletion {
-            t: reply.began,
-            until: u64::MAX,
-            topic: topic.name.to_owned(),
-            broker: Some(group.to_owned()),
-            reach: Reach::Consumed,
-        })]);
+    if !reply.is_refusal() {
+        scene.model.lock().order(Fact::Group(group.to_owned()), RETIRING, reply.is_success());
     }
     Ok(reply.effect())
 }
