@@ -194,7 +194,7 @@ fn add_groups(
             founders.push(founder);
             model.apply(Shift { group, from: None, to: Some(target), reason: Reason::TooFewVoters });
         }
-        let founding_level = founding_level(layout, reports, &founders);
+        let founding_level = founding_level(layout, reports, ordering_group, &founders);
         let state = GroupState::Founding(founders);
         founded.push((name.clone(), Group { id, state, founding_level, ..empty.clone() }));
     }
@@ -203,11 +203,12 @@ fn add_groups(
     Ok(())
 }
 
-/// Returns the [`Group::founding_level`] of a new group: the level that the cluster has reached, if
-/// each founder's program supports it. A higher level would prevent a return to the old release. A
-/// lower level would make a finished upgrade unfinished again.
-fn founding_level(layout: &Layout, reports: &Reports, founders: &[Newcomer]) -> Option<u32> {
-    let mut level = reports.views(layout).values().map(|view| view.level).max()?;
+/// Returns the [`Group::founding_level`] of a new group: the level of the ordering group, if each
+/// founder's program supports it. A higher level would prevent a return to the old release. A lower
+/// level would make a finished upgrade unfinished again.
+fn founding_level(layout: &Layout, reports: &Reports, ordering_group: &str, founders: &[Newcomer]) -> Option<u32> {
+    // Below this level, a leader of release 0.3.0 could drop the field between two founders' reads.
+    let mut level = reports.views(layout).get(ordering_group)?.level;
     // `upgrade finish` does not check a node without replicas, which may run an older program.
     for founder in founders {
         level = level.min(reports.fresh(&founder.node)?.program_level?);

@@ -236,13 +236,15 @@ fn only_a_repeated_order_may_add_the_same_group() {
 /// A new group must neither end the way back to the old release, nor undo a finished upgrade.
 #[test]
 fn a_new_group_gets_the_level_of_the_cluster_if_its_founders_support_it() {
-    let world = cluster(&NO_ZONES, &[], &[500]);
-    let founding_level = |cluster_level: u32, program_levels: [Option<u32>; 3]| {
+    let world = cluster(&NO_ZONES, &[], &[500, 500]);
+    let founding_level = |ordering_level: u32, program_levels: [Option<u32>; 3]| {
         let mut reports = world.reports.clone();
         for (heard, program_level) in reports.nodes.values_mut().zip(program_levels) {
             heard.report.program_level = program_level;
-            for view in heard.report.replicas.iter_mut().filter_map(|replica| replica.leads.as_mut()) {
-                view.level = cluster_level;
+            for replica in &mut heard.report.replicas {
+                // An interrupted `upgrade finish` may have raised only the other group.
+                let level = if replica.group == "broker-a" { ordering_level } else { 4 };
+                replica.leads.iter_mut().for_each(|view| view.level = level);
             }
         }
         let order = Order::AddGroups(vec!["new".to_owned()]);
