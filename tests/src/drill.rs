@@ -23,9 +23,11 @@ use crate::replicas;
 pub const BETWEEN_FAULTS: u64 = 400;
 
 /// Longest gap in acknowledgements that a fault may cause on an idle machine. The slowest fault is
-/// an election on disks that need 1 s for a sync, which may take 15 s. A timer of 30 s exceeds the
-/// bound.
+/// an election on disks that need 1 s for a sync, which may take 15 s.
 const GAP_MAX: Duration = Duration::from_secs(20);
+
+/// The same on a busy machine. A timer of 30 s must still exceed the bound.
+const STRETCHED_GAP_MAX: Duration = Duration::from_secs(28);
 
 /// Returns the number of rounds of faults in a drill (failure test): `short` times
 /// `LEDGERMQ_DRILL_ROUNDS`, which `scripts/drills.sh` sets.
@@ -112,7 +114,7 @@ impl Drill {
         let longest = gaps.max().unwrap_or(0);
         ensure!(result.clean(), "{name}: {result}");
         replicas::judge(&mut cluster)?;
-        let bound = cluster.stretch(GAP_MAX);
+        let bound = cluster.stretch(GAP_MAX).min(STRETCHED_GAP_MAX);
         ensure!(Duration::from_millis(longest) <= bound, "{name}: a gap of {longest} ms exceeds {bound:?}");
         report(&format!(
             "drill: {name}, {} faults, longest gap {longest} ms, {} acknowledged of {} sends, 0 lost, replicas equal",

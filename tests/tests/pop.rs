@@ -117,7 +117,7 @@ fn what_is_urgent_comes_first(stage: &Stage, topic: &str, group: &str) -> Result
         }
     }
     let judged: usize = by_raft_group.values().map(Vec::len).sum();
-    report(&format!("{group}: {judged} of {count} messages came early enough for a check of their order"));
+    ensure!(judged > 0, "{group}: none of {count} messages came early enough for a check of their order");
     // The client has one pop open in each Raft group, and one thread consumes all responses.
     for priorities in by_raft_group.values() {
         ensure!(priorities.iter().rev().is_sorted(), "the priorities came in the order {priorities:?}");
