@@ -29,5 +29,10 @@ part "client against the release" scripts/client-api.sh
 # scripts/test.sh lints with all features. This run sees the program without planted bugs.
 part "lints of the shipped program" cargo clippy --locked --workspace --bins --examples -- -D warnings
 run_release_tests ''
-part "random test" scripts/random.sh --seeds 8
+# The tests above upgrade from the first release and from the last one.
+for commit in "${RELEASED_COMMITS[@]:1:${#RELEASED_COMMITS[@]}-2}"; do
+    part "upgrade from ${commit:0:8}" scripts/upgrade-test.sh "$commit"
+done
+# scripts/drills.sh has run the first four seeds of this commit.
+part "random test" scripts/random.sh --seeds 8 --first-seed $((LEDGERMQ_SIM_FIRST_SEED + 4))
 finish

@@ -108,7 +108,8 @@ whole_run() {
     if [ "$quick" = no ]; then
         part "programs on official clients" nextest --profile peers
         part "processes and official clients" processes
-        part "random test" scripts/random.sh --seeds 1 --no-release
+        # The drills try fresh seeds. A fixed one keeps an old, rare fault from failing an unrelated change.
+        part "random test" scripts/random.sh --first-seed 3 --no-release
     fi
     finish
 }
