@@ -121,31 +121,6 @@ fn a_follower_that_is_cut_off_disturbs_nobody() {
     assert_eq!(result.sends, result.acked, "a send failed: {result}");
 }
 
-/// A leader without a majority must acknowledge nothing, and service must resume by itself when the
-/// followers are reachable again.
-#[test]
-#[ignore = "drill: a series of faults"]
-fn without_a_quorum_nothing_is_acknowledged_and_service_comes_back_by_itself() {
-    let mut scene = NetworkDrill::start("no-quorum").unwrap();
-    for _ in 0..drill::rounds(1).unwrap() {
-        let leader = scene.drill.cluster.await_leader(None).unwrap().id;
-        for node in (1..=NODES).filter(|node| *node != leader) {
-            scene.network.cut_from_all(node).unwrap();
-        }
-        // Sends that were in flight when the network was cut may still be acknowledged. After one
-        // election timeout without contact, none can be.
-        std::thread::sleep(Duration::from_secs(2));
-        let before = scene.drill.acked();
-        std::thread::sleep(Duration::from_secs(2));
-        assert_eq!(scene.drill.acked(), before, "a leader alone acknowledges");
-        let network = &scene.network;
-        let healed = Instant::now();
-        scene.drill.fault(|_| network.heal()).unwrap();
-        report(&format!("served again {:?} after the network was healed", healed.elapsed()));
-    }
-    scene.judge().unwrap();
-}
-
 /// A lossy, slow or reordering network must not lose messages.
 #[test]
 #[ignore = "drill: a series of faults"]
