@@ -1,9 +1,13 @@
 //! What a run reports: its findings, and the steps as they really ran.
 
 use std::collections::BTreeSet;
-use std::fmt;
+use std::path::Path;
+use std::{fmt, fs};
 
+use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+
+const VERDICT_FILE: &str = "verdict.json";
 
 /// The rule that a finding has broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -90,4 +94,16 @@ pub(crate) struct Verdict {
     pub(crate) invited: BTreeSet<String>,
     /// The counts of messages, as one line.
     pub(crate) summary: String,
+}
+
+impl Verdict {
+    /// Reads the verdict in a run's folder.
+    pub(crate) fn read(folder: &Path) -> Result<Verdict> {
+        let path = folder.join(VERDICT_FILE);
+        Ok(serde_json::from_slice(&fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?)?)
+    }
+
+    pub(crate) fn write(&self, folder: &Path) -> Result<()> {
+        Ok(fs::write(folder.join(VERDICT_FILE), serde_json::to_vec_pretty(self)?)?)
+    }
 }

@@ -26,7 +26,7 @@ enum Scope {
     Moment,
 }
 
-pub(crate) const KNOWN: [Known; 11] = [
+pub(crate) const KNOWN: [Known; 12] = [
     Known {
         name: "a stalled node carries out an old order",
         scope: Scope::Moment,
@@ -34,6 +34,12 @@ pub(crate) const KNOWN: [Known; 11] = [
             any(items, Item::stalls_requests) && (any(items, deletes_queues) || repeat_a_subject(items))
         },
         symptoms: &[(Rule::Lost, SCRATCH), (Rule::Model, "Setting"), (Rule::Model, "User"), (Rule::Model, "Right")],
+    },
+    Known {
+        name: "a command stays half done while the ordering group lacks a majority",
+        scope: Scope::Moment,
+        is_formed: |_, items| any(items, changes_all_groups) && hindered_per_group(items) >= 2,
+        symptoms: &[(Rule::Model, "Setting"), (Rule::Model, "Tries")],
     },
     Known {
         name: "a send creates a topic anew while its Raft groups are down",
@@ -105,6 +111,10 @@ fn any(items: &[&Item], holds: impl Fn(&Item) -> bool) -> bool {
 
 fn deletes_queues(item: &Item) -> bool {
     matches!(item, Item::DeleteTopic | Item::LeaveGroup { .. })
+}
+
+fn changes_all_groups(item: &Item) -> bool {
+    matches!(item, Item::SetSetting { .. } | Item::SetTries { .. })
 }
 
 fn repeat_a_subject(items: &[&Item]) -> bool {

@@ -31,17 +31,22 @@ const PLANTED: [Planted; 8] = [
         first_seed: 6,
         symptoms: &[(Rule::Model, "Offset"), (Rule::Replicas, "digests differ")],
     },
-    Planted { name: "dedup-not-restored", in_crate: "state", first_seed: 6, symptoms: &[(Rule::Duplicate, PAYMENTS)] },
+    Planted {
+        name: "dedup-not-restored",
+        in_crate: "state",
+        first_seed: 6,
+        symptoms: &[(Rule::Duplicate, PAYMENTS), (Rule::Replicas, "digests differ")],
+    },
     Planted {
         name: "incarnation-ignored",
         in_crate: "state",
         first_seed: 11,
-        symptoms: &[(Rule::Undeleted, SCRATCH), (Rule::Lost, SCRATCH), (Rule::Unreadable, SCRATCH)],
+        symptoms: &[(Rule::Undeleted, SCRATCH), (Rule::Lost, SCRATCH), (Rule::Crash, "panicked")],
     },
     Planted {
         name: "restore-ends-early",
         in_crate: "archive",
-        first_seed: 7,
+        first_seed: 20,
         symptoms: &[(Rule::Restore, "but lacks")],
     },
     Planted {

@@ -25,9 +25,9 @@ use crate::traffic::Traffic;
 use crate::workload::{Library, Service};
 use crate::{known, play, set_up};
 
-/// Runs a schedule, and leaves its records and the servers' logs in `folder`. The calling thread
-/// moves into the site's network.
-pub(crate) fn run(schedule: &Schedule, folder: &Path, release: Option<PathBuf>) -> Result<Verdict> {
+/// Runs a schedule, and leaves its verdict, its records and the servers' logs in `folder`. The
+/// calling thread moves into the site's network.
+pub(crate) fn run(schedule: &Schedule, folder: &Path, release: Option<PathBuf>) -> Result<()> {
     let site = Arc::new(Site::empty(SPARE_MACHINE)?);
     let journal = Arc::new(Journal::create(folder)?);
     let scene = Scene {
@@ -41,34 +41,41 @@ pub(crate) fn run(schedule: &Schedule, folder: &Path, release: Option<PathBuf>) 
         findings: Mutex::default(),
         folder: folder.to_owned(),
     };
-    let summary = with_servers(&scene, || judge::note(&scene, Rule::Harness, play_and_judge(&scene, schedule)));
-    scene.site.kill_all();
-    health::check_servers(&scene);
-    keep_logs(&scene)?;
+    let is_over = AtomicBool::new(false);
+    let summary = std::thread::scope(|scope| {
+        scope.spawn(|| attend_servers(&scene, schedule, &is_over));
+        let summary = judge::note(&scene, Rule::Harness, play_and_judge(&scene, schedule));
+        is_over.store(true, Ordering::Relaxed);
+        summary
+    });
+    conclude(&scene, schedule, summary.unwrap_or_default())
+}
 
+/// Keeps the servers running until the run `is_over`. A server's panic ends the run at once,
+/// because a cluster that crashes in a loop would use up every time limit.
+fn attend_servers(scene: &Scene, schedule: &Schedule, is_over: &AtomicBool) {
+    let mut exit_count = 0;
+    while !is_over.load(Ordering::Relaxed) && judge::note(scene, Rule::Harness, scene.servers.attend()).is_some() {
+        let earlier_count = std::mem::replace(&mut exit_count, scene.servers.exits().len());
+        if exit_count > earlier_count && scene.site.check_logs().is_err() {
+            let concluded = conclude(scene, schedule, "ended by a panic".to_owned());
+            std::process::exit(concluded.is_err().into());
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+/// Kills the servers, and writes the verdict.
+fn conclude(scene: &Scene, schedule: &Schedule, summary: String) -> Result<()> {
+    health::check_servers(scene);
+    let findings = scene.findings.lock().clone();
+    scene.site.kill_all();
+    keep_logs(scene)?;
     let items = Vec::from_iter(schedule.steps.iter().map(|step| &step.item));
     let board = scene.board.lock();
     let mut invited = board.invited.clone();
     invited.extend(known::in_run(&schedule.shape, &items).map(|known| known.name.to_owned()));
-    let summary = summary.unwrap_or_default();
-    Ok(Verdict { findings: scene.findings.lock().clone(), played: board.played(), invited, summary })
-}
-
-/// Keeps the servers running during `work`.
-fn with_servers<T>(scene: &Scene, work: impl FnOnce() -> T) -> T {
-    let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed)
-                && judge::note(scene, Rule::Harness, scene.servers.attend()).is_some()
-            {
-                std::thread::sleep(POLL);
-            }
-        });
-        let result = work();
-        is_over.store(true, Ordering::Relaxed);
-        result
-    })
+    Verdict { findings, played: board.played(), invited, summary }.write(&scene.folder)
 }
 
 /// Returns the counts of the messages, as one line.

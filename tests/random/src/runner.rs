@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use ledgermq_tests::program;
 use parking_lot::Mutex;
 
@@ -14,7 +14,6 @@ use crate::schedule::Schedule;
 use crate::{run, say};
 
 pub(crate) const SCHEDULE_FILE: &str = "schedule.json";
-pub(crate) const VERDICT_FILE: &str = "verdict.json";
 
 /// Maximum time of one run.
 const RUN_PATIENCE: Duration = Duration::from_secs(20 * 60);
@@ -48,7 +47,7 @@ impl Runner {
         // A run that hangs or panics then leaves its site, with the servers' logs, in its folder.
         command.env("TMPDIR", &folder);
         let output = program::output(&mut command)?;
-        let verdict = read_verdict(&folder).unwrap_or_else(|_| {
+        let verdict = Verdict::read(&folder).unwrap_or_else(|_| {
             let finding = Finding { rule: Rule::Harness, text: program::words(&output) };
             Verdict { findings: vec![finding], ..Verdict::default() }
         });
@@ -93,13 +92,7 @@ pub(crate) fn run_in(folder: &Path, release: Option<PathBuf>) -> Result<()> {
         std::thread::sleep(RUN_PATIENCE);
         panic!("the run has not ended within {RUN_PATIENCE:?}");
     });
-    let verdict = run::run(&schedule, folder, release)?;
-    Ok(fs::write(folder.join(VERDICT_FILE), serde_json::to_vec_pretty(&verdict)?)?)
-}
-
-pub(crate) fn read_verdict(folder: &Path) -> Result<Verdict> {
-    let path = folder.join(VERDICT_FILE);
-    Ok(serde_json::from_slice(&fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?)?)
+    run::run(&schedule, folder, release)
 }
 
 /// Returns the known failures that a run has invited, and that can explain `finding`.

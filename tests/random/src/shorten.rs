@@ -4,7 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::runner::{Runner, SCHEDULE_FILE, read_verdict};
+use crate::finding::Verdict;
+use crate::runner::{Runner, SCHEDULE_FILE};
 use crate::say;
 use crate::schedule::{Schedule, Step};
 
@@ -14,7 +15,7 @@ const RUNS_MAX: usize = 24;
 /// Shortens the schedule in the folder of a failed run, and writes `shortened.json` there.
 pub(crate) fn shorten(runner: &Runner, folder: &Path) -> Result<()> {
     let schedule = Schedule::read(&folder.join(SCHEDULE_FILE))?;
-    let rule = read_verdict(folder)?.findings.first().context("that run has not failed")?.rule;
+    let rule = Verdict::read(folder)?.findings.first().context("that run has not failed")?.rule;
     let shortened = folder.join("shortened.json");
     let mut run_count = 0;
     let steps = reduce(schedule.steps.clone(), |steps| {
