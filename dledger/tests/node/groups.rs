@@ -299,7 +299,7 @@ fn a_learner_copies_at_the_rate_that_is_set() {
 }
 
 /// A learner must catch up with a log that grows faster than the rate for copies, with or without a
-/// snapshot. At that rate alone, the snapshot would take longer than the test waits.
+/// snapshot. At that rate alone, the snapshot would take longer than the test's load lasts.
 #[test]
 fn a_learner_overtakes_a_log_that_grows_faster_than_the_rate() {
     for (site, entries, snapshots) in [(Site::start(2), 30, 0), (Site::with_snapshots(2), 200, 1)] {
@@ -309,7 +309,17 @@ fn a_learner_overtakes_a_log_that_grows_faster_than_the_rate() {
         site.nodes[0].0.groups().set_copy_rate(COPY_RATE_MIN);
         let learner = site.add_learner(&mut group, leader, 1);
         under_load(leader, 100_000, || {
-            wait("the learner", || leader.commit_index() <= learner.applied_index() + 3);
+            // The copy gains a quarter of the log's growth, so it needs about 1,600 entries.
+            // The test counts those, because a bound on time would measure the disk.
+            let has_caught_up = (1..=100).any(|hundreds| {
+                let mut is_near = false;
+                wait("a hundred entries", || {
+                    is_near = leader.commit_index() <= learner.applied_index() + 3;
+                    is_near || leader.commit_index() > entries + 100 * hundreds
+                });
+                is_near
+            });
+            assert!(has_caught_up, "the learner is still behind after 10,000 entries");
         });
         assert_eq!(learner.snapshots().taken, snapshots);
         site.stop();
