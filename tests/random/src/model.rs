@@ -74,8 +74,8 @@ impl Model {
         self.values(fact).last() == Some(&value)
     }
 
-    /// Describes each sighting that no order explains. All places must also agree on a fact, because
-    /// an unanswered order happens everywhere or nowhere.
+    /// Describes each sighting that no order explains. All places must also agree on a fact,
+    /// because an unanswered order happens everywhere or nowhere.
     pub(crate) fn differences(&self, sightings: &[Sighting]) -> Vec<String> {
         let mut differences = Vec::new();
         let mut first_sightings = BTreeMap::new();
