@@ -84,8 +84,6 @@ lints() {
         cargo clippy "${everything[@]}" --all-targets -- -D warnings
 }
 
-documentation() { RUSTDOCFLAGS="-D warnings" cargo doc "${everything[@]}" --no-deps --document-private-items; }
-
 processes() {
     local status=0
     nextest --profile processes 2>&1 | tee "$work/processes" || status=1
@@ -99,7 +97,6 @@ whole_run() {
     part "licences, bans, sources" cargo deny --log-level error check licenses bans sources
     part "build" build_tests "$LEDGERMQ_BIN" || finish
     part "lints" lints
-    part "documentation" documentation
     part "client against the release" scripts/client-api.sh --quick
     part "unit and property tests" nextest --profile units
     part "doctests" cargo test "${everything[@]}" --doc

@@ -50,7 +50,8 @@ fn migrate(scene: &mut Scene, case: &str) -> Result<()> {
 
 /// One command must move a broker, and no client may notice more than a pause.
 #[test]
-fn one_command_moves_a_live_broker() {
+#[ignore = "release: starts Apache's brokers"]
+fn one_command_moves_a_live_broker_with_apache_rocketmq() {
     play(Release::Five, Shape::Single, QUICK_SOURCE, |scene| migrate(scene, "move of one broker"));
 }
 
