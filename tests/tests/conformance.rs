@@ -10,7 +10,8 @@ use ledgermq_tests::user::User;
 /// Our client must pass all scenarios against our brokers.
 #[test]
 fn our_client_does_all_of_it_with_ledgermq() {
-    let cluster = Cluster::legacy(&["--groups", "3", "--segment-mib", "16"])
+    let cluster = Cluster::builder()
+        .options(&["--segment-mib", "16"])
         .options(&crate::transactions::ASKING_SOON)
         .start()
         .unwrap();
@@ -21,7 +22,8 @@ fn our_client_does_all_of_it_with_ledgermq() {
 #[test]
 #[ignore = "release: repeats the scenarios"]
 fn our_client_does_all_of_it_as_a_user_over_tls() {
-    let cluster = Cluster::legacy(&["--groups", "3", "--secure", "--segment-mib", "16"])
+    let cluster = Cluster::builder()
+        .options(&["--segment-mib", "16"])
         .options(&crate::transactions::ASKING_SOON)
         .start()
         .unwrap();

@@ -88,7 +88,7 @@ fn every_example_does_what_it_says() {
     there.sort();
     assert_eq!(there, EXAMPLES.map(|(name, _)| name), "each example is run here");
 
-    let cluster = Cluster::legacy(&["--groups", "3"]).start().unwrap();
+    let cluster = Cluster::builder().without_users("the examples do not sign their requests").start().unwrap();
     run_all(cluster.namesrv(), 3, Duration::ZERO);
 }
 

@@ -192,9 +192,8 @@ fn await_calm(cluster: &Cluster) -> Result<()> {
 #[test]
 fn java_clients_read_a_topic_that_the_log_has_lost() {
     let store = TestStore::start().unwrap();
-    let options =
-        ["--groups", "3", "--secure", "--segment-mib", "1", "--set", "retention_bytes=4MiB", "--set", "lag_hold_ms=1s"];
-    let mut cluster = Cluster::legacy(&store.options(&options)).start().unwrap();
+    let options = ["--segment-mib", "1", "--set", "retention_bytes=4MiB", "--set", "lag_hold_ms=1s"];
+    let mut cluster = Cluster::builder().options(&store.options(&options)).start().unwrap();
     let producers = Producers::start(&cluster).unwrap();
     producers.await_bytes(48 << 20).unwrap();
     let sends = producers.stop().unwrap();

@@ -155,7 +155,7 @@ fn await_all_consumed(history: &History, members: &mut [Member]) -> Result<Durat
 /// of a member must lose nothing.
 #[test]
 fn members_take_over_from_each_other_and_follow_the_leader() {
-    let mut cluster = Cluster::legacy(&[]).start().unwrap();
+    let mut cluster = Cluster::start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load =
         Load::start(cluster.namesrv(), dir.path(), &Plan { topic: TOPIC.into(), producers: 4, size: 256 }).unwrap();

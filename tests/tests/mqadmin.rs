@@ -17,7 +17,8 @@ const CLUSTER: &str = "DefaultCluster";
 const BODIES: [&str; 3] = ["first words", "second words", "third words"];
 
 fn start(release: &str, dir: &Path) -> (Cluster, Mqadmin) {
-    let cluster = Cluster::legacy(&[]).start().unwrap();
+    let shape = Cluster::builder().groups(1, "the expected tables have the rows of one broker name");
+    let cluster = shape.without_users("the producers and consumers beside mqadmin do not sign").start().unwrap();
     cluster.await_leader(None).unwrap();
     let mqadmin = Mqadmin::start_of(release, cluster.namesrv(), dir).unwrap();
     (cluster, mqadmin)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ledgermq_tests::cluster::{GROUP, PATIENCE};
+use ledgermq_tests::cluster::{Cluster, GROUP, PATIENCE};
 use ledgermq_tests::history::{Event, History};
 use ledgermq_tests::mqadmin::{Mqadmin, rows, value};
 use ledgermq_tests::peer::{Library, Peer};
@@ -225,7 +225,8 @@ fn admin(stage: &Stage, words: &[&str]) -> serde_json::Value {
 /// group must receive exactly the messages from there on again, and nothing after a dry run.
 #[test]
 fn a_group_at_work_goes_where_our_own_command_puts_it() {
-    let mut stage = Stage::legacy(Library::Java5, 1).unwrap();
+    let cluster = Cluster::builder().groups(1, "the test names each queue by its number alone").start().unwrap();
+    let mut stage = Stage::over(Library::Java5, cluster).unwrap();
     let (topic, group) = (stage.name("rewound-by-hand"), stage.name("rewinders"));
     stage.create_everywhere(&topic).unwrap();
     // Send slowly, so that no two messages have the same store time.

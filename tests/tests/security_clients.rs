@@ -128,7 +128,7 @@ fn each_user_does_only_its_own_work(cluster: &Cluster, library: Library) -> Resu
 /// a form that it understands.
 #[test]
 fn official_clients_and_mqadmin_work_within_their_rights() {
-    let mut cluster = Cluster::legacy(&["--secure"]).start().unwrap();
+    let mut cluster = Cluster::start().unwrap();
     together::play(&[
         ("mqadmin", &|| security_mqadmin::every_command_prints_what_rocketmq_prints(&cluster)),
         ("java 5", &|| each_user_does_only_its_own_work(&cluster, Library::Java5)),

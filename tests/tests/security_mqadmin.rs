@@ -110,7 +110,7 @@ fn a_normal_user_manages_nothing(cluster: &Cluster, operator: &mut Operator) -> 
 /// name. A list must reach only the Raft group that it is sent to.
 #[test]
 fn lists_are_deleted_only_with_a_right_on_every_name() {
-    let cluster = Cluster::legacy(&["--groups", "3", "--secure"]).start().unwrap();
+    let cluster = Cluster::start().unwrap();
     cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
     let (mut operator, tenant) = (Operator::start(&cluster).unwrap(), User::named("tenant"));
     let admin = User::read(&cluster.credentials()).unwrap();

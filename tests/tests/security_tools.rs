@@ -53,7 +53,7 @@ impl Shell {
 /// may not do.
 #[test]
 fn every_command_signs_in_and_shows_what_is_denied() {
-    let shell = Shell(Cluster::legacy(&["--groups", "2", "--secure", "--require-tls"]).start().unwrap());
+    let shell = Shell(Cluster::builder().options(&["--require-tls"]).start().unwrap());
     shell.ok(ADMIN, "admin topic create Orders --queues 1");
     users_get_only_the_rights_that_they_are_granted(&shell);
     strangers_are_told_how_to_sign_in(&shell);
@@ -63,7 +63,7 @@ fn every_command_signs_in_and_shows_what_is_denied() {
     let status = shell.json("admin acl status");
     assert_eq!((&status["mode"], &status["ordering_group"]), (&json!("enforce"), &json!("broker-a")), "{status}");
     let nodes = status["servers"].as_array().unwrap().iter().filter(|server| server["kind"] == "node");
-    assert_eq!(nodes.count(), 3, "a node with two groups is listed once: {status}");
+    assert_eq!(nodes.count(), 3, "a node with three groups is listed once: {status}");
     shell.ok(ADMIN, "admin acl move broker-b --yes");
     shell.ok(ADMIN, "admin acl reseal");
     assert_eq!(shell.json("admin acl status")["ordering_group"], "broker-b");

@@ -12,6 +12,7 @@ use ledgermq_tests::drill::{self, Drill};
 use ledgermq_tests::fault::{ALL_SYNCS, Strace};
 use ledgermq_tests::load::QUEUES;
 use ledgermq_tests::program;
+use ledgermq_tests::user::User;
 use ledgermq_tests::wire::{self, Connection, code};
 
 const DELAYS_MS: [u64; 4] = [50, 250, 500, 1_000];
@@ -81,7 +82,7 @@ fn kill_leaders(name: &'static str, groups: usize) -> Result<()> {
 #[test]
 fn a_hanging_sync_delays_no_other_group() {
     const HANG: Duration = Duration::from_secs(1_800);
-    let cluster = Cluster::legacy(&["--groups", "3"]).alone().start().unwrap();
+    let cluster = Cluster::builder().alone().start().unwrap();
     let fields = wire::send_fields("tests", "neighbours", 0, "");
     program::run(&mut cluster.admin(&["topic", "create", "neighbours"]).unwrap()).unwrap();
     let connect = |broker| Connection::open(&cluster.await_leading(broker).unwrap()).unwrap();
@@ -92,7 +93,8 @@ fn a_hanging_sync_delays_no_other_group() {
         Strace::attach_at(node.pid, ALL_SYNCS, &format!("delay_exit={}", HANG.as_micros()), &files).unwrap()
     };
     let straces: Vec<Strace> = cluster.nodes().unwrap().into_iter().map(hang).collect();
-    hanging.write(&wire::frame(code::SEND_V2, 1, &fields, b"waits")).unwrap();
+    let signed = User::read(&cluster.credentials()).unwrap().sign(&fields, b"waits");
+    hanging.write(&wire::frame(code::SEND_V2, 1, &signed, b"waits")).unwrap();
     for strace in &straces {
         await_that("a sync hangs", PATIENCE, || Ok(strace.injected()? > 0)).unwrap();
     }

@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 #[test]
 fn the_java_client_reaches_each_group_at_its_vip_port() {
     const COUNT: usize = 48;
-    // From the fifth Raft group on, `ledgermq dev` gives the node a larger port range.
-    let cluster = Cluster::legacy(&["--nodes", "1", "--groups", "5"]).start().unwrap();
+    let reason = "from the fifth listed group on, `ledgermq dev` gives a node a larger port range";
+    let cluster = Cluster::builder().groups(5, reason).listed(reason).start().unwrap();
     let stage = Stage::over(Library::Java4, cluster).unwrap();
     stage.create_everywhere("vip").unwrap();
     let vip = ("vip", "1");

@@ -18,7 +18,7 @@ fn tenants_stay_apart() {
     let keys = tempfile::tempdir().unwrap();
     issue_client_certificate(keys.path());
     let client_ca = format!("tls.client_ca={}", keys.path().join("ca.pem").display());
-    let shell = Shell(Cluster::legacy(&["--groups", "3", "--secure", "--set", &client_ca]).start().unwrap());
+    let shell = Shell(Cluster::builder().options(&["--set", &client_ca]).start().unwrap());
     for line in ["topic create Shop --queues 1", "topic create Payments --queues 1", "subscription set shop"] {
         shell.ok(ADMIN, &format!("admin {line}"));
     }
