@@ -51,7 +51,7 @@ enum Fault {
     HandOver,
 }
 
-/// What one program has seen of all faults of one kind.
+/// The observations of one program during all faults of one kind.
 struct Outcome<'a> {
     name: String,
     fault: Fault,

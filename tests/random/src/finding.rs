@@ -1,4 +1,4 @@
-//! What a run reports: its findings, and the steps as they really ran.
+//! The report of a run: its findings, and the steps as they really ran.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! One run: a cluster, its applications, one schedule, and the judge.
+//! Runs one schedule: it founds a cluster, starts the applications, plays the steps, and judges.
 
 use std::fs;
 use std::path::{Path, PathBuf};
