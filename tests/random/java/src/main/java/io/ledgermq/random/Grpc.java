@@ -1,10 +1,11 @@
 package io.ledgermq.random;
 
-import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.ReadWriteLock;
+import java.util.concurrent.locks.ReentrantReadWriteLock;
 import java.util.function.Predicate;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientException;
@@ -12,6 +13,7 @@ import org.apache.rocketmq.client.apis.ClientServiceProvider;
 import org.apache.rocketmq.client.apis.StaticSessionCredentialsProvider;
 import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
+import org.apache.rocketmq.client.apis.consumer.PushConsumer;
 import org.apache.rocketmq.client.apis.message.Message;
 import org.apache.rocketmq.client.apis.message.MessageBuilder;
 import org.apache.rocketmq.client.apis.message.MessageView;
@@ -27,6 +29,8 @@ final class Grpc implements Library {
     private final String[] topics;
     /** The application's database: the end of each local transaction, by message id. */
     private final Map<String, TransactionResolution> decisions = new ConcurrentHashMap<>();
+    /** A restart waits for the sends in progress, as an application's shutdown does. */
+    private final ReadWriteLock sends = new ReentrantReadWriteLock();
     private Producer producer;
 
     Grpc(String endpoints, String user, String password, String[] topics) {
@@ -50,11 +54,16 @@ final class Grpc implements Library {
     }
 
     @Override
-    public synchronized void restartProducers() throws IOException {
-        Producer old = producer;
-        producer = null;
-        if (old != null) {
-            old.close();
+    public void restartProducers() throws Exception {
+        sends.writeLock().lock();
+        try {
+            Producer old = producer;
+            producer = null;
+            if (old != null) {
+                Supervisor.stop(old);
+            }
+        } finally {
+            sends.writeLock().unlock();
         }
     }
 
@@ -69,10 +78,15 @@ final class Grpc implements Library {
         if (draft.delayMs() != null) {
             message.setDeliveryTimestamp(System.currentTimeMillis() + draft.delayMs());
         }
-        if (draft.transaction() == null) {
-            producer().send(message.build());
-        } else {
-            transact(message.build(), id, draft.transaction());
+        sends.readLock().lock();
+        try {
+            if (draft.transaction() == null) {
+                producer().send(message.build());
+            } else {
+                transact(message.build(), id, draft.transaction());
+            }
+        } finally {
+            sends.readLock().unlock();
         }
         return null;
     }
@@ -102,12 +116,13 @@ final class Grpc implements Library {
     public AutoCloseable consume(Service service, Predicate<byte[]> listener) throws ClientException {
         Map<String, FilterExpression> subscriptions = new HashMap<>();
         service.topics().forEach(topic -> subscriptions.put(topic, FilterExpression.SUB_ALL));
-        return PROVIDER.newPushConsumerBuilder()
+        PushConsumer consumer = PROVIDER.newPushConsumerBuilder()
                 .setClientConfiguration(configuration)
                 .setConsumerGroup(service.group())
                 .setSubscriptionExpressions(subscriptions)
                 .setMessageListener(view -> listener.test(bodyOf(view)) ? ConsumeResult.SUCCESS : ConsumeResult.FAILURE)
                 .build();
+        return () -> Supervisor.stop(consumer);
     }
 
     private static byte[] bodyOf(MessageView view) {
