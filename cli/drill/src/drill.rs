@@ -139,5 +139,5 @@ pub fn run(args: DrillArgs) -> Result<ExitCode> {
         DrillCommand::ReplaceNode(args) => (Kind::ReplaceNode, args),
         DrillCommand::PowerLoss(args) => (Kind::PowerLoss, args),
     };
-    runtime.block_on(steady::run(kind, None, args))
+    runtime.block_on(steady::run(kind, args))
 }

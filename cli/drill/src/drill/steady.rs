@@ -49,6 +49,9 @@ pub(crate) struct SteadyArgs {
     minutes: f64,
     #[command(flatten)]
     load: LoadArgs,
+    /// The seed from which `drill soak` draws its faults. The other drills draw nothing.
+    #[arg(skip)]
+    seed: u64,
 }
 
 /// Arguments of `drill soak`.
@@ -128,7 +131,6 @@ impl SteadyArgs {
     async fn play(
         &self,
         kind: Kind,
-        seed: Option<u64>,
         target: &Target,
         survey: &Survey,
         interruption: &mut Interruption,
@@ -142,7 +144,7 @@ impl SteadyArgs {
                 every: Duration::from_secs_f64(self.every),
                 lasts: Duration::from_secs_f64(self.seconds),
                 soak: Duration::from_secs_f64(60.0 * self.minutes),
-                seed,
+                seed: self.seed,
                 rate: self.load.rate,
                 dir,
                 namesrv,
@@ -151,6 +153,7 @@ impl SteadyArgs {
             };
             strikes.run(history)
         });
+        let seed = (kind == Kind::Soak).then_some(self.seed);
         Ok((wishes.folder.clone(), Report { seed, ..played.await? }))
     }
 }
@@ -159,11 +162,11 @@ impl SteadyArgs {
 pub(crate) async fn run_soak(args: SoakArgs) -> Result<ExitCode> {
     // A drawn seed has 32 bits, because many readers of JSON round numbers above 2^53.
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    run(Kind::Soak, Some(seed), args.steady).await
+    run(Kind::Soak, SteadyArgs { seed, ..args.steady }).await
 }
 
-/// Runs one kind of drill, prints its report and returns the exit status. Only a soak has a `seed`.
-pub(crate) async fn run(kind: Kind, seed: Option<u64>, args: SteadyArgs) -> Result<ExitCode> {
+/// Runs one kind of drill, prints its report and returns the exit status.
+pub(crate) async fn run(kind: Kind, args: SteadyArgs) -> Result<ExitCode> {
     args.validate()?;
     let refuse = |objection: &str| anyhow!("cannot run drill {} on this cluster: {objection}", kind.name());
     let target = args.target.target()?;
@@ -174,7 +177,7 @@ pub(crate) async fn run(kind: Kind, seed: Option<u64>, args: SteadyArgs) -> Resu
     if let Some(objection) = kind.objection_to(&survey) {
         return Err(refuse(&objection));
     }
-    let (folder, report) = args.play(kind, seed, &target, &survey, &mut Interruption::watch()?).await?;
+    let (folder, report) = args.play(kind, &target, &survey, &mut Interruption::watch()?).await?;
     args.load.conclude(kind.name(), &folder, report)
 }
 
@@ -198,7 +201,7 @@ pub(crate) async fn run_all(args: SteadyArgs) -> Result<ExitCode> {
             break;
         }
         ledgermq_tools::terminal::note(format_args!("=== {name}"));
-        let played = args.play(kind, None, &target, &survey, &mut interruption).await.map(|(_, report)| report);
+        let played = args.play(kind, &target, &survey, &mut interruption).await.map(|(_, report)| report);
         rows.push(row(&name, &played));
         drills.push((name, played));
         if interruption.came {

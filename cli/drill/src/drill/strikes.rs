@@ -199,8 +199,8 @@ pub(crate) struct Strikes {
     pub(crate) lasts: Duration,
     /// Duration of `drill soak`.
     pub(crate) soak: Duration,
-    /// The seed from which `drill soak` draws its faults. The other drills have none.
-    pub(crate) seed: Option<u64>,
+    /// The seed from which `drill soak` draws its faults.
+    pub(crate) seed: u64,
     /// Number of messages to send per second during the drill.
     pub(crate) rate: u64,
     /// Folder of the cluster, if it is local.
@@ -258,26 +258,24 @@ pub(crate) fn pace(load: Arc<Load>, rate: u64) -> TaskGuard {
 impl Strikes {
     /// Injects all faults and records them in `history`. Stops early if a fault has no effect.
     pub(crate) async fn run(self, history: RecorderHandle<Event>) -> Result<()> {
-        let mut draws = self.seed.map(StdRng::seed_from_u64);
-        if let Some(seed) = self.seed {
-            self.say(format_args!("--seed {seed} repeats this sequence of faults"));
+        let mut draws = StdRng::seed_from_u64(self.seed);
+        let is_soak = self.kind == Kind::Soak;
+        if is_soak {
+            self.say(format_args!("--seed {} repeats this sequence of faults", self.seed));
         }
         let _pacing = pace(Arc::clone(&self.stage.load), self.rate);
         self.until_service().await?;
         let began = Instant::now();
         let mut due = began;
         for turn in 0.. {
-            let done = if self.kind == Kind::Soak { began.elapsed() >= self.soak } else { turn >= self.times as usize };
+            let done = if is_soak { began.elapsed() >= self.soak } else { turn >= self.times as usize };
             if done {
                 break;
             }
             tokio::time::sleep_until(due.max(Instant::now() + QUIET).into()).await;
             due = Instant::now() + self.every;
             self.record_resource_use(&history).await?;
-            let kind = match &mut draws {
-                Some(draws) => self.draw(draws, turn),
-                None => self.kind,
-            };
+            let kind = if is_soak { self.draw(&mut draws, turn) } else { self.kind };
             if !self.strike_until_effect(kind, turn, &history).await? {
                 break;
             }
