@@ -633,10 +633,15 @@ pub fn leading_address(namesrv: &str, broker: &str) -> Result<String> {
 }
 
 /// Returns the cluster info from the first name server in the list that responds.
-fn cluster_info(namesrvs: &str) -> Result<serde_json::Value> {
+pub(crate) fn cluster_info(namesrvs: &str) -> Result<serde_json::Value> {
+    cluster_info_by(namesrvs, Connection::open)
+}
+
+/// Returns the cluster info, asked on connections that `open` makes. They decide the time limit.
+pub fn cluster_info_by(namesrvs: &str, open: fn(&str) -> Result<Connection>) -> Result<serde_json::Value> {
     let mut last = anyhow::anyhow!("no name server was given");
     for namesrv in namesrvs.split(';') {
-        match cluster_info_of(namesrv) {
+        match open(namesrv).and_then(ask_cluster_info) {
             Ok(info) => return Ok(info),
             Err(error) => last = error,
         }
@@ -644,8 +649,8 @@ fn cluster_info(namesrvs: &str) -> Result<serde_json::Value> {
     Err(last)
 }
 
-pub(crate) fn cluster_info_of(namesrv: &str) -> Result<serde_json::Value> {
-    let answer = Connection::open(namesrv)?.call(code::CLUSTER_INFO, &[], &[])?.success("cluster info")?;
+fn ask_cluster_info(mut namesrv: Connection) -> Result<serde_json::Value> {
+    let answer = namesrv.call(code::CLUSTER_INFO, &[], &[])?.success("cluster info")?;
     // RocketMQ's own name server writes broker ids without quotes; these tests can be run against
     // it too.
     let mut text = String::from_utf8(answer.body).context("the cluster info is not UTF-8")?;

@@ -179,8 +179,7 @@ impl Machines {
             return self.site.await_whole();
         }
         let is_listed_by = |machine| {
-            let info =
-                crate::cluster::cluster_info_of(&format!("{}:9876", network::address(machine))).unwrap_or_default();
+            let info = crate::cluster::cluster_info(&format!("{}:9876", network::address(machine))).unwrap_or_default();
             let members = info["brokerAddrTable"]["broker-a"]["brokerAddrs"].as_object();
             members.is_some_and(|members| members.len() == SEEDS.len() && members.contains_key("0"))
         };

@@ -17,7 +17,7 @@ use anyhow::{Context, Result, ensure};
 pub use self::shape::Shape;
 use crate::alone::{self, Alone};
 use crate::built_once::built_once;
-use crate::cluster::{POLL, cluster_info_of, report, tail};
+use crate::cluster::{POLL, cluster_info, report, tail};
 use crate::java::built_by_maven;
 use crate::peer::START_PATIENCE;
 use crate::program;
@@ -247,7 +247,7 @@ impl Rocketmq {
     }
 
     fn check_listed(&self) -> Result<()> {
-        let (info, mut listed) = (cluster_info_of(self.namesrv())?, Vec::new());
+        let (info, mut listed) = (cluster_info(self.namesrv())?, Vec::new());
         for name in info["brokerAddrTable"].as_object().into_iter().flat_map(|names| names.values()) {
             let members = name["brokerAddrs"].as_object().filter(|members| members.contains_key("0"));
             listed.extend(members.with_context(|| format!("{name} has no master"))?.values().map(|it| it.as_str()));

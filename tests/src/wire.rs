@@ -47,6 +47,10 @@ pub mod code {
     pub const ROUTE: i32 = 105;
     /// GET_BROKER_CLUSTER_INFO, at the name server.
     pub const CLUSTER_INFO: i32 = 106;
+    /// LEDGER_PLAY_FAULT, on which a node simulates a fault for some time.
+    pub const PLAY_FAULT: i32 = 91_030;
+    /// The response code PULL_OFFSET_MOVED: retention has deleted the wanted offset.
+    pub const OFFSET_MOVED: i32 = 21;
 }
 
 /// Maximum frame length that is read; RocketMQ's frame limit.

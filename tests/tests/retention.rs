@@ -27,9 +27,6 @@ const OPTIONS: [&str; 6] = ["--segment-mib", "1", "--set", "retention_bytes=6291
 /// whole, and files prepared for future segments.
 const MORE_SEGMENTS: u64 = 5;
 
-/// The response code PULL_OFFSET_MOVED.
-const OFFSET_MOVED: i32 = 21;
-
 /// UPDATE_BROKER_CONFIG.
 const UPDATE_CONFIG: i32 = 25;
 
@@ -202,7 +199,7 @@ fn a_log_that_is_kept_short_loses_nothing_that_it_keeps() {
     let answer = connection.call(code::PULL, &fields, &[]).unwrap();
     assert_eq!(
         (answer.code, answer.number("nextBeginOffset").unwrap() as u64),
-        (OFFSET_MOVED, begins[0]),
+        (code::OFFSET_MOVED, begins[0]),
         "{answer:?}"
     );
     let at = |ms: u64| [("timestamp", ms.to_string())];

@@ -11,9 +11,6 @@ use crate::routes;
 use crate::scene::must_ask;
 use crate::workload::TOPICS;
 
-/// The response code PULL_OFFSET_MOVED: retention has deleted the wanted offset.
-const OFFSET_MOVED: i32 = 21;
-
 /// One stored message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Stored {
@@ -66,7 +63,7 @@ fn read_queue(leader: &mut Connection, topic: &'static str, group: &str, queue: 
     let mut stored = Vec::new();
     while next < end {
         let answer = leader.call(code::PULL, &load::pull_fields(topic, queue, next), &[])?;
-        if answer.code == OFFSET_MOVED {
+        if answer.code == code::OFFSET_MOVED {
             stored.clear();
         } else {
             ensure!(answer.code == 0, "queue {queue} at offset {next}: code {}, {}", answer.code, answer.remark);

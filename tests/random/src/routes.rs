@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use ledgermq_tests::cluster::cluster_info_by;
 use ledgermq_tests::site::Site;
-use ledgermq_tests::wire::{Connection, code};
-use serde_json::Value;
+use ledgermq_tests::wire::Connection;
 
 use crate::operator::text;
 
@@ -19,17 +19,7 @@ pub(crate) struct Listed {
 
 /// Returns the Raft groups that the first answering name server lists.
 pub(crate) fn groups(site: &Site) -> Result<BTreeMap<String, Listed>> {
-    for namesrv in site.namesrvs().split(';') {
-        if let Ok(groups) = ask(namesrv) {
-            return Ok(groups);
-        }
-    }
-    bail!("no name server lists the cluster")
-}
-
-fn ask(namesrv: &str) -> Result<BTreeMap<String, Listed>> {
-    let answer = Connection::open_impatient(namesrv)?.call(code::CLUSTER_INFO, &[], &[])?.success("cluster info")?;
-    let info: Value = serde_json::from_slice(&answer.body)?;
+    let info = cluster_info_by(&site.namesrvs(), Connection::open_impatient)?;
     let mut groups = BTreeMap::new();
     for (name, group) in info["brokerAddrTable"].as_object().context("the cluster info has no brokers")? {
         let addresses = group["brokerAddrs"].as_object().context("a broker name has no addresses")?;

@@ -56,7 +56,7 @@ pub(crate) fn run(schedule: &Schedule, folder: &Path, release: Option<PathBuf>) 
 fn attend_servers(scene: &Scene, schedule: &Schedule, is_over: &AtomicBool) {
     let mut exit_count = 0;
     while !is_over.load(Ordering::Relaxed) && judge::note(scene, Rule::Harness, scene.servers.attend()).is_some() {
-        let earlier_count = std::mem::replace(&mut exit_count, scene.servers.exits().len());
+        let earlier_count = std::mem::replace(&mut exit_count, scene.servers.exit_count());
         if exit_count > earlier_count && scene.site.check_logs().is_err() {
             let concluded = conclude(scene, schedule, "ended by a panic".to_owned());
             std::process::exit(concluded.is_err().into());

@@ -187,6 +187,10 @@ impl Servers {
         self.exits.lock().clone()
     }
 
+    pub(crate) fn exit_count(&self) -> usize {
+        self.exits.lock().len()
+    }
+
     fn change<T>(&self, unit: Unit, change: impl FnOnce(&mut Server) -> Result<T>) -> Result<T> {
         change(self.servers.lock().get_mut(&unit).with_context(|| format!("{unit:?} was never enabled"))?)
     }

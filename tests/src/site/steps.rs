@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{Service, Site};
-use crate::cluster::{PATIENCE, await_that, cluster_info_of, http_get};
+use crate::cluster::{PATIENCE, await_that, cluster_info, http_get};
 use crate::{network, program};
 
 /// The topic of [`Site::send`] and [`Site::await_stored`].
@@ -90,7 +90,7 @@ impl Site {
     /// Waits until every name server lists these groups at the same time.
     pub fn await_listed(&self, groups: &[&str]) -> Result<()> {
         let lists_all = |info: Value| groups.iter().all(|group| info["brokerAddrTable"][*group].is_object());
-        let is_listed = || Ok(self.namesrvs().split(';').all(|namesrv| cluster_info_of(namesrv).is_ok_and(lists_all)));
+        let is_listed = || Ok(self.namesrvs().split(';').all(|namesrv| cluster_info(namesrv).is_ok_and(lists_all)));
         await_that(&format!("the name servers list {groups:?}"), PATIENCE, is_listed).map(drop)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use ledgermq_tests::network::{self, Cut};
 use ledgermq_tests::site::{SEEDS, Service};
-use ledgermq_tests::wire::Connection;
+use ledgermq_tests::wire::{Connection, code};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -15,9 +15,6 @@ use crate::item::Victims;
 use crate::routes;
 use crate::scene::{LAST_MEMBER, Scene, zone_of};
 use crate::servers::Unit;
-
-/// The request code LEDGER_PLAY_FAULT, on which a node simulates a fault for some time.
-const PLAY_FAULT: i32 = 91_030;
 
 /// Looks up the machines that a fault strikes now.
 fn machines(scene: &Scene, victims: &Victims) -> Vec<u8> {
@@ -108,7 +105,7 @@ fn simulate(scene: &Scene, victims: &Victims, mut request: Value, time: Duration
         let host = format!("{}:", network::address(machine));
         let mut addresses = listed.values().flat_map(|group| &group.members);
         let Some(address) = addresses.find(|address| address.starts_with(&host)) else { continue };
-        let call = || Connection::open_impatient(address)?.call(PLAY_FAULT, &[], body.as_bytes())?.success(&body);
+        let call = || Connection::open_impatient(address)?.call(code::PLAY_FAULT, &[], body.as_bytes())?.success(&body);
         match call() {
             Ok(_) => effect = Effect::Done,
             Err(error) => scene.journal.note(format_args!("machine {machine} misses the fault: {error:#}")),

@@ -25,6 +25,10 @@ pub(crate) const RETIRING: &str = "draining or retired";
 /// Maximum wait for an order that faults can hold up.
 const ORDER_PATIENCE: Duration = Duration::from_secs(180);
 
+/// Pause between two servers of an upgrade. Another step's fault may keep a server down, so the
+/// upgrade does not wait for its start.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
+
 /// Starts a node on the next unused machine, and returns that machine.
 pub(crate) fn start_empty_node(scene: &Scene, program: Program, lines: &str) -> Result<u8> {
     let mut roster = scene.roster.lock();
@@ -173,7 +177,7 @@ pub(super) fn finish_upgrade(scene: &Scene) -> Result<Effect> {
             scene.servers.take_down(unit, Signal::INT)?;
             scene.servers.await_down(unit)?;
             scene.servers.release(unit)?;
-            std::thread::sleep(Duration::from_secs(1));
+            std::thread::sleep(UPGRADE_PAUSE);
         }
     }
     if let Err(error) = persist(2 * PATIENCE, || scene.must_order("upgrade finish")) {
