@@ -3,9 +3,9 @@
 //! sent and read.
 //!
 //! ```text
-//! partitions, pauses, clocks, durability --> Drill --> Load, checker, replicas
-//!                                              |
-//!                                scripts/drills.sh reads its line
+//! partitions, clocks, durability --> Drill --> Load, checker, replicas
+//!                                      |
+//!                        scripts/drills.sh reads its line
 //! ```
 
 use std::path::PathBuf;

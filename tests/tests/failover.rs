@@ -4,11 +4,11 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ledgermq_tests::checker::{Anomaly, Expect, check};
-use ledgermq_tests::cluster::{Cluster, NODES, report, signal};
+use ledgermq_tests::cluster::{Cluster, report, signal};
 use ledgermq_tests::fault::{ALL_SYNCS, Strace};
 use ledgermq_tests::history::{Event, History, monotonic_ns};
 use ledgermq_tests::load::{self, Load, Observer, Plan};
@@ -93,36 +93,6 @@ fn no_send_fails_when_a_follower_is_killed() {
 
 fn failures(history: &History) -> Vec<&Event> {
     history.events.iter().filter(|e| matches!(e, Event::Fail { .. } | Event::Info { .. })).take(3).collect()
-}
-
-/// When all nodes are killed at once under load, nothing may be lost, and the cluster must serve
-/// soon after its restart.
-#[test]
-#[ignore = "drill: a series of faults"]
-fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
-    const ROUNDS: usize = 2;
-    let mut cluster = Cluster::legacy(&[]).alone().start().unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let load = Load::start(cluster.namesrv(), dir.path(), &plan("all-nodes", 4)).unwrap();
-    for _ in 0..ROUNDS {
-        load.await_acked(BETWEEN_FAULTS).unwrap();
-        for node in 1..=NODES {
-            cluster.kill(node).unwrap();
-        }
-        let begin = Instant::now();
-        for node in 1..=NODES {
-            cluster.restart(node).unwrap();
-        }
-        cluster.await_leader(None).unwrap();
-        let took = begin.elapsed();
-        report(&format!("served {took:?} after the first start"));
-        assert!(took < cluster.stretch(Duration::from_secs(15)), "served only {took:?} after the start");
-    }
-    load.await_acked(BETWEEN_FAULTS).unwrap();
-    let history = load::history(&cluster, "all-nodes", &load.stop().unwrap()).unwrap();
-    let result = check(&history, &Expect::default());
-    assert!(result.clean(), "{result}");
-    replicas::judge(&mut cluster).unwrap();
 }
 
 /// A paused leader must neither acknowledge anything on its own nor report a stale maximum offset

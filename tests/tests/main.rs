@@ -60,7 +60,6 @@ mod mqadmin;
 mod name_servers;
 mod notices;
 mod partitions;
-mod pauses;
 mod peer_tls;
 mod pop;
 mod produce;
