@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs the drills on the tests' build: faults of the kernel, the network and processes, every planted
-# bug, one fail-over for each set-up, and seeds of the random test. It also checks the links of the
-# code's documentation. No drill gets a second try. Exit status 0 only if everything passed.
+# Runs the drills on a lightly optimised build: faults of the kernel, the network and processes, every
+# planted bug, one fail-over for each set-up, and seeds of the random test. It also checks the links of
+# the code's documentation. No drill gets a second try. Exit status 0 only if everything passed.
 #
 #   scripts/drills.sh [--times N] [NAME...]
 #
@@ -42,8 +42,8 @@ begin_run "${names[@]}"
 if [ "${#names[@]}" -eq 0 ]; then
     RUSTDOCFLAGS="-D warnings" part "documentation" cargo doc "${everything[@]}" --no-deps --document-private-items
     run_drills "$times"
-    part "random test" scripts/random.sh --seeds 4
-    part "random test with planted bugs" scripts/random.sh --planted
+    part "random test" scripts/random.sh --seeds 4 --jobs 4
+    part "random test with planted bugs" scripts/random.sh --planted --jobs 4
 else
     { chosen drill || chosen release || chosen measurement; } >/dev/null || fail "no drill has such a name: ${names[*]}"
     if chosen drill >/dev/null; then run_drills "$times"; fi
