@@ -1,5 +1,5 @@
-//! Runs RocketMQ's official gRPC clients through one table of scenarios: without faults, as users
-//! of a secure cluster, and while a node dies. docs/grpc.md shows the result for each language.
+//! Runs RocketMQ's official gRPC clients through one table of scenarios: without faults as users
+//! of the usual cluster, and while a node dies. docs/grpc.md shows the result for each language.
 
 use ledgermq_tests::grpc::{Fault, Language, Scenario, Stage, consuming, producing, refusals};
 
@@ -67,15 +67,10 @@ fn play_main_path(language: Language) {
     Stage::trimmed(language, &scenarios).unwrap().play(&scenarios);
 }
 
-fn play_on_two_groups(language: Language) {
-    let mut scenarios = scenarios(language, &[Runs::All, Runs::Drills, Runs::CalmDrills]);
-    scenarios.extend(language.is_complete().then_some(RENEWAL));
-    Stage::calm(language, 2).unwrap().play(&scenarios);
-}
-
 fn play_as_user(language: Language) {
     let mut scenarios = scenarios(language, &[Runs::All, Runs::Drills, Runs::CalmDrills]);
     scenarios.push(RIGHTS);
+    scenarios.extend(language.is_complete().then_some(RENEWAL));
     Stage::secure(language).unwrap().play(&scenarios);
 }
 
@@ -92,12 +87,6 @@ macro_rules! tests_of {
             #[test]
             fn main_path() {
                 play_main_path($language);
-            }
-
-            #[test]
-            #[ignore = "release: waits for the timers of official clients"]
-            fn everything_on_two_raft_groups() {
-                play_on_two_groups($language);
             }
 
             #[test]

@@ -116,9 +116,10 @@ impl Stage {
         Ok(Stage { balancer: Some((balancer, takes_tls)), ..stage })
     }
 
-    /// Starts a secure cluster. The clients may send and consume, and have no other right.
+    /// Starts the usual cluster. The clients may send and consume, and have no other right.
     pub fn secure(language: Language) -> Result<Stage> {
-        let (mut stage, user) = (Stage::start(language, Cluster::legacy(&["--secure"]))?, User::named("application"));
+        let (mut stage, user) = (Stage::start(language, Cluster::builder())?, User::named("application"));
+        stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)])?;
         stage.cluster.create_user(&user)?;
         stage.cluster.allow(&user, "Pub,Sub", &["Topic:*"])?;
         stage.cluster.allow(&user, "Sub", &["Group:*"])?;
