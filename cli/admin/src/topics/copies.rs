@@ -35,6 +35,8 @@ pub(super) struct Groups {
     pub(super) open: BTreeSet<String>,
     /// The broker names that are draining or retired.
     pub(super) closed: BTreeSet<String>,
+    /// The broker names that may hold messages: all listed, active and draining ones.
+    pub(super) holding: Vec<String>,
     /// The ordering group, if the cluster has one and it is out of reach.
     pub(super) missing_orderer: Option<String>,
     /// The broker names that are not listed while the ordering group is out of reach. No change
@@ -45,7 +47,8 @@ pub(super) struct Groups {
 impl Groups {
     pub(super) async fn read(cluster: &Cluster) -> Result<Groups> {
         let listed = cluster.brokers().await?;
-        let mut groups = Groups { open: listed.keys().cloned().collect(), ..Groups::default() };
+        let holding = Vec::from_iter(listed.keys().cloned());
+        let mut groups = Groups { open: holding.iter().cloned().collect(), holding, ..Groups::default() };
         for leader in listed.values().filter_map(|broker| broker.leader_addr()).take(LAYOUT_ASKS_MAX) {
             let Some(overview) = placement::glance(&cluster.checkup, leader).await else { continue };
             let ordering = overview.ordering_group;
@@ -53,6 +56,9 @@ impl Groups {
                 groups.missing_orderer = Some(ordering);
             }
             for (name, group) in overview.layout.groups {
+                if matches!(group.state, GroupState::Active | GroupState::Draining) && !listed.contains_key(&name) {
+                    groups.holding.push(name.clone());
+                }
                 match group.state {
                     GroupState::Founding(_) => {}
                     GroupState::Active if groups.missing_orderer.is_some() && !listed.contains_key(&name) => {
@@ -88,8 +94,13 @@ pub(super) async fn if_prompt<T, E>(call: impl Future<Output = Result<T, E>>) ->
 /// Returns a topic's copies. Without a catalogue, the Raft groups in `needed` must respond, or all
 /// if it is empty. Any other group must respond only if no copy is known without it.
 pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Result<Copies> {
+    complete(cluster, name, needed, catalogue::topic(cluster, name).await?).await
+}
+
+/// Adds the copies that the Raft groups report to those that the catalogue has `recorded`.
+async fn complete(cluster: &Cluster, name: &str, needed: &[String], recorded: Option<Copies>) -> Result<Copies> {
     let admin = &cluster.admin;
-    let (mut copies, asked) = match catalogue::topic(cluster, name).await? {
+    let (mut copies, asked) = match recorded {
         Some(recorded) => (recorded, Vec::new()),
         None if needed.is_empty() => (Copies::new(), cluster.broker_names().await?),
         None => (Copies::new(), needed.to_vec()),
@@ -98,33 +109,37 @@ pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Re
         copies.extend(admin.topic_config(broker, name).await?.map(|copy| (broker.clone(), copy)));
     }
     // The catalogue lacks retry topics, and the copies of groups below its format level.
-    let route = match admin.route(name).await {
-        Err(CallError::NoRoute(RouteProblem::TopicNotExist(_))) => return Ok(copies),
-        route => route?,
-    };
-    let listed = route.data().queue_datas.iter().map(|queues| &queues.broker_name);
-    let others: Vec<&String> = listed.filter(|it| !asked.contains(it) && !copies.contains_key(*it)).collect();
+    let mut others = routed(cluster, name).await?;
+    others.retain(|broker| !asked.contains(broker) && !copies.contains_key(broker));
     for (at, broker) in others.iter().enumerate() {
         let asking = admin.topic_config(broker, name);
         let is_last_hope = copies.is_empty() && at + 1 == others.len();
         let copy = if is_last_hope { asking.await? } else { if_prompt(asking).await.flatten() };
-        copies.extend(copy.map(|copy| ((*broker).clone(), copy)));
+        copies.extend(copy.map(|copy| (broker.clone(), copy)));
     }
     Ok(copies)
+}
+
+/// Returns the Raft groups in a topic's route.
+async fn routed(cluster: &Cluster, name: &str) -> Result<Vec<String>> {
+    match cluster.admin.route(name).await {
+        Err(CallError::NoRoute(RouteProblem::TopicNotExist(_))) => Ok(Vec::new()),
+        route => Ok(route?.data().queue_datas.iter().map(|queues| queues.broker_name.clone()).collect()),
+    }
 }
 
 /// Like [`read`], but leaves out no copy in `needed`, or none at all if that is empty. Where the
 /// catalogue cannot vouch for a Raft group, that group must respond.
 pub(super) async fn read_all(cluster: &Cluster, name: &str, needed: &[String]) -> Result<Copies> {
-    let (mut copies, groups) = (read(cluster, name, needed).await?, Groups::read(cluster).await?);
-    if !names::is_group_topic(name) && groups.missing_orderer.is_none() {
-        return Ok(copies);
+    let recorded = catalogue::topic(cluster, name).await?;
+    // Only this answer can vouch. A catalogue that returns a moment later has not been read.
+    let is_vouched = recorded.is_some() && !names::is_group_topic(name);
+    let mut copies = complete(cluster, name, needed, recorded).await?;
+    let mut unknown = BTreeSet::from_iter(routed(cluster, name).await?);
+    if !is_vouched {
+        unknown.extend(if needed.is_empty() { Groups::read(cluster).await?.holding } else { needed.to_vec() });
     }
-    let mut unknown = BTreeSet::from_iter(needed.to_vec());
-    if needed.is_empty() {
-        unknown.extend(cluster.broker_names().await?.into_iter().chain(groups.open).chain(groups.missed));
-    }
-    unknown.retain(|broker| !copies.contains_key(broker));
+    unknown.retain(|broker| !copies.contains_key(broker) && (needed.is_empty() || needed.contains(broker)));
     for broker in unknown {
         match cluster.admin.topic_config(&broker, name).await {
             Ok(copy) => copies.extend(copy.map(|copy| (broker, copy))),
