@@ -42,7 +42,7 @@ begin_run "${names[@]}"
 if [ "${#names[@]}" -eq 0 ]; then
     RUSTDOCFLAGS="-D warnings" part "documentation" cargo doc "${everything[@]}" --no-deps --document-private-items
     run_drills "$times"
-    part "random test" scripts/random.sh --seeds 4 --jobs 4
+    part "random test" scripts/random.sh --seeds 4
     part "random test with planted bugs" scripts/random.sh --planted --jobs 4
 else
     { chosen drill || chosen release || chosen measurement; } >/dev/null || fail "no drill has such a name: ${names[*]}"
