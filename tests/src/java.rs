@@ -30,6 +30,10 @@ pub(crate) const QUICK_START: [&str; 7] = [
     "-XX:-BytecodeVerificationRemote",
 ];
 
+/// Gives the gRPC client eight workers instead of one for each processor. A transaction check can
+/// block a worker until another one is free, so two checks at once would halt a client with two.
+pub const MANY_WORKERS: &str = "-XX:ActiveProcessorCount=8";
+
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/java");
 
 /// Builds the Java test programs against this client version and returns their folder.

@@ -63,6 +63,7 @@ impl Language {
         match self {
             Language::Java => command
                 .args(java::QUICK_START)
+                .arg(java::MANY_WORKERS)
                 .arg("-Xmx512m")
                 .arg(format!("-Drocketmq.log.root={}", logs.display()))
                 .arg("-cp")

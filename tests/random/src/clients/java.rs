@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, SyncSender};
 
 use anyhow::{Context, Result, anyhow};
 use ledgermq_tests::history::{Event, monotonic_ns, queue_number};
-use ledgermq_tests::java::built_by_maven;
+use ledgermq_tests::java::{MANY_WORKERS, built_by_maven};
 use ledgermq_tests::peer::START_PATIENCE;
 use ledgermq_tests::user::User;
 use ledgermq_tests::{network, program};
@@ -78,6 +78,7 @@ impl Jvm {
         let mut process = program::tied(Path::new("java"))?
             .arg("-Xmx512m")
             .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"])
+            .arg(MANY_WORKERS)
             .arg(format!("-Drocketmq.log.root={}", scene.folder.join("java").display()))
             .args(["-cp", &format!("{0}/classes:{0}/lib/*", build()?.display()), "io.ledgermq.random.Main"])
             .args([scene.site.namesrvs(), Vec::from_iter(endpoints).join(";"), user.name, user.password])
