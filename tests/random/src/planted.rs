@@ -56,10 +56,10 @@ const PLANTED: [Planted; 8] = [
         symptoms: &[(Rule::Messages, "failed-appeared")],
     },
     Planted {
-        name: "holdings-ignored",
-        in_crate: "node",
-        first_seed: 20,
-        symptoms: &[(Rule::Lost, ""), (Rule::Undelivered, "")],
+        name: "stale-projection",
+        in_crate: "state",
+        first_seed: 15,
+        symptoms: &[(Rule::Crash, "panicked"), (Rule::Messages, "divergent")],
     },
 ];
 
