@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use ledgermq_protocol::remoting::request_code::RequestCode;
-use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, claim_ports};
+use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, claim_ports, cluster_info_by};
 use ledgermq_tests::program;
 use ledgermq_tests::wire::{Connection, send_fields};
 use serde_json::{Value, json};
@@ -224,6 +224,43 @@ fn changes_reach_a_group_that_is_down() {
     assert_eq!(scene.await_groups("Changed", &all)[3]["write_queues"], 3);
     assert_eq!(scene.await_groups("Spread", &all)[3]["message_type"], "fifo");
     scene.expect("admin topic show Deleted", 1, &[]);
+}
+
+/// A purge must not pass over a Raft group that the catalogue cannot vouch for, whether the group
+/// is unlisted and drains, or has only a stale member. The catalogue keeps no dead-letter topic.
+#[test]
+fn a_purge_passes_over_no_group_without_a_leader() {
+    let scene = Scene::start(&[]);
+    let create_in = |topic: &str, broker: &str| {
+        scene.expect(&format!("admin topic create {topic} --queues 1 --broker {broker}"), 0, &[]);
+        await_that("a message is stored", PATIENCE, || Ok(scene.send(broker, topic, "") == 0)).unwrap();
+    };
+    let await_unlisted = |broker: &str| {
+        let is_unlisted =
+            || Ok(cluster_info_by(scene.0.namesrv(), Connection::open)?["brokerAddrTable"][broker].is_null());
+        await_that("the name server has forgotten the group", PATIENCE, is_unlisted).unwrap();
+    };
+    create_in("%DLQ%drained", "broker-a");
+    create_in("%DLQ%drained", "broker-c");
+    scene.expect("admin balance pause", 0, &[]);
+    scene.expect("admin raft remove 2 3 -g broker-a --yes", 0, &[]);
+    scene.expect("admin raft remove 1 2 -g broker-c --yes", 0, &[]);
+    scene.expect("admin group retire broker-c --drain --no-wait --yes", 0, &[]);
+    scene.0.kill(3).unwrap();
+    await_unlisted("broker-c");
+    scene.expect("admin topic purge %DLQ%drained --yes", 1, &["nothing was changed, because broker-c"]);
+
+    scene.0.restart(3).unwrap();
+    scene.0.kill(1).unwrap();
+    await_unlisted("broker-a");
+    scene.0.await_leading("broker-b").unwrap();
+    create_in("%DLQ%late", "broker-b");
+    for node in [2, 3] {
+        scene.0.kill(node).unwrap();
+    }
+    scene.0.restart(1).unwrap();
+    scene.0.await_leading("broker-a").unwrap();
+    scene.expect("admin topic purge %DLQ%late --broker broker-b --yes", 1, &["nothing was changed, because broker-b"]);
 }
 
 /// A purge and a shorter retention must say what they delete, ask, and reach every Raft group.

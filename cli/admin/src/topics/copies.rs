@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use ledgermq_client::{CallError, RouteProblem};
 use ledgermq_protocol::names;
-use ledgermq_protocol::retention::RETENTION_MS;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::{Cutoff, RETENTION_MS};
 use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
 use crate::catalogue::{self, Order};
@@ -141,12 +142,24 @@ pub(super) async fn read_all(cluster: &Cluster, name: &str, needed: &[String]) -
     }
     unknown.retain(|broker| !copies.contains_key(broker) && (needed.is_empty() || needed.contains(broker)));
     for broker in unknown {
-        match cluster.admin.topic_config(&broker, name).await {
+        match current_copy(cluster, &broker, name).await {
             Ok(copy) => copies.extend(copy.map(|copy| (broker, copy))),
             Err(source) => return Err(Error::OldMessagesUnknown { broker_name: broker, source }),
         }
     }
     Ok(copies)
+}
+
+/// Returns a Raft group's copy. Fails if the group has no leader, because any member answers for
+/// the settings, and a stale one may not know the topic yet.
+async fn current_copy(cluster: &Cluster, broker: &str, name: &str) -> Result<Option<TopicConfig>, CallError> {
+    // Only a leader counts messages. Its refusal, such as for an unknown topic, is an answer too.
+    if let Err(error) = cluster.admin.old_messages(broker, name, Cutoff::All).await
+        && matches!(error.code(), None | Some(ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::SYSTEM_BUSY))
+    {
+        return Err(error);
+    }
+    cluster.admin.topic_config(broker, name).await
 }
 
 /// The Raft groups that have not stored their copy of a topic.
