@@ -35,7 +35,8 @@ mod traffic;
 mod workload;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -50,7 +51,7 @@ use crate::schedule::Schedule;
 #[derive(Debug, Parser)]
 struct Options {
     /// Number of seeds
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds: u64,
     /// The first seed
     #[arg(long, env = "LEDGERMQ_SIM_FIRST_SEED", default_value_t = 1)]
@@ -65,7 +66,7 @@ struct Options {
     #[arg(long, value_name = "PROGRAM")]
     release: Option<PathBuf>,
     /// Turn this planted bug on in all nodes
-    #[arg(long, value_name = "BUG")]
+    #[arg(long, value_name = "BUG", conflicts_with_all = ["planted", "replay", "shorten"])]
     plant: Option<String>,
     /// Check that each planted bug of the list is found
     #[arg(long, group = "mode")]
@@ -118,7 +119,9 @@ fn run(options: Options) -> Result<bool> {
         shorten::shorten(&runner, folder).map(|()| true)
     } else if let Some(file) = &options.replay {
         let schedule = Schedule::read(file)?;
-        Ok(runner.run(&schedule, &format!("seed-{}-replayed", schedule.seed))?.findings.is_empty())
+        // A run empties its folder, so that folder's name must differ from the file's folder.
+        let origin = file.parent().and_then(Path::file_name).unwrap_or_default();
+        Ok(runner.run(&schedule, &format!("{}-replayed", origin.display()))?.findings.is_empty())
     } else {
         run_series(&runner, &schedules)
     }
@@ -137,7 +140,7 @@ fn run_series(runner: &Runner, schedules: &[Schedule]) -> Result<bool> {
     Ok(failed_count == 0)
 }
 
-#[allow(clippy::print_stdout, reason = "the output is the test's report")]
+/// Prints a line of the report. A reader that has left, such as `head`, ends no run.
 fn say(text: &str) {
-    println!("{text}");
+    let _ = writeln!(std::io::stdout(), "{text}");
 }
