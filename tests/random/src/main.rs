@@ -99,6 +99,7 @@ fn run(options: Options) -> Result<bool> {
     if let Some(folder) = &options.run_in {
         return runner::run_in(folder, options.release).map(|()| true);
     }
+    options.plant.as_deref().map_or(Ok(()), planted::check_name)?;
     let wishes = Wishes {
         has_known_failures: options.known_failures,
         has_release: options.release.is_some(),

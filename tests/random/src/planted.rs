@@ -1,6 +1,9 @@
 //! Proves that the random test finds bugs: each planted bug must fail one of a few seeds.
 
-use anyhow::Result;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use ledgermq_tests::program;
 
 use crate::draw::{self, Wishes};
 use crate::finding::{Rule, Symptom};
@@ -62,6 +65,13 @@ const PLANTED: [Planted; 8] = [
         symptoms: &[(Rule::Crash, "panicked"), (Rule::Messages, "divergent")],
     },
 ];
+
+/// Fails unless the program has a planted bug of this name.
+pub(crate) fn check_name(name: &str) -> Result<()> {
+    let output = program::output(Command::new(program::ledgermq()?).args(["broker", "--plant", name, "--help"]))?;
+    ensure!(output.status.success(), "{}", program::words(&output));
+    Ok(())
+}
 
 /// Returns whether all bugs are found.
 pub(crate) fn find_all(runner: &Runner) -> Result<bool> {
