@@ -1,7 +1,7 @@
 //! Builds the Rust client as other people's programs do: packed, with their features, for their
 //! systems, and with an older compiler.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ledgermq_tests::cluster::Cluster;
@@ -120,23 +120,44 @@ fn programs_with_either_provider_work() {
     }
 }
 
-/// The client must compile with the oldest Rust that it names, without TLS, and for macOS and
-/// Windows. `ring` stays off, because its C code needs each system's own compiler.
+/// Installs a Rust release from conda-forge, with the standard libraries of these further targets.
+/// Returns the folder of its programs.
+fn install_rust(version: &str, targets: &[&str]) -> PathBuf {
+    let prefix = alone::build_dir().unwrap().join(format!("rust-{version}"));
+    if !prefix.join("bin/cargo").exists() {
+        let mut install = Command::new("micromamba");
+        install.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(&prefix);
+        install.arg(format!("rust={version}"));
+        run(install.args(targets.iter().map(|target| format!("rust-std-{target}={version}"))));
+    }
+    prefix.join("bin")
+}
+
+/// Checks the client without `ring`, because its C code needs each system's own compiler.
+fn check_client(package: &Package, rust: &Path, cargo_options: &[&str]) {
+    let path = format!("{}:{}", rust.display(), std::env::var("PATH").unwrap());
+    for options in [WITH_TLS_ALONE, WITHOUT_DEFAULTS] {
+        package.write(options, "", "fn main() {}");
+        let checked = program::run(package.command("cargo").env("PATH", &path).arg("check").args(cargo_options));
+        let words = program::words(&checked.unwrap());
+        assert!(!words.contains("warning"), "{words}");
+    }
+}
+
+/// The client must compile with the oldest Rust that it names, and for macOS and Windows.
 #[test]
-#[ignore = "release: downloads a compiler, and the libraries of other systems"]
+#[ignore = "release: downloads two compilers, and the libraries of other systems"]
 fn the_client_compiles_for_other_systems_and_its_oldest_rust() {
+    const SYSTEMS: [&str; 2] = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"];
+    /// A release for which conda-forge has the libraries of both systems.
+    const RUST_OF_SYSTEMS: &str = "1.94.0";
+
     let manifest: toml::Table = std::fs::read_to_string(in_repository("client/Cargo.toml")).unwrap().parse().unwrap();
     let oldest = format!("{}.0", manifest["package"]["rust-version"].as_str().unwrap());
     let package = Package::beside_the_packed_client("client-systems");
-    for target in ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"] {
-        let install = ["toolchain", "install", &oldest, "--profile", "minimal", "--no-self-update", "--target", target];
-        run(Command::new("rustup").args(install));
-        for options in [WITH_TLS_ALONE, WITHOUT_DEFAULTS] {
-            package.write(options, "", "fn main() {}");
-            let checked =
-                program::run(package.command("rustup").args(["run", &oldest, "cargo", "check", "--target", target]));
-            let words = program::words(&checked.unwrap());
-            assert!(!words.contains("warning"), "{words}");
-        }
+    check_client(&package, &install_rust(&oldest, &[]), &[]);
+    let rust = install_rust(RUST_OF_SYSTEMS, &SYSTEMS);
+    for system in SYSTEMS {
+        check_client(&package, &rust, &["--target", system]);
     }
 }
