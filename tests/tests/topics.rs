@@ -56,6 +56,12 @@ impl Scene {
         rows
     }
 
+    fn await_unlisted(&self, broker: &str) {
+        let is_unlisted =
+            || Ok(cluster_info_by(self.0.namesrv(), Connection::open)?["brokerAddrTable"][broker].is_null());
+        await_that("the name server has forgotten the group", PATIENCE, is_unlisted).unwrap();
+    }
+
     fn call(&self, broker: &str, code: i32, fields: &[(&str, String)], body: &[u8]) -> ledgermq_tests::wire::Answer {
         Connection::open(&self.0.await_leading(broker).unwrap()).unwrap().call(code, fields, body).unwrap()
     }
@@ -235,11 +241,6 @@ fn a_purge_passes_over_no_group_without_a_leader() {
         scene.expect(&format!("admin topic create {topic} --queues 1 --broker {broker}"), 0, &[]);
         await_that("a message is stored", PATIENCE, || Ok(scene.send(broker, topic, "") == 0)).unwrap();
     };
-    let await_unlisted = |broker: &str| {
-        let is_unlisted =
-            || Ok(cluster_info_by(scene.0.namesrv(), Connection::open)?["brokerAddrTable"][broker].is_null());
-        await_that("the name server has forgotten the group", PATIENCE, is_unlisted).unwrap();
-    };
     create_in("%DLQ%drained", "broker-a");
     create_in("%DLQ%drained", "broker-c");
     scene.expect("admin balance pause", 0, &[]);
@@ -247,12 +248,12 @@ fn a_purge_passes_over_no_group_without_a_leader() {
     scene.expect("admin raft remove 1 2 -g broker-c --yes", 0, &[]);
     scene.expect("admin group retire broker-c --drain --no-wait --yes", 0, &[]);
     scene.0.kill(3).unwrap();
-    await_unlisted("broker-c");
+    scene.await_unlisted("broker-c");
     scene.expect("admin topic purge %DLQ%drained --yes", 1, &["nothing was changed, because broker-c"]);
 
     scene.0.restart(3).unwrap();
     scene.0.kill(1).unwrap();
-    await_unlisted("broker-a");
+    scene.await_unlisted("broker-a");
     scene.0.await_leading("broker-b").unwrap();
     create_in("%DLQ%late", "broker-b");
     for node in [2, 3] {
@@ -261,6 +262,29 @@ fn a_purge_passes_over_no_group_without_a_leader() {
     scene.0.restart(1).unwrap();
     scene.0.await_leading("broker-a").unwrap();
     scene.expect("admin topic purge %DLQ%late --broker broker-b --yes", 1, &["nothing was changed, because broker-b"]);
+}
+
+/// A Raft group can get a topic while the ordering group is down, and die before it reports that.
+#[test]
+fn a_purge_names_a_silent_group_that_may_have_the_topic() {
+    let scene = Scene::start(&[]);
+    scene.expect("admin balance pause", 0, &[]);
+    scene.expect("admin raft remove 2 3 -g broker-a --yes", 0, &[]);
+    scene.expect("admin raft remove 1 2 -g broker-c --yes", 0, &[]);
+    scene.0.kill(1).unwrap();
+    scene.await_unlisted("broker-a");
+    scene.0.await_leading("broker-b").unwrap();
+    scene.expect("admin topic create Late --queues 1 --broker broker-b,broker-c", 0, &[]);
+    scene.0.kill(3).unwrap();
+    scene.await_unlisted("broker-c");
+    scene.0.restart(1).unwrap();
+    for broker in ["broker-a", "broker-b"] {
+        scene.0.await_leading(broker).unwrap();
+    }
+    for command in ["purge Late --yes", "create Late --retention 1h --yes"] {
+        scene.expect(&format!("admin topic {command}"), 0, &["warning: broker-c does not respond and is left out"]);
+    }
+    scene.expect("admin topic purge Late --broker broker-c --yes", 1, &["nothing was changed, because broker-c"]);
 }
 
 /// A purge and a shorter retention must say what they delete, ask, and reach every Raft group.

@@ -142,7 +142,14 @@ impl Deletion {
     pub async fn execute(&self, cluster: &Cluster, mut on_deleted: impl FnMut(&str, &Unreached)) -> Result<()> {
         let missed = copies::Groups::read(cluster).await?.missed;
         for name in &self.topics.known {
-            on_deleted(name, &Unreached { down: copies::delete_all(cluster, name).await?, missed: missed.clone() });
+            on_deleted(
+                name,
+                &Unreached {
+                    down: copies::delete_all(cluster, name).await?,
+                    missed: missed.clone(),
+                    silent: Vec::new(),
+                },
+            );
         }
         self.topics.check()
     }

@@ -13,7 +13,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{PERM_READ, PERM_WRITE};
 use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
-use super::copies::{self, Copies, DEDUP, Groups, deduplicates};
+use super::copies::{self, Copies, DEDUP, Groups, Search, deduplicates};
 use super::key_moves::KeyMoves;
 use super::retention::{Expiry, Retention};
 use crate::cluster::Cluster;
@@ -103,17 +103,23 @@ pub struct Unreached {
     pub down: Vec<String>,
     /// The broker names that are down while the ordering group is, and so do not get the change.
     pub missed: Vec<String>,
+    /// The broker names that have not responded to a change of the retention, and are not known to
+    /// have the topic.
+    pub silent: Vec<String>,
 }
 
 impl Plan {
     /// Plans `topic create`, and changes nothing.
     pub async fn save(cluster: &Cluster, name: &str, change: &Change) -> Result<Plan> {
         // A copy that nobody sees would lose messages uncounted, or keep a retention that is gone.
-        let before = match change.retention {
-            Some(_) => copies::read_all(cluster, name, &change.brokers).await?,
-            None => copies::read(cluster, name, &change.brokers).await?,
+        let Search { copies: before, mut silent } = match change.retention {
+            Some(_) => copies::search(cluster, name, &change.brokers).await?,
+            None => Search { copies: copies::read(cluster, name, &change.brokers).await?, silent: Vec::new() },
         };
-        Plan::new(cluster, name, change, before, &Groups::read(cluster).await?).await
+        let mut plan = Plan::new(cluster, name, change, before, &Groups::read(cluster).await?).await?;
+        silent.retain(|broker| !plan.written.contains_key(broker));
+        plan.saved.unreached.silent = silent;
+        Ok(plan)
     }
 
     /// Plans to add existing topics to `brokers`, or to all open Raft groups if that is empty.
@@ -179,7 +185,7 @@ impl Plan {
         after.retain(|broker, _| reached.contains(broker));
         let missed = if change.brokers.is_empty() { groups.missed.clone() } else { Vec::new() };
         let brokers = if is_everywhere && groups.closed.is_empty() && missed.is_empty() { Vec::new() } else { reached };
-        let unreached = Unreached { down: Vec::new(), missed };
+        let unreached = Unreached { missed, ..Unreached::default() };
         let saved = Saved { queues, brokers, attributes, unreached, without_offsets: Vec::new() };
         Ok(Plan {
             topic: name.to_owned(),

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ledgermq_client::{CallError, RouteProblem};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -95,11 +96,18 @@ pub(super) async fn if_prompt<T, E>(call: impl Future<Output = Result<T, E>>) ->
 /// Returns a topic's copies. Without a catalogue, the Raft groups in `needed` must respond, or all
 /// if it is empty. Any other group must respond only if no copy is known without it.
 pub(super) async fn read(cluster: &Cluster, name: &str, needed: &[String]) -> Result<Copies> {
-    complete(cluster, name, needed, catalogue::topic(cluster, name).await?).await
+    let recorded = catalogue::topic(cluster, name).await?;
+    complete(cluster, name, needed, recorded, &routed(cluster, name).await?).await
 }
 
 /// Adds the copies that the Raft groups report to those that the catalogue has `recorded`.
-async fn complete(cluster: &Cluster, name: &str, needed: &[String], recorded: Option<Copies>) -> Result<Copies> {
+async fn complete(
+    cluster: &Cluster,
+    name: &str,
+    needed: &[String],
+    recorded: Option<Copies>,
+    routed: &[String],
+) -> Result<Copies> {
     let admin = &cluster.admin;
     let (mut copies, asked) = match recorded {
         Some(recorded) => (recorded, Vec::new()),
@@ -110,7 +118,7 @@ async fn complete(cluster: &Cluster, name: &str, needed: &[String], recorded: Op
         copies.extend(admin.topic_config(broker, name).await?.map(|copy| (broker.clone(), copy)));
     }
     // The catalogue lacks retry topics, and the copies of groups below its format level.
-    let mut others = routed(cluster, name).await?;
+    let mut others = routed.to_vec();
     others.retain(|broker| !asked.contains(broker) && !copies.contains_key(broker));
     for (at, broker) in others.iter().enumerate() {
         let asking = admin.topic_config(broker, name);
@@ -129,25 +137,46 @@ async fn routed(cluster: &Cluster, name: &str) -> Result<Vec<String>> {
     }
 }
 
-/// Like [`read`], but leaves out no copy in `needed`, or none at all if that is empty. Where the
-/// catalogue cannot vouch for a Raft group, that group must respond.
-pub(super) async fn read_all(cluster: &Cluster, name: &str, needed: &[String]) -> Result<Copies> {
+/// The result of a search for all copies of a topic.
+#[derive(Default)]
+pub(super) struct Search {
+    pub(super) copies: Copies,
+    /// The Raft groups that have not responded, and have no copy in the catalogue or the route.
+    /// Such a group still has the topic if it went down before it could report it.
+    pub(super) silent: Vec<String>,
+}
+
+/// Like [`read`], but asks each Raft group without a known copy: those in `needed`, or all if that
+/// is empty. A group must respond if the route has it, or if no catalogue speaks for it.
+pub(super) async fn search(cluster: &Cluster, name: &str, needed: &[String]) -> Result<Search> {
     let recorded = catalogue::topic(cluster, name).await?;
-    // Only this answer can vouch. A catalogue that returns a moment later has not been read.
-    let is_vouched = recorded.is_some() && !names::is_group_topic(name);
-    let mut copies = complete(cluster, name, needed, recorded).await?;
-    let mut unknown = BTreeSet::from_iter(routed(cluster, name).await?);
-    if !is_vouched {
-        unknown.extend(if needed.is_empty() { Groups::read(cluster).await?.holding } else { needed.to_vec() });
+    // Only this answer counts. A catalogue that returns a moment later has not been read.
+    let is_catalogued = recorded.is_some() && !names::is_group_topic(name);
+    let routed = routed(cluster, name).await?;
+    let mut copies = complete(cluster, name, needed, recorded, &routed).await?;
+    let mut unknown = BTreeSet::from_iter(needed.iter().cloned());
+    if needed.is_empty() {
+        unknown.extend(Groups::read(cluster).await?.holding);
+        unknown.extend(routed.iter().cloned());
     }
-    unknown.retain(|broker| !copies.contains_key(broker) && (needed.is_empty() || needed.contains(broker)));
-    for broker in unknown {
+    unknown.retain(|broker| !copies.contains_key(broker));
+    let (unlikely, likely): (Vec<_>, Vec<_>) =
+        unknown.into_iter().partition(|broker| is_catalogued && !routed.contains(broker));
+    for broker in likely {
         match current_copy(cluster, &broker, name).await {
             Ok(copy) => copies.extend(copy.map(|copy| (broker, copy))),
             Err(source) => return Err(Error::OldMessagesUnknown { broker_name: broker, source }),
         }
     }
-    Ok(copies)
+    let answers = join_all(unlikely.iter().map(|broker| if_prompt(current_copy(cluster, broker, name)))).await;
+    let mut silent = Vec::new();
+    for (broker, answer) in unlikely.into_iter().zip(answers) {
+        match answer {
+            Some(copy) => copies.extend(copy.map(|copy| (broker, copy))),
+            None => silent.push(broker),
+        }
+    }
+    Ok(Search { copies, silent })
 }
 
 /// Returns a Raft group's copy. Fails if the group has no leader, because any member answers for

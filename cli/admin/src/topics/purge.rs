@@ -7,7 +7,8 @@ use ledgermq_client::CallError;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, OldMessages};
 
-use super::{copies, readers};
+use super::copies::{self, Search};
+use super::readers;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
@@ -44,21 +45,26 @@ impl fmt::Display for Loss {
 pub struct Purge {
     /// The messages, by broker name.
     pub found: BTreeMap<String, OldMessages>,
+    /// The broker names that have not responded, and are not known to have the topic.
+    pub silent: Vec<String>,
 }
 
 impl Purge {
     /// Counts the messages on `brokers`, or on all of the topic's broker names if that is empty.
     /// Fails unless all of them respond.
     pub async fn plan(cluster: &Cluster, topic: &str, brokers: &[String], cutoff: Cutoff) -> Result<Purge> {
-        let copies = copies::read_all(cluster, topic, brokers).await?;
+        let Search { copies, silent } = copies::search(cluster, topic, brokers).await?;
         if copies.is_empty() {
             return Err(Error::Missing { noun: "topic", names: vec![topic.to_owned()] });
         }
-        if let Some(broker) = brokers.iter().find(|broker| !copies.contains_key(*broker)) {
+        if let Some(broker) = brokers.iter().find(|broker| !copies.contains_key(*broker) && !silent.contains(broker)) {
             return Err(Error::TopicNotIn { topic: topic.to_owned(), broker_name: broker.clone() });
         }
         let mut found = BTreeMap::new();
-        for broker in copies.into_keys().filter(|broker| brokers.is_empty() || brokers.contains(broker)) {
+        // A silent group that the operator has named is asked again, and may fail the command.
+        let (asked, silent) =
+            if brokers.is_empty() { (copies.into_keys().collect(), silent) } else { (brokers.to_vec(), Vec::new()) };
+        for broker in asked {
             match cluster.admin.old_messages(&broker, topic, cutoff).await {
                 Ok(old) => drop(found.insert(broker, old)),
                 Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
@@ -68,7 +74,7 @@ impl Purge {
                 Err(source) => return Err(Error::OldMessagesUnknown { broker_name: broker, source }),
             }
         }
-        Ok(Purge { found })
+        Ok(Purge { found, silent })
     }
 
     /// Returns the messages on all broker names.

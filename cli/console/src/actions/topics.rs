@@ -132,7 +132,7 @@ impl Action for DeleteTopic {
     }
 }
 
-fn warnings(Unreached { down, missed }: &Unreached) -> Vec<Words> {
+fn warnings(Unreached { down, missed, .. }: &Unreached) -> Vec<Words> {
     let down = down.iter().map(|name| {
         words!("{name} is down, and gets the change when it returns.", "{name} 已停机，恢复后会获得此更改。")
     });

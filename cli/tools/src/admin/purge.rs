@@ -10,6 +10,7 @@ use ledgermq_protocol::retention::Cutoff;
 use serde_json::json;
 
 use super::session::Session;
+use super::topic::warn_of_silent;
 use crate::terminal::{confirm, say};
 
 /// Arguments of `admin topic purge`.
@@ -36,6 +37,7 @@ pub(super) async fn run(session: &Session, args: PurgeArgs) -> Result<()> {
         None => Cutoff::All,
     };
     let purge = Purge::plan(&session.cluster, &name, &broker, cutoff).await?;
+    warn_of_silent(&purge.silent, &name);
     let loss = purge.loss();
     if !dry_run && loss.messages > 0 {
         confirm(format_args!("purge {name} of {loss}"), session.yes)?;

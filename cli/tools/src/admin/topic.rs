@@ -300,6 +300,17 @@ fn warn_of(unreached: &Unreached, topic: &str) {
              the change for it: run this command again when it has returned"
         ));
     }
+    warn_of_silent(&unreached.silent, topic);
+}
+
+/// Names the Raft groups that a command has left out, although they may have the topic.
+pub(super) fn warn_of_silent(brokers: &[String], topic: &str) {
+    for broker in brokers {
+        note(format_args!(
+            "warning: {broker} does not respond and is left out, because it is not known to have {topic}: if \
+             `admin topic show` lists it when it has returned, run this command again"
+        ));
+    }
 }
 
 async fn await_readers(session: &Session, moves: Option<&mut KeyMoves>, wait: Option<Duration>) -> Result<()> {
