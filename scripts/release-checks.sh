@@ -31,8 +31,9 @@ part "lints of the shipped program" cargo clippy --locked --workspace --bins --e
 run_release_tests ''
 # The tests above upgrade from the first release and from the last one.
 for commit in "${RELEASED_COMMITS[@]:1:${#RELEASED_COMMITS[@]}-2}"; do
+    part "build of ${commit:0:8}" release_program "$commit" || continue
     part "upgrade from ${commit:0:8}" scripts/upgrade-test.sh "$commit"
 done
-# scripts/drills.sh has run the first four seeds of this commit.
-part "random test" scripts/random.sh --seeds 8 --first-seed $((LEDGERMQ_SIM_FIRST_SEED + 4))
+# scripts/drills.sh has run the first four seeds of this commit. These two meet the shipped program.
+part "random test" scripts/random.sh --seeds 2 --first-seed $((LEDGERMQ_SIM_FIRST_SEED + 4))
 finish

@@ -61,6 +61,8 @@ release_program() (
         setup_rocksdb
         target="$releases/target"
         CARGO_TARGET_DIR=$target setup_clone
+        # With today's settings, all revisions share their dependencies.
+        export CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_LTO=off CARGO_PROFILE_DEV_DEBUG=false
         CARGO_TARGET_DIR=$target cargo build --locked "${options[@]}" ||
             fail "$1 does not build; its sources are in $folder"
         cp "$target/$profile/ledgermq" "$program.part" && mv "$program.part" "$program" || exit

@@ -90,7 +90,8 @@ run_release_tests() {
     setup_compose
     use_release_build
     part "builds of earlier releases" build_earlier_releases || finish
-    part "tests before a release" run_chosen release drills "${1:-2}"
+    # The release build leaves room for more tests at once than the drills' build.
+    NEXTEST_TEST_THREADS=6 part "tests before a release" run_chosen release drills "${1:-2}"
 }
 
 run_measurements() {
