@@ -10,18 +10,21 @@ mod shape;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 pub use self::shape::Shape;
 use crate::alone::{self, Alone};
 use crate::built_once::built_once;
-use crate::cluster::{POLL, cluster_info, report, tail};
+use crate::cluster::{cluster_info, report, tail};
 use crate::java::built_by_maven;
 use crate::peer::START_PATIENCE;
 use crate::program;
 use crate::user::{Registration, User};
+
+/// Pause between two questions to a name server. Each one takes processor time from its start.
+const LISTING_POLL: Duration = Duration::from_millis(250);
 
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rocketmq");
 
@@ -172,6 +175,8 @@ impl Rocketmq {
             _ports: ports,
             _alone: alone,
         };
+        // A broker that starts before its name server may stay unlisted for minutes.
+        running.await_brokers()?;
         for (n, (own_port, role)) in shape.brokers(port).into_iter().enumerate() {
             let home = running.folder.path().join(format!("broker-{n}"));
             let config = shape::shared_config(running.namesrv(), &home, super_user) + &role + settings;
@@ -236,12 +241,11 @@ impl Rocketmq {
                 let ended = server.process.try_wait()?;
                 ensure!(ended.is_none(), "a process of RocketMQ has ended: {}", self.log_tails());
             }
-            ensure!(
-                Instant::now() < deadline,
-                "RocketMQ is not complete within {START_PATIENCE:?}: {why:#}; {}",
-                self.log_tails()
-            );
-            std::thread::sleep(POLL);
+            if Instant::now() >= deadline {
+                self.keep_logs_if_asked();
+                bail!("RocketMQ is not complete within {START_PATIENCE:?}: {why:#}; {}", self.log_tails());
+            }
+            std::thread::sleep(LISTING_POLL);
         }
         Ok(())
     }
@@ -257,6 +261,10 @@ impl Rocketmq {
         Ok(())
     }
 
+    fn keep_logs_if_asked(&mut self) {
+        self.folder.disable_cleanup(std::env::var_os("LEDGERMQ_TEST_KEEP").is_some());
+    }
+
     fn log_tails(&self) -> String {
         let of = |server: &Server| format!("--- {}\n{}", server.address, tail(&server.home.join("server.log"), 5));
         Vec::from_iter(self.servers.iter().map(of)).join("\n")
@@ -270,7 +278,7 @@ impl Drop for Rocketmq {
         }
         if std::thread::panicking() {
             report(&self.log_tails());
-            self.folder.disable_cleanup(std::env::var_os("LEDGERMQ_TEST_KEEP").is_some());
+            self.keep_logs_if_asked();
         }
     }
 }
