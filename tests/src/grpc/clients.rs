@@ -251,7 +251,8 @@ impl<'a> Client<'a> {
             }
             Ok(missing.is_empty())
         });
-        outcome.with_context(|| format!("{} messages are missing, first {:.200?}", missing.len(), missing.first()))?;
+        let first = missing.first().map_or("", String::as_str);
+        outcome.with_context(|| format!("{} messages are missing, first {first:.200}", missing.len()))?;
         Ok(consumed)
     }
 }
