@@ -124,7 +124,7 @@ fn programs_with_either_provider_work() {
 /// Returns the folder of its programs.
 fn install_rust(version: &str, targets: &[&str]) -> PathBuf {
     let prefix = alone::build_dir().unwrap().join(format!("rust-{version}"));
-    if !prefix.join("bin/cargo").exists() {
+    if !prefix.join("bin/cargo").try_exists().unwrap() {
         let mut install = Command::new("micromamba");
         install.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(&prefix);
         install.arg(format!("rust={version}"));
