@@ -38,22 +38,16 @@ const TRIMMED: [&str; 13] = [
 ];
 
 /// Starts a cluster whose test clients may send and consume but have no other right.
-fn secure_stage(library: Library) -> Stage {
-    let mut stage = open_stage(library);
+fn start_stage(library: Library) -> Stage {
+    let cluster = Cluster::builder().options(&LARGE_MESSAGES).options(&transactions::ASKING_SOON).start().unwrap();
+    let mut stage = Stage::over(library, cluster).unwrap();
+    stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
+    stage.create_trimmed(&TRIMMED).unwrap();
     let user = User::named("application");
     stage.cluster.create_user(&user).unwrap();
     stage.cluster.allow(&user, "Pub,Sub", &["Topic:*"]).unwrap();
     stage.cluster.allow(&user, "Sub", &["Group:*"]).unwrap();
     stage.play_as(user);
-    stage
-}
-
-/// Starts a cluster whose test clients sign as its Super user.
-fn open_stage(library: Library) -> Stage {
-    let cluster = Cluster::builder().options(&LARGE_MESSAGES).options(&transactions::ASKING_SOON).start().unwrap();
-    let mut stage = Stage::over(library, cluster).unwrap();
-    stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)]).unwrap();
-    stage.create_trimmed(&TRIMMED).unwrap();
     stage
 }
 
@@ -74,8 +68,9 @@ fn abilities(library: Library) -> (&'static [&'static str], &'static [Special]) 
     }
 }
 
-fn main_paths(mut stage: Stage) {
-    let (pulls, specials) = abilities(stage.library());
+fn main_paths(library: Library) {
+    let mut stage = start_stage(library);
+    let (pulls, specials) = abilities(library);
     let common: [Scenario<'_>; 10] = [
         ("push", &|| scenario::push_consumers_get_every_message(&stage)),
         ("pull", &|| scenario::pulling_goes_on_where_it_stopped(&stage, pulls)),
@@ -97,50 +92,26 @@ fn main_paths(mut stage: Stage) {
 /// The main paths must work with RocketMQ's 5.x Java client.
 #[test]
 fn java_5() {
-    main_paths(open_stage(Library::Java5));
+    main_paths(Library::Java5);
 }
 
 /// The main paths must also work with the release before the newest Java client.
 #[test]
 #[ignore = "release: repeats the main paths"]
 fn previous_release_of_java() {
-    main_paths(open_stage(Library::PreviousJava5));
+    main_paths(Library::PreviousJava5);
 }
 
 /// The main paths must work with the 4.x Java client, which most installations still run. Its
-/// frames and JSON differ from those of 5.x.
+/// frames, JSON and signing code differ from those of 5.x.
 #[test]
 fn java_4() {
-    main_paths(open_stage(Library::Java4));
+    main_paths(Library::Java4);
 }
 
-/// The main paths must work with the Go client. It has its own implementations of frames and of the
-/// tag hash, and sends batches without unique keys.
+/// The main paths must work with the Go client. It has its own implementations of frames, signatures
+/// and the tag hash, and sends batches without unique keys.
 #[test]
 fn go() {
-    main_paths(open_stage(Library::Go));
-}
-
-/// With access control, the rights Pub and Sub must be enough for all main paths of the Java 5
-/// client. This test also uses TLS.
-#[test]
-#[ignore = "release: repeats the main paths"]
-fn as_a_user_of_java_5() {
-    main_paths(secure_stage(Library::Java5));
-}
-
-/// The main paths must work with access control for the 4.x Java client, which has its own signing
-/// code and sends other fields.
-#[test]
-#[ignore = "release: repeats the main paths"]
-fn as_a_user_of_java_4() {
-    main_paths(secure_stage(Library::Java4));
-}
-
-/// The main paths must work with access control for the Go client, which has its own signing code
-/// and binary headers.
-#[test]
-#[ignore = "release: repeats the main paths"]
-fn as_a_user_of_go() {
-    main_paths(secure_stage(Library::Go));
+    main_paths(Library::Go);
 }
