@@ -39,6 +39,7 @@ fn await_target(scene: &mut Scene) -> Result<()> {
     scene.clients.await_flow()
 }
 
+/// One command must move the source, and no client may notice more than a pause.
 fn migrate(scene: &mut Scene, case: &str) -> Result<()> {
     let mut migrate = scene.start("migrate")?;
     scene.await_ready(&mut migrate)?;
@@ -46,13 +47,6 @@ fn migrate(scene: &mut Scene, case: &str) -> Result<()> {
     migrate.await_success()?;
     await_target(scene)?;
     scene.judge(case, Faults::None)
-}
-
-/// One command must move a broker, and no client may notice more than a pause.
-#[test]
-#[ignore = "release: starts Apache's brokers"]
-fn one_command_moves_a_live_broker_with_apache_rocketmq() {
-    play(Release::Five, Shape::Single, QUICK_SOURCE, |scene| migrate(scene, "move of one broker"));
 }
 
 #[test]
