@@ -56,10 +56,6 @@ const STEPS: [(&str, Step); 8] = [
     ("name server 2 forward", Step::Namesrv(2)),
 ];
 
-/// The name of an upgrade step and its longest gaps in acknowledgements, in ms, for the Rust client
-/// and the Java client.
-type Silences = (&'static str, [u64; 2]);
-
 /// A rolling upgrade must work without downtime. Rolling back must be possible before the data
 /// format level is raised, and refused afterwards.
 #[test]
@@ -69,18 +65,17 @@ fn a_cluster_is_upgraded_node_after_node_under_load() {
     // Use `unwrap`, because a cluster prints its logs only when it is dropped in a panic.
     let mut run = Run::start(&old, &new, None).unwrap();
     run.upgrade().unwrap();
-    let upgraded = run.judge("upgrade");
+    run.judge("upgrade");
+}
 
+/// Gives the pauses that the same restarts cause without an upgrade, for comparison.
+#[test]
+#[ignore = "measurement: needs the program of an earlier release"]
+fn the_same_steps_are_taken_without_an_upgrade() {
+    let old = program::released().unwrap();
     let mut run = Run::start(&old, &old, None).unwrap();
     STEPS.into_iter().try_for_each(|(name, step)| run.take(name, step)).unwrap();
-    let unchanged = run.judge("old program alone");
-
-    let row = |name: &str, [a, b, c, d]: [String; 4]| report(&format!("drill: {name:<26}{a:>14}{b:>11}{c:>16}{d:>11}"));
-    row("longest silence, ms", ["Rust: upgrade", "old alone", "Java: upgrade", "old alone"].map(str::to_owned));
-    for (n, (name, [rust, java])) in upgraded.into_iter().enumerate() {
-        let alone = |client: usize| unchanged.get(n).map_or("-".to_owned(), |(_, ms)| ms[client].to_string());
-        row(name, [rust.to_string(), alone(0), java.to_string(), alone(1)]);
-    }
+    run.judge("old program alone");
 }
 
 /// A cluster under load that is being upgraded from one program to another.
@@ -194,11 +189,15 @@ impl<'a> Run<'a> {
         self.rollout.restart(cluster, 1, self.new)
     }
 
-    fn judge(mut self, name: &str) -> Vec<Silences> {
+    /// Checks the messages and the replicas, and reports the longest pause of each step.
+    fn judge(mut self, name: &str) {
         let judged = self.load.judge(&self.stage).unwrap();
         replicas::judge(&mut self.stage.cluster).unwrap();
         report(&format!("drill: {name}: {}, replicas equal", judged.summary));
-        self.windows.iter().map(|&(step, from, until)| (step, judged.silences_ms(from, until))).collect()
+        for &(step, from, until) in &self.windows {
+            let [rust, java] = judged.silences_ms(from, until);
+            report(&format!("drill: {step:<26} longest silence: Rust {rust} ms, Java {java} ms"));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::checker::BROKEN_PROMISE;
-use ledgermq_tests::cluster::{Cluster, GROUP, NODES, PATIENCE, await_that, report};
+use ledgermq_tests::cluster::{Cluster, GROUP, NODES, PATIENCE, await_that};
 use ledgermq_tests::program;
 use ledgermq_tests::user::User;
 use ledgermq_tests::wire::{Connection, code};
@@ -32,9 +32,7 @@ fn a_cluster_gets_its_first_user_while_it_serves() {
     run.timed("enforce", |run| enforce(&run.stage.cluster)).unwrap();
     secure_the_name_servers(&mut run).unwrap();
     run.take("node 1, a leader, killed", Step::Kill(1)).unwrap();
-    for (step, [rust, java]) in run.judge("first user") {
-        report(&format!("drill: {step:<26} longest silence: Rust {rust} ms, Java {java} ms"));
-    }
+    run.judge("first user");
 }
 
 fn upgrade(run: &mut Run<'_>) -> Result<()> {
