@@ -28,12 +28,15 @@ part "build of cargo-semver-checks" setup_semver_checks || finish
 part "client against the release" scripts/client-api.sh
 # scripts/test.sh lints with all features. This run sees the program without planted bugs.
 part "lints of the shipped program" cargo clippy --locked --workspace --bins --examples -- -D warnings
+start_series
 run_release_tests ''
 # The tests above upgrade from the first release and from the last one.
 for commit in "${RELEASED_COMMITS[@]:1:${#RELEASED_COMMITS[@]}-2}"; do
     part "build of ${commit:0:8}" release_program "$commit" || continue
-    part "upgrade from ${commit:0:8}" scripts/upgrade-test.sh "$commit"
+    LEDGERMQ_RELEASED_BIN=$(release_program "$commit") part "upgrade from ${commit:0:8}" nextest --profile drills \
+        --run-ignored only -E 'test(/^rolling_upgrade::(a_cluster_is_upgraded|each_program)_/)'
 done
 # scripts/drills.sh has run the first four seeds of this commit. These two meet the shipped program.
 part "random test" scripts/random.sh --seeds 2 --first-seed $((LEDGERMQ_SIM_FIRST_SEED + 4))
+part "rest of the simulators' series" await_series
 finish

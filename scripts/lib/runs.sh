@@ -79,6 +79,21 @@ build_earlier_releases() {
     if [[ "$tests" == *grpc_upgrade::* ]]; then release_program "${RELEASED_COMMITS[0]}" || return; fi
 }
 
+# Takes the simulators' long series out of the chosen tests, and runs them in the background. They
+# need half an hour of a processor but no clock, so they use the time in which other tests wait.
+start_series() {
+    sed -i '/thousands_of_/d' "$work/ignored"
+    chrt --idle 0 cargo nextest run "${everything[@]}" --profile series --run-ignored only >"$work/series" 2>&1 &
+    series_pid=$!
+    trap 'kill "$series_pid" 2>/dev/null; rm -rf "$work"' EXIT
+}
+
+# Prints the output of the series until they end. Fails unless all have passed.
+await_series() {
+    tail --pid="$series_pid" --lines=+1 --follow "$work/series"
+    grep -q '^     Summary' "$work/series" && ! grep -q '^error' "$work/series"
+}
+
 # The next three functions take the multiplier of rounds, which may be empty.
 
 run_drills() {
