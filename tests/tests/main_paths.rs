@@ -109,8 +109,8 @@ fn java_4() {
     main_paths(Library::Java4);
 }
 
-/// The main paths must work with the Go client. It has its own implementations of frames, signatures
-/// and the tag hash, and sends batches without unique keys.
+/// The main paths must work with the Go client. It has its own implementations of frames,
+/// signatures and the tag hash, and sends batches without unique keys.
 #[test]
 fn go() {
     main_paths(Library::Go);
