@@ -142,7 +142,7 @@ async fn routed(cluster: &Cluster, name: &str) -> Result<Vec<String>> {
 pub(super) struct Search {
     pub(super) copies: Copies,
     /// The Raft groups that have not responded, and have no copy in the catalogue or the route.
-    /// Such a group still has the topic if it went down before it could report it.
+    /// A silent group may have got the topic, and died before its report to the catalogue.
     pub(super) silent: Vec<String>,
 }
 
