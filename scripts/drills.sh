@@ -47,7 +47,7 @@ if [ "${#names[@]}" -eq 0 ]; then
 else
     { chosen drill || chosen release || chosen measurement; } >/dev/null || fail "no drill has such a name: ${names[*]}"
     if chosen drill >/dev/null; then run_drills "$times"; fi
-    if chosen release >/dev/null; then run_release_tests "$times"; fi
+    if chosen release >/dev/null; then prepare_release_tests && run_release_tests "$times"; fi
     if chosen measurement >/dev/null; then run_measurements "$times"; fi
 fi
 finish

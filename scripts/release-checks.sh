@@ -4,7 +4,9 @@
 # of scripts/test.sh and scripts/drills.sh. No test gets a second try. Exit status 0 only if
 # everything passed.
 #
-#   scripts/release-checks.sh
+#   scripts/release-checks.sh [--program FILE]
+#
+#   --program FILE   checks this release build, instead of making one
 #
 # `scripts/drills.sh NAME` repeats one test. More: docs/internals/contributing.md.
 set -uo pipefail
@@ -14,9 +16,14 @@ cd "$(dirname "$0")/.." || exit
 . scripts/lib/release.sh
 . scripts/lib/runs.sh
 
-case "$*" in
-    "") ;;
-    -h | --help)
+program=''
+case "$#:${1:-}" in
+    0:) ;;
+    2:--program)
+        program=$(cd "$OLDPWD" && realpath -e "$2")
+        [[ -f "$program" && -x "$program" ]] || fail "--program needs an executable file, not '$2'"
+        ;;
+    1:-h | 1:--help)
         usage scripts/release-checks.sh
         exit 0
         ;;
@@ -25,18 +32,16 @@ esac
 
 begin_run ''
 part "build of cargo-semver-checks" setup_semver_checks || finish
-part "client against the release" scripts/client-api.sh
-# scripts/test.sh lints with all features. This run sees the program without planted bugs.
-part "lints of the shipped program" cargo clippy --locked --workspace --bins --examples -- -D warnings
-start_series
+if [ -n "$program" ]; then install -D "$program" "$work/release/ledgermq"; fi
+prepare_release_tests
+start_idle_checks
 run_release_tests ''
 # The tests above upgrade from the first release and from the last one.
 for commit in "${RELEASED_COMMITS[@]:1:${#RELEASED_COMMITS[@]}-2}"; do
-    part "build of ${commit:0:8}" release_program "$commit" || continue
     LEDGERMQ_RELEASED_BIN=$(release_program "$commit") part "upgrade from ${commit:0:8}" nextest --profile drills \
         --run-ignored only -E 'test(/^rolling_upgrade::(a_cluster_is_upgraded|each_program)_/)'
 done
 # scripts/drills.sh has run the first four seeds of this commit. These two meet the shipped program.
 part "random test" scripts/random.sh --seeds 2 --first-seed $((LEDGERMQ_SIM_FIRST_SEED + 4))
-part "rest of the simulators' series" await_series
+part "rest of the idle checks" await_idle_checks
 finish

@@ -70,28 +70,33 @@ run_chosen() {
     return "$status"
 }
 
-# Builds the earlier releases that the chosen tests need. A test would build them within its own
-# time limit.
+# Builds the earlier releases, if a chosen test upgrades a cluster. The test would build one within
+# its own time limit.
 build_earlier_releases() {
-    local tests
-    tests=$(chosen release)
-    if [[ "$tests" == *rolling_upgrade::* ]]; then release_program "$RELEASED_COMMIT" || return; fi
-    if [[ "$tests" == *grpc_upgrade::* ]]; then release_program "${RELEASED_COMMITS[0]}" || return; fi
+    local commit
+    [[ "$(chosen release)" == *_upgrade::* ]] || return 0
+    for commit in "${RELEASED_COMMITS[@]}"; do release_program "$commit" || return; done
 }
 
-# Takes the simulators' long series out of the chosen tests, and runs them in the background. They
-# need half an hour of a processor but no clock, so they use the time in which other tests wait.
-start_series() {
-    sed -i '/thousands_of_/d' "$work/ignored"
-    chrt --idle 0 cargo nextest run "${everything[@]}" --profile series --run-ignored only >"$work/series" 2>&1 &
-    series_pid=$!
-    trap 'kill "$series_pid" 2>/dev/null; rm -rf "$work"' EXIT
+prepare_release_tests() {
+    setup_compose
+    use_release_build
+    part "builds of earlier releases" build_earlier_releases || finish
 }
 
-# Prints the output of the series until they end. Fails unless all have passed.
-await_series() {
-    tail --pid="$series_pid" --lines=+1 --follow "$work/series"
-    grep -q '^     Summary' "$work/series" && ! grep -q '^error' "$work/series"
+# Starts scripts/lib/idle-checks.sh in the background, and takes its tests out of the chosen ones.
+start_idle_checks() {
+    local long_series=thousands_of_
+    sed -i "/$long_series/d" "$work/ignored"
+    setsid scripts/lib/idle-checks.sh "$long_series" "$work/idle-passed" >"$work/idle" 2>&1 &
+    idle_pid=$!
+    trap 'kill -- "-$idle_pid" 2>/dev/null; rm -rf "$work"' EXIT
+}
+
+# Prints the output of the idle checks until they end. Fails unless all have passed.
+await_idle_checks() {
+    tail --pid="$idle_pid" --lines=+1 --follow "$work/idle"
+    [ -e "$work/idle-passed" ]
 }
 
 # The next three functions take the multiplier of rounds, which may be empty.
@@ -102,9 +107,6 @@ run_drills() {
 }
 
 run_release_tests() {
-    setup_compose
-    use_release_build
-    part "builds of earlier releases" build_earlier_releases || finish
     # The release build leaves room for more tests at once than the drills' build.
     NEXTEST_TEST_THREADS=6 part "tests before a release" run_chosen release drills "${1:-2}"
 }
