@@ -32,7 +32,7 @@ esac
 
 begin_run ''
 part "build of cargo-semver-checks" setup_semver_checks || finish
-if [ -n "$program" ]; then install -D "$program" "$work/release/ledgermq"; fi
+if [ -n "$program" ]; then install -D "$program" "$work/release/ledgermq" || fail "$program cannot be copied"; fi
 prepare_release_tests
 start_idle_checks
 run_release_tests ''
