@@ -175,7 +175,7 @@ impl Rocketmq {
             _ports: ports,
             _alone: alone,
         };
-        // A broker that starts before its name server may stay unlisted for minutes.
+        // The name server must run when a broker first registers.
         running.await_brokers()?;
         for (n, (own_port, role)) in shape.brokers(port).into_iter().enumerate() {
             let home = running.folder.path().join(format!("broker-{n}"));

@@ -124,11 +124,15 @@ fn programs_with_either_provider_work() {
 /// Returns the folder of its programs.
 fn install_rust(version: &str, targets: &[&str]) -> PathBuf {
     let prefix = alone::build_dir().unwrap().join(format!("rust-{version}"));
-    if !prefix.join("bin/cargo").try_exists().unwrap() {
+    // An interrupted installation leaves no such file, and is repeated.
+    let complete = prefix.join("complete");
+    if !complete.try_exists().unwrap() {
+        let _ = std::fs::remove_dir_all(&prefix);
         let mut install = Command::new("micromamba");
         install.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(&prefix);
         install.arg(format!("rust={version}"));
         run(install.args(targets.iter().map(|target| format!("rust-std-{target}={version}"))));
+        std::fs::write(complete, "").unwrap();
     }
     prefix.join("bin")
 }
