@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
+use ledgermq_protocol::topic::TopicConfig;
 
 use crate::entry::{Entry, Value, Variant, kind};
 use crate::item::Item;
 use crate::order::{ConsumerGroupChange, Order};
 use crate::report::{Change, GroupRow, Report};
+use crate::retention::RetentionOrder;
 
 /// Read access to a copy of the catalogue.
 pub trait Rows {
@@ -27,6 +29,14 @@ pub trait Rows {
     /// Returns the row of a Raft group, which exists from its first report on.
     fn group_row(&self, group: &str) -> Option<GroupRow> {
         GroupRow::decode(&self.get(&GroupRow::key(group))?)
+    }
+
+    /// Returns a Raft group's `retention_ms`. `file_ms` is the value of the config file.
+    fn retention_ms_in(&self, group: &str, file_ms: u64) -> u64 {
+        match self.entry(&Item::Setting("retention_ms".to_owned())).value_in(group) {
+            Some(Value::Setting(text)) => text.parse().unwrap_or(file_ms),
+            _ => file_ms,
+        }
     }
 
     /// Returns the Raft groups that have reported.
@@ -94,29 +104,44 @@ impl<'a> Draft<'a> {
                 let modes = self.keys_under("mode/").into_iter().filter(|key| key.ends_with(&suffix));
                 self.changed.extend(modes.map(|key| (key, None)));
             }
-            Order::PutTopic { topic, groups } => self.edit(&Item::Topic(topic.clone()), |entry| {
-                for (group, config) in groups {
-                    // An order that only repeats a copy's difference has not asked for it.
-                    let is_repeated =
-                        |it: &Variant| matches!(&it.value, Some(Value::Topic(old)) if kind(old) == kind(config));
-                    let is_asked = entry.variant_of(group).is_none_or(|old| old.is_asked || !is_repeated(old));
-                    entry.set(group, Some(Value::Topic(config.clone())), is_asked);
-                }
-                entry.last_order_ms = ordered_ms;
-            }),
+            Order::PutTopic { topic, groups, retention_for } => self.put_topic(topic, groups, retention_for.as_deref()),
             Order::WithdrawTopic { topic, group, copy } => {
                 self.edit(&Item::Topic(topic.clone()), |entry| entry.withdraw(group, copy.as_ref()));
             }
             Order::DeleteTopic { topic, groups } => {
-                let groups = if groups.is_empty() { Vec::from_iter(self.groups.clone()) } else { groups.clone() };
+                let groups = self.named_or_all(groups);
                 self.edit(&Item::Topic(topic.clone()), |entry| {
                     for group in groups {
                         entry.set(&group, None, true);
+                        entry.retention_orders.remove(&group);
                         entry.deletions.insert(group, ordered_ms);
                     }
                 });
             }
         }
+    }
+
+    fn named_or_all(&self, named: &[String]) -> Vec<String> {
+        if named.is_empty() { Vec::from_iter(self.groups.clone()) } else { named.to_vec() }
+    }
+
+    fn put_topic(&mut self, topic: &str, copies: &BTreeMap<String, TopicConfig>, retention_for: Option<&[String]>) {
+        let ordered_ms = self.now_ms;
+        let retention_for = retention_for.map(|named| self.named_or_all(named)).unwrap_or_default();
+        self.edit(&Item::Topic(topic.to_owned()), |entry| {
+            for (group, config) in copies {
+                // An order that only repeats a copy's difference has not asked for it.
+                let is_repeated =
+                    |it: &Variant| matches!(&it.value, Some(Value::Topic(old)) if kind(old) == kind(config));
+                let is_asked = entry.variant_of(group).is_none_or(|old| old.is_asked || !is_repeated(old));
+                entry.set(group, Some(Value::Topic(config.clone())), is_asked);
+            }
+            if let Some(copy) = copies.values().next() {
+                let order = RetentionOrder::of(copy, ordered_ms);
+                entry.retention_orders.extend(retention_for.into_iter().map(|group| (group, order.clone())));
+            }
+            entry.last_order_ms = ordered_ms;
+        });
     }
 
     /// Changes the named settings everywhere. Differences in the other settings stay.
@@ -138,8 +163,8 @@ impl<'a> Draft<'a> {
         });
     }
 
-    /// Takes a Raft group's report.
-    pub fn report(&mut self, report: &Report) {
+    /// Takes a Raft group's report. `file_retention_ms` is the `retention_ms` of the config file.
+    pub fn report(&mut self, report: &Report, file_retention_ms: u64) {
         let (group, before) = (&report.group, self.group_row(&report.group));
         let heard_index = before.as_ref().map_or(0, |row| row.heard_from(&report.row.id));
         if report.row.heard_index < heard_index {
@@ -185,6 +210,9 @@ impl<'a> Draft<'a> {
                 }
                 Change::Asked { .. } | Change::Found(_) | Change::Deleted(_) => continue,
             }
+            if let Some(made_ms) = change.made_ms().filter(|_| entry.retention_orders.contains_key(group)) {
+                entry.restore_retention(group, made_ms, self.retention_ms_in(group, file_retention_ms));
+            }
             entry.agree(&self.holders(item), self.now_ms);
             self.store(item, entry);
             has_news = true;
@@ -203,6 +231,7 @@ impl<'a> Draft<'a> {
             let (before, mut holders) = (self.entry(&item), self.holders(&item));
             let mut entry = before.clone();
             entry.deletions.remove(group);
+            entry.retention_orders.remove(group);
             entry.set(group, entry.common.clone(), false);
             // The remaining groups may agree now, and a new group must get their value.
             holders.remove(group);
@@ -235,6 +264,7 @@ impl<'a> Draft<'a> {
         // A setting keeps its row, which tells a group that was down to restore its file's value.
         if !has_value && !matches!(item, Item::Setting(_)) {
             (entry.ordered_ms, entry.last_order_ms) = (0, 0);
+            entry.retention_orders.clear();
         }
         // A topic that is created again must not get the request modes of the deleted one.
         if let (Item::Topic(topic), false) = (item, has_value)
@@ -248,9 +278,9 @@ impl<'a> Draft<'a> {
 
 #[cfg(test)]
 mod tests {
-    use ledgermq_protocol::topic::TopicConfig;
-
     use super::*;
+
+    const GROUP_RETENTION_MS: u64 = 5_000;
 
     /// The rows of a cluster with the Raft groups a, b and c.
     #[derive(Default)]
@@ -286,7 +316,7 @@ mod tests {
             let row = GroupRow { id: "id".to_owned(), heard_index, is_imported: true };
             let report =
                 Report { group: group.to_owned(), row, is_import: true, changes: vec![(item.clone(), change)] };
-            self.edit(|draft| draft.report(&report));
+            self.edit(|draft| draft.report(&report, GROUP_RETENTION_MS));
         }
 
         /// Returns the setting in a, b, c and a new group. A dash stands for none.
@@ -353,8 +383,13 @@ mod tests {
     }
 
     fn put(stored: &mut Stored, copies: &[(&str, &TopicConfig)]) {
+        put_retention(stored, copies, None);
+    }
+
+    fn put_retention(stored: &mut Stored, copies: &[(&str, &TopicConfig)], retention_for: Option<&[&str]>) {
+        let retention_for = retention_for.map(|named| named.iter().map(|group| (*group).to_owned()).collect());
         let groups = copies.iter().map(|(group, copy)| ((*group).to_owned(), (*copy).clone())).collect();
-        stored.edit(|draft| draft.order(&Order::PutTopic { topic: "T".to_owned(), groups }));
+        stored.edit(|draft| draft.order(&Order::PutTopic { topic: "T".to_owned(), groups, retention_for }));
     }
 
     fn with_attribute(copy: &TopicConfig, key: &str, value: &str) -> TopicConfig {
@@ -396,6 +431,63 @@ mod tests {
         let change = Change::Asked { value: Some(Value::Topic(plain)), index: 5, for_all_ms: 9, asked_ms: 9 };
         stored.report("a", 5, &topic, change);
         assert!(stored.entry(&topic).differs_unasked("b"));
+    }
+
+    fn keeping(retention_ms: Option<i64>) -> TopicConfig {
+        let plain = TopicConfig::new("T", 1, 6);
+        retention_ms.map_or(plain.clone(), |ms| with_attribute(&plain, "retention.ms", &ms.to_string()))
+    }
+
+    /// Lets group b report a change, and returns the entry afterwards.
+    fn report_copy(stored: &mut Stored, copy: TopicConfig, asked_ms: u64) -> Entry {
+        let (topic, value) = (Item::Topic("T".to_owned()), Some(Value::Topic(copy)));
+        stored.report("b", 5, &topic, Change::Asked { value, index: 5, for_all_ms: 0, asked_ms });
+        stored.entry(&topic)
+    }
+
+    /// A group may go down before it reports its copy, and so the order may have no copy for it.
+    /// It must take a longer retention, and be blamed for missing a shorter one.
+    #[test]
+    fn a_late_report_undoes_no_longer_retention() {
+        // The retention in the report, the ordered one, and whether that is longer.
+        let cases = [
+            (Some(1_000), Some(2_000), true),
+            (Some(1_000), None, true),
+            (None, Some(9_000), true),
+            (Some(9_000), Some(-1), true),
+            (Some(2_000), Some(1_000), false),
+            (None, Some(1_000), false),
+            (Some(9_000), None, false),
+        ];
+        for known in [&["a"][..], &["a", "b"]] {
+            for (reported, ordered, is_longer) in cases {
+                let (mut stored, copy) = (Stored::default(), keeping(ordered));
+                put_retention(&mut stored, &Vec::from_iter(known.iter().map(|group| (*group, &copy))), Some(&[]));
+                let entry = report_copy(&mut stored, keeping(reported), 0);
+                assert_eq!(entry.topics()["b"], keeping(if is_longer { ordered } else { reported }));
+                assert_eq!(entry.differs_unasked("b"), !is_longer, "{reported:?}, {ordered:?}");
+            }
+        }
+    }
+
+    /// A copy that a send has created must get a history that was ordered before its report.
+    #[test]
+    fn a_found_copy_takes_a_longer_retention() {
+        let (mut stored, topic, forever) = (Stored::default(), Item::Topic("T".to_owned()), keeping(Some(-1)));
+        put_retention(&mut stored, &[("a", &forever)], Some(&[]));
+        stored.report("b", 5, &topic, Change::Found(Some(Value::Topic(keeping(None)))));
+        assert_eq!(stored.entry(&topic).topics()["b"], forever);
+    }
+
+    /// A group's own retention must stay, unless an operator has ordered another for it since.
+    #[test]
+    fn only_a_later_order_for_the_group_replaces_its_retention() {
+        let (short, long) = (keeping(Some(1_000)), keeping(Some(2_000)));
+        for (retention_for, asked_ms) in [(None, 0), (Some(&["a"][..]), 0), (Some(&[]), 9)] {
+            let mut stored = Stored::default();
+            put_retention(&mut stored, &[("a", &long), ("b", &long)], retention_for);
+            assert_eq!(report_copy(&mut stored, short.clone(), asked_ms).topics()["b"], short, "{retention_for:?}");
+        }
     }
 
     /// A group that has refused a change differs unasked, unless no other group has that change.

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 use serde::{Deserialize, Serialize};
+
+use crate::retention::RetentionOrder;
 
 /// The value of an item in one Raft group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -46,6 +49,9 @@ pub struct Entry {
     /// The parts in which a group's copy of a topic lacks a change that the other copies have.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) missed: BTreeMap<String, BTreeSet<Part>>,
+    /// The last order of a topic's retention, for each group that has reported no copy since.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) retention_orders: BTreeMap<String, RetentionOrder>,
 }
 
 /// A setting of a topic that a group can miss the change of.
@@ -115,6 +121,11 @@ impl Entry {
         self.deletions.get(group).copied()
     }
 
+    /// Whether a topic's retention was ordered for a Raft group after `made_ms`.
+    pub fn has_retention_order_after(&self, group: &str, made_ms: u64) -> bool {
+        self.retention_orders.get(group).is_some_and(|order| order.ordered_ms > made_ms)
+    }
+
     /// Returns a topic's settings in each Raft group that has it.
     pub fn topics(&self) -> BTreeMap<String, TopicConfig> {
         let mut topics = BTreeMap::new();
@@ -162,11 +173,24 @@ impl Entry {
         }
     }
 
+    /// Gives the ordered retention to the copy that a group has just reported, if that copy is
+    /// older than the order. A shorter retention counts as missed instead. `group_ms` is the
+    /// group's `retention_ms`.
+    pub(crate) fn restore_retention(&mut self, group: &str, made_ms: u64, group_ms: u64) {
+        let order = self.retention_orders.remove(group).filter(|order| order.ordered_ms > made_ms);
+        let (Some(order), Some(Value::Topic(copy))) = (order, self.value_in(group)) else { return };
+        match order.apply_unless_shorter(copy, group_ms) {
+            Some(changed) => self.set(group, Some(Value::Topic(changed)), false),
+            None => _ = self.missed.entry(group.to_owned()).or_default().insert(Part::Attribute(RETENTION_MS.into())),
+        }
+    }
+
     /// Resets a topic's entry to the `copy` of a group that has refused a change. Marks the parts
     /// of the change that another group has taken.
     pub(crate) fn withdraw(&mut self, group: &str, copy: Option<&TopicConfig>) {
         let mut others = self.topics();
         let refused = others.remove(group);
+        self.retention_orders.remove(group);
         let is_asked = copy.is_some() && self.variant_of(group).is_some_and(|variant| variant.is_asked);
         self.set(group, copy.cloned().map(Value::Topic), is_asked);
         let (Some(refused), Some(copy)) = (refused, copy) else { return };

@@ -8,10 +8,10 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
-//! draft           changes rows by an order or a report, at the leader of the ordering group
-//! order, report   what an operator asks of all groups; what one group has changed
-//! entry           the value of one item in each Raft group
-//! item            what a row describes, and its key
+//! draft             changes rows by an order or a report, at the leader of the ordering group
+//! order, report     what an operator asks of all groups; what one group has changed
+//! entry             the value of one item in each Raft group
+//! item, retention   what a row describes, and its key; the last order of a topic's retention
 //! ```
 
 #![forbid(unsafe_code)]
@@ -21,6 +21,7 @@ mod entry;
 mod item;
 mod order;
 mod report;
+mod retention;
 
 pub use draft::{Draft, Rows};
 pub use entry::{Entry, Value};

@@ -33,6 +33,10 @@ pub enum Order {
         topic: String,
         /// The topic's complete settings, by broker name.
         groups: BTreeMap<String, TopicConfig>,
+        /// If the operator has set the retention that `groups` have: the broker names for which it
+        /// is meant. An empty list means all, also those that are not known to have the topic.
+        #[serde(default, rename = "retentionFor", skip_serializing_if = "Option::is_none")]
+        retention_for: Option<Vec<String>>,
     },
     /// Takes back a topic's creation or change that a Raft group has refused. It deletes nothing:
     /// a group that has the topic reports it again.

@@ -40,6 +40,17 @@ pub enum Change {
     Deleted(u64),
 }
 
+impl Change {
+    /// Returns when a reported value was set, in ms since 1970. A found value counts as the oldest.
+    pub fn made_ms(&self) -> Option<u64> {
+        match self {
+            Change::Asked { asked_ms, .. } => Some(*asked_ms),
+            Change::Found(_) => Some(0),
+            Change::Deleted(_) => None,
+        }
+    }
+}
+
 /// What the catalogue has heard from one Raft group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ledgermq_catalogue::{ConsumerGroupChange, Draft, Item, Order, Outcome, Report, Rows, Value};
+use ledgermq_catalogue::{ConsumerGroupChange, Draft, Item, Order, Outcome, Report, Rows};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{CreateTopic, TopicOnly};
@@ -130,12 +130,13 @@ fn checked(replica: &Replica, draft: &Draft<'_>, order: &Order) -> Result<(Item,
             let order = Order::WithdrawTopic { topic: topic.clone(), group: group.clone(), copy };
             return Ok((Item::Topic(topic.clone()), order));
         }
-        Order::PutTopic { topic, groups } => {
-            groups.keys().try_for_each(check_group)?;
+        Order::PutTopic { topic, groups, retention_for } => {
+            groups.keys().chain(retention_for.iter().flatten()).try_for_each(check_group)?;
             check_not_group_name(draft, topic)?;
             let groups = checked_topic(replica, draft, topic, groups)?;
             check_retentions(replica, draft, topic, &groups)?;
-            return Ok((Item::Topic(topic.clone()), Order::PutTopic { topic: topic.clone(), groups }));
+            let retention_for = retention_for.clone();
+            return Ok((Item::Topic(topic.clone()), Order::PutTopic { topic: topic.clone(), groups, retention_for }));
         }
     };
     Ok((item, order.clone()))
@@ -186,11 +187,7 @@ fn check_retentions(
 
 /// Returns retention settings with the limit of age that the catalogue has for a Raft group.
 fn retention_in(replica: &Replica, draft: &Draft<'_>, group: &str) -> Retention {
-    let stored = match draft.entry(&Item::Setting("retention_ms".to_owned())).value_in(group) {
-        Some(Value::Setting(text)) => text.parse().ok(),
-        _ => None,
-    };
-    Retention { ms: stored.unwrap_or(replica.config().file_retention_ms()), ..Retention::OFF }
+    Retention { ms: draft.retention_ms_in(group, replica.config().file_retention_ms()), ..Retention::OFF }
 }
 
 fn changed(mut config: SubscriptionGroupConfig, change: &ConsumerGroupChange) -> SubscriptionGroupConfig {
@@ -236,7 +233,7 @@ pub async fn report(keeper: Arc<Keeper>, request: RemotingCommand, _: &Responder
 /// As [`Keeper::edit_catalogue`].
 pub async fn take_report(keeper: &Keeper, replica: &Replica, report: &Report) -> Handled {
     let take = |draft: &mut Draft<'_>| {
-        draft.report(report);
+        draft.report(report, replica.config().file_retention_ms());
         Ok(())
     };
     change(keeper, replica, take).await.map(|()| success())

@@ -371,7 +371,7 @@ pub(super) fn catalogue_order(request: &RemotingCommand, needs: &mut Needs<'_>) 
         Order::Settings { .. } => needs.cluster(&[Update]),
         Order::PutConsumerGroup { group, .. } => needs.group(&group, &[Create]),
         Order::DeleteConsumerGroup { group } => needs.group(&group, &[Delete]),
-        Order::PutTopic { topic, groups } => needs.put_topic(&topic, groups.values().any(names_retention)),
+        Order::PutTopic { topic, groups, .. } => needs.put_topic(&topic, groups.values().any(names_retention)),
         Order::WithdrawTopic { topic, copy, .. } => needs.put_topic(&topic, copy.iter().any(names_retention)),
         Order::DeleteTopic { topic, .. } => needs.topic(&topic, &[Delete]),
     }

@@ -212,7 +212,7 @@ impl<'a> Leader<'a> {
         }
         let silence = self.last_contact.unwrap_or(self.began).elapsed();
         let is_informed = has_contact && !self.has_refused_retention();
-        let is_current = comparison != Comparison::Behind || self.last_current.elapsed() >= ISOLATION_MAX;
+        let is_current = !self.is_behind(comparison) || self.last_current.elapsed() >= ISOLATION_MAX;
         replica.catalogue.may_delete.store((is_informed && is_current) || silence >= ISOLATION_MAX, Ordering::Release);
         // The first question of a node that has just started may time out, so it is repeated.
         let has_looked = (self.copier.has_contact && comparison != Comparison::Behind)
@@ -223,6 +223,11 @@ impl<'a> Leader<'a> {
             // Wake the tasks that wait for the first pass.
             replica.catalogue.served_calls.send_modify(|_| {});
         }
+    }
+
+    /// Whether the group may lack an order.
+    fn is_behind(&self, comparison: Comparison) -> bool {
+        comparison == Comparison::Behind || self.agenda.awaits_retention
     }
 
     fn has_refused_retention(&self) -> bool {
@@ -264,7 +269,7 @@ impl<'a> Leader<'a> {
     /// Updates what `admin health` reports about this group.
     fn publish_problems(&mut self, comparison: Comparison) {
         let (replica, rows) = (self.replica, StoredRows(self.replica.tables()));
-        if comparison != Comparison::Behind && (self.copier.reaches_owner || comparison != Comparison::Current) {
+        if !self.is_behind(comparison) && (self.copier.reaches_owner || comparison != Comparison::Current) {
             self.last_current = Instant::now();
         }
         let mut problems = Vec::new();

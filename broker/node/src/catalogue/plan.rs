@@ -33,6 +33,8 @@ pub(super) struct Agenda {
     seen: Option<(u64, u64, u64)>,
     /// The items in which the group differs from the others although nobody has asked for it.
     pub(super) differences: BTreeSet<Item>,
+    /// Whether the group's report may bring it a longer retention for a topic.
+    pub(super) awaits_retention: bool,
 }
 
 /// What a group's leader has to do next.
@@ -93,6 +95,12 @@ impl Agenda {
                 || self.decide(replica, item, note, is_import, &mut plan, &mut changes)
         });
         self.open = open;
+        let is_outdated = |(item, change): &(Item, Change)| {
+            let entry = StoredRows(tables).entry(item);
+            change.made_ms().is_some_and(|made_ms| entry.has_retention_order_after(own, made_ms))
+        };
+        // A full report may have left such a topic out.
+        self.awaits_retention = changes.is_full() || changes.list.iter().any(is_outdated);
         if !changes.list.is_empty() || row.is_none_or(|row| row.id != id || !row.is_imported) {
             let row = GroupRow { id, heard_index: reported_index, is_imported: !is_import || !changes.is_full() };
             plan.report = Some(Report { group: own.clone(), row, is_import, changes: changes.list });

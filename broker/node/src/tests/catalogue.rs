@@ -220,7 +220,7 @@ async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
 
 fn put_topic(topic: &str, queues: i32, groups: &[&str]) -> Order {
     let groups = groups.iter().map(|group| ((*group).to_owned(), TopicConfig::new(topic, queues, 6))).collect();
-    Order::PutTopic { topic: topic.to_owned(), groups }
+    Order::PutTopic { topic: topic.to_owned(), groups, retention_for: None }
 }
 
 fn delete_topic(topic: &str) -> Order {
@@ -592,6 +592,42 @@ async fn a_group_that_was_down_deletes_nothing_by_an_outdated_retention() {
     assert_eq!(groups.replica("d").tables().kept().pos, 0);
     groups.order(keep_bytes("")).await;
     await_that("the config's limit deletes", || groups.replica("d").tables().kept().pos > 0).await;
+    groups.stop().await;
+}
+
+/// A group that goes down before it reports a topic must get the longer retention that is ordered
+/// meanwhile, and must delete nothing by its own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_with_an_unreported_topic_deletes_nothing_by_an_outdated_retention() {
+    const SHORT: Duration = Duration::from_secs(5);
+    let mut groups = Groups::start(LEVEL, false).await;
+    let keep = async |groups: &Groups, retention| {
+        let change = topics::Change { retention: Some(retention), ..Default::default() };
+        topics::Plan::save(&groups.cluster, "T", &change).await.unwrap().execute(&groups.cluster).await.unwrap();
+    };
+    groups.down("b").await;
+    keep(&groups, topics::Retention::Ms(SHORT.as_millis() as u64)).await;
+    groups.client("d").await.produce("T", 0, "kept", "").await;
+    // A busy machine may take longer than the retention to stop the group.
+    let stopped = groups.replica("d").tables().topic("T").unwrap();
+    groups.down("d").await;
+    let first_offset = stopped.min_offset(0);
+    groups.up("b").await;
+    groups.await_rest().await;
+    keep(&groups, topics::Retention::Ms(DAY_MS)).await;
+    tokio::time::sleep(SHORT).await;
+
+    // The group can copy the order from `c`, but cannot report.
+    groups.down("b").await;
+    groups.up("d").await;
+    await_that("the leader has caught up", || !groups.replica("d").awaits_catalogue()).await;
+    tokio::time::sleep(SHORT).await;
+    groups.up("b").await;
+    groups.await_rest().await;
+    let topic = groups.replica("d").tables().topic("T").unwrap();
+    assert_eq!(topic.settings().attributes["retention.ms"], DAY_MS.to_string());
+    assert_eq!(topic.min_offset(0), first_offset);
+    groups.await_warnings(&[]).await;
     groups.stop().await;
 }
 

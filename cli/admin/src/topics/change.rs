@@ -13,7 +13,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{PERM_READ, PERM_WRITE};
 use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
-use super::copies::{self, Copies, DEDUP, Groups, Search, deduplicates};
+use super::copies::{self, Copies, DEDUP, Groups, Intent, Search, deduplicates};
 use super::key_moves::KeyMoves;
 use super::retention::{Expiry, Retention};
 use crate::cluster::Cluster;
@@ -76,8 +76,7 @@ pub struct Plan {
     before: Copies,
     /// The copies in the Raft groups that the command reaches.
     written: Copies,
-    /// Whether the command names no Raft group.
-    is_for_all: bool,
+    intent: Intent,
     saved: Saved,
 }
 
@@ -111,15 +110,13 @@ pub struct Unreached {
 impl Plan {
     /// Plans `topic create`, and changes nothing.
     pub async fn save(cluster: &Cluster, name: &str, change: &Change) -> Result<Plan> {
+        let groups = Groups::read(cluster).await?;
         // A copy that nobody sees would lose messages uncounted, or keep a retention that is gone.
-        let Search { copies: before, mut silent } = match change.retention {
-            Some(_) => copies::search(cluster, name, &change.brokers).await?,
-            None => Search { copies: copies::read(cluster, name, &change.brokers).await?, silent: Vec::new() },
+        let found = match change.retention {
+            Some(_) => copies::search(cluster, name, &change.brokers, &groups).await?,
+            None => copies::read(cluster, name, &change.brokers).await?.into(),
         };
-        let mut plan = Plan::new(cluster, name, change, before, &Groups::read(cluster).await?).await?;
-        silent.retain(|broker| !plan.written.contains_key(broker));
-        plan.saved.unreached.silent = silent;
-        Ok(plan)
+        Plan::new(cluster, name, change, found, &groups).await
     }
 
     /// Plans to add existing topics to `brokers`, or to all open Raft groups if that is empty.
@@ -132,7 +129,7 @@ impl Plan {
                 return Err(Error::Missing { noun: "topic", names: vec![name.clone()] });
             }
             refuse_if_deduplicated(name, &before)?;
-            plans.push(Plan::new(cluster, name, &change, before, &groups).await?);
+            plans.push(Plan::new(cluster, name, &change, before.into(), &groups).await?);
         }
         Ok(plans)
     }
@@ -145,14 +142,15 @@ impl Plan {
         for name in &super::list_of_users(cluster).await? {
             let before = copies::read(cluster, name, brokers).await?;
             if !before.is_empty() && !before.values().any(deduplicates) {
-                let plan = Plan::new(cluster, name, &change, before, &groups).await?;
+                let plan = Plan::new(cluster, name, &change, before.into(), &groups).await?;
                 plans.extend(Some(plan).filter(|plan| !plan.added.is_empty()));
             }
         }
         Ok(plans)
     }
 
-    async fn new(cluster: &Cluster, name: &str, change: &Change, before: Copies, groups: &Groups) -> Result<Plan> {
+    async fn new(cluster: &Cluster, name: &str, change: &Change, found: Search, groups: &Groups) -> Result<Plan> {
+        let Search { copies: before, mut silent } = found;
         let (attributes, reached) = (change.attributes(), reached(change, &before, groups)?);
         let model = model(name, &before, change.queues);
         let reopened = if change.reopens { model.perm & PERM_WRITE } else { 0 };
@@ -185,18 +183,12 @@ impl Plan {
         after.retain(|broker, _| reached.contains(broker));
         let missed = if change.brokers.is_empty() { groups.missed.clone() } else { Vec::new() };
         let brokers = if is_everywhere && groups.closed.is_empty() && missed.is_empty() { Vec::new() } else { reached };
-        let unreached = Unreached { missed, ..Unreached::default() };
+        silent.retain(|broker| !after.contains_key(broker));
+        let retention_for = change.retention.map(|_| change.brokers.clone());
+        let intent = Intent { is_for_all: change.brokers.is_empty(), retention_for };
+        let unreached = Unreached { missed, silent, down: Vec::new() };
         let saved = Saved { queues, brokers, attributes, unreached, without_offsets: Vec::new() };
-        Ok(Plan {
-            topic: name.to_owned(),
-            added,
-            key_moves,
-            expiry,
-            before,
-            written: after,
-            is_for_all: change.brokers.is_empty(),
-            saved,
-        })
+        Ok(Plan { topic: name.to_owned(), added, key_moves, expiry, before, written: after, intent, saved })
     }
 
     /// Makes the change, and gives the topic's consumer groups their offsets in the added queues.
@@ -209,7 +201,7 @@ impl Plan {
             }
         }
         let mut saved = self.saved.clone();
-        let unwritten = copies::write(cluster, &self.topic, &self.written, self.is_for_all).await?;
+        let unwritten = copies::write(cluster, &self.topic, &self.written, &self.intent).await?;
         // A failed group must not stop this: a second run would find the others' queues unchanged.
         for (broker, copy) in self.written.iter().filter(|_| !self.before.is_empty()) {
             let has_grown = self.before.get(broker).is_none_or(|old| old.read_queue_nums < copy.read_queue_nums);

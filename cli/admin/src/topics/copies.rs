@@ -138,7 +138,6 @@ async fn routed(cluster: &Cluster, name: &str) -> Result<Vec<String>> {
 }
 
 /// The result of a search for all copies of a topic.
-#[derive(Default)]
 pub(super) struct Search {
     pub(super) copies: Copies,
     /// The Raft groups that have not responded, and have no copy in the catalogue or the route.
@@ -146,9 +145,15 @@ pub(super) struct Search {
     pub(super) silent: Vec<String>,
 }
 
+impl From<Copies> for Search {
+    fn from(copies: Copies) -> Self {
+        Search { copies, silent: Vec::new() }
+    }
+}
+
 /// Like [`read`], but asks each Raft group without a known copy: those in `needed`, or all if that
 /// is empty. A group must respond if the route has it, or if no catalogue speaks for it.
-pub(super) async fn search(cluster: &Cluster, name: &str, needed: &[String]) -> Result<Search> {
+pub(super) async fn search(cluster: &Cluster, name: &str, needed: &[String], groups: &Groups) -> Result<Search> {
     let recorded = catalogue::topic(cluster, name).await?;
     // Only this answer counts. A catalogue that returns a moment later has not been read.
     let is_catalogued = recorded.is_some() && !names::is_group_topic(name);
@@ -156,8 +161,7 @@ pub(super) async fn search(cluster: &Cluster, name: &str, needed: &[String]) -> 
     let mut copies = complete(cluster, name, needed, recorded, &routed).await?;
     let mut unknown = BTreeSet::from_iter(needed.iter().cloned());
     if needed.is_empty() {
-        unknown.extend(Groups::read(cluster).await?.holding);
-        unknown.extend(routed.iter().cloned());
+        unknown.extend(groups.holding.iter().chain(&routed).cloned());
     }
     unknown.retain(|broker| !copies.contains_key(broker));
     let (unlikely, likely): (Vec<_>, Vec<_>) =
@@ -210,10 +214,20 @@ impl Unwritten {
     }
 }
 
-/// Stores copies of a topic. `is_for_all` says that the operator has named no group.
-pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, is_for_all: bool) -> Result<Unwritten> {
-    let outcome =
-        catalogue::order(cluster, &Order::PutTopic { topic: name.to_owned(), groups: copies.clone() }).await?;
+/// The Raft groups for which the operator means a change.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Intent {
+    /// Whether the command names no Raft group.
+    pub(super) is_for_all: bool,
+    /// The broker names that the command names, if it sets the retention.
+    pub(super) retention_for: Option<Vec<String>>,
+}
+
+/// Stores copies of a topic.
+pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, intent: &Intent) -> Result<Unwritten> {
+    let Intent { is_for_all, retention_for } = intent.clone();
+    let order = Order::PutTopic { topic: name.to_owned(), groups: copies.clone(), retention_for };
+    let outcome = catalogue::order(cluster, &order).await?;
     let mut failed = BTreeMap::new();
     // A failure does not end the loop, because a later group's copy may have to be taken back too.
     for (broker, copy) in copies.iter().filter(|(broker, _)| !outcome.covers(broker)) {

@@ -126,7 +126,9 @@ impl Leave {
         on_pause: impl FnOnce(Duration),
     ) -> Result<()> {
         let (closed, began) = (TopicConfig { perm: self.copy.perm & !PERM_WRITE, ..self.copy.clone() }, Instant::now());
-        copies::write(cluster, &self.topic, &Copies::from([(self.broker.clone(), closed)]), false).await?.check()?;
+        copies::write(cluster, &self.topic, &Copies::from([(self.broker.clone(), closed)]), &copies::Intent::default())
+            .await?
+            .check()?;
         if self.may_be_created_again(cluster).await {
             on_pause(ROUTE_AGE_MAX);
             sleep(ROUTE_AGE_MAX).await;

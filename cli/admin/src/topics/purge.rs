@@ -7,7 +7,7 @@ use ledgermq_client::CallError;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, OldMessages};
 
-use super::copies::{self, Search};
+use super::copies::{self, Groups, Search};
 use super::readers;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -53,7 +53,7 @@ impl Purge {
     /// Counts the messages on `brokers`, or on all of the topic's broker names if that is empty.
     /// Fails unless all of them respond.
     pub async fn plan(cluster: &Cluster, topic: &str, brokers: &[String], cutoff: Cutoff) -> Result<Purge> {
-        let Search { copies, silent } = copies::search(cluster, topic, brokers).await?;
+        let Search { copies, silent } = copies::search(cluster, topic, brokers, &Groups::read(cluster).await?).await?;
         if copies.is_empty() {
             return Err(Error::Missing { noun: "topic", names: vec![topic.to_owned()] });
         }
