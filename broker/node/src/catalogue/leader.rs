@@ -38,6 +38,10 @@ const LISTING_WAIT: Duration = Duration::from_secs(3);
 /// without delay.
 const FIRST_LOOK_MAX: Duration = Duration::from_secs(3);
 
+/// Time for which a new leader follows the ordering leader before it deletes messages. That leader
+/// may have just returned too, and first collects the changes that were made without it.
+const REPORTS_WAIT: Duration = Duration::from_secs(3);
+
 /// Time after which a group that reaches no other deletes messages by the settings that it has.
 /// The others may be gone for good, and its disk would fill up.
 const ISOLATION_MAX: Duration = Duration::from_secs(600);
@@ -59,6 +63,8 @@ pub(super) struct Leader<'a> {
     last_contact: Option<Instant>,
     /// Whether another group has reported to this leader, if it is that of the ordering group.
     has_reports: bool,
+    /// When this leader first reached the leader of the ordering group, if it has.
+    first_followed: Option<Instant>,
     /// When the group last had the ordering group's catalogue.
     last_current: Instant,
     /// The groups that the layout lists as retired, and the version of that layout.
@@ -77,6 +83,7 @@ impl<'a> Leader<'a> {
             began,
             last_contact: None,
             has_reports: false,
+            first_followed: None,
             last_current: began,
             retired: BTreeSet::new(),
             layout_version: None,
@@ -212,7 +219,11 @@ impl<'a> Leader<'a> {
         }
         let silence = self.last_contact.unwrap_or(self.began).elapsed();
         let is_informed = has_contact && !self.has_refused_retention();
-        let is_current = !self.is_behind(comparison) || self.last_current.elapsed() >= ISOLATION_MAX;
+        if self.copier.reaches_owner {
+            self.first_followed.get_or_insert_with(Instant::now);
+        }
+        let may_lack_orders = self.is_behind(comparison) || self.awaits_owner(comparison);
+        let is_current = !may_lack_orders || self.last_current.elapsed() >= ISOLATION_MAX;
         replica.catalogue.may_delete.store((is_informed && is_current) || silence >= ISOLATION_MAX, Ordering::Release);
         // The first question of a node that has just started may time out, so it is repeated.
         let has_looked = (self.copier.has_contact && comparison != Comparison::Behind)
@@ -228,6 +239,13 @@ impl<'a> Leader<'a> {
     /// Whether the group may lack an order.
     fn is_behind(&self, comparison: Comparison) -> bool {
         comparison == Comparison::Behind || self.agenda.awaits_retention
+    }
+
+    /// Whether a new leader may lack a change that was made without the ordering group. No copy of
+    /// the catalogue has such a change before that group returns.
+    fn awaits_owner(&self, comparison: Comparison) -> bool {
+        let has_followed = self.first_followed.is_some_and(|first| first.elapsed() >= REPORTS_WAIT);
+        comparison == Comparison::Current && !self.is_owner() && !has_followed
     }
 
     fn has_refused_retention(&self) -> bool {

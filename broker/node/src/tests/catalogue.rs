@@ -595,6 +595,26 @@ async fn a_group_that_was_down_deletes_nothing_by_an_outdated_retention() {
     groups.stop().await;
 }
 
+/// A retention that is set without the ordering group is in no copy of the catalogue. A group that
+/// has missed it must delete nothing until the ordering group has returned too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_returns_before_the_ordering_group_deletes_nothing() {
+    let mut groups = Groups::start(LEVEL, false).await;
+    groups.down("d").await;
+    groups.down("b").await;
+    groups.keep_days(None, 90).await;
+    groups.up("d").await;
+    await_that("the leader has caught up", || !groups.replica("d").awaits_catalogue()).await;
+    let may_delete =
+        |groups: &Groups| groups.replica("d").catalogue.may_delete.load(std::sync::atomic::Ordering::Acquire);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!((groups.days("d"), may_delete(&groups)), (0, false));
+
+    groups.up("b").await;
+    await_that("the group deletes by the new retention", || groups.days("d") == 90 && may_delete(&groups)).await;
+    groups.stop().await;
+}
+
 /// A group that goes down before it reports a topic must get the longer retention that is ordered
 /// meanwhile, and must delete nothing by its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
