@@ -20,8 +20,9 @@ impl RetentionOrder {
         Self { ordered_ms, value: copy.attributes.get(RETENTION_MS).cloned() }
     }
 
-    /// Returns `copy` with the ordered retention. Returns `None` if that is shorter, because nobody
-    /// has counted what it would delete. `group_ms` is the `retention_ms` of the Raft group.
+    /// Returns `copy` with the ordered retention. Returns `None` if the ordered retention is
+    /// shorter than the copy's, because no operator has seen which messages would go. `group_ms` is
+    /// the `retention_ms` of the Raft group.
     pub(crate) fn apply_unless_shorter(&self, copy: &TopicConfig, group_ms: u64) -> Option<TopicConfig> {
         let mut changed = copy.clone();
         match &self.value {
