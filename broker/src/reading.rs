@@ -5,9 +5,9 @@ pub mod checks;
 pub mod filter;
 pub(crate) mod history;
 pub mod lane;
-pub(crate) mod queue;
+pub mod queue;
 mod repair;
-pub(crate) mod time;
+pub mod time;
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;

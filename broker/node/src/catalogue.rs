@@ -1,5 +1,6 @@
 //! The task that makes a Raft group converge to the catalogue (docs/internals/catalogue.md).
 
+mod deletion;
 mod leader;
 mod plan;
 

@@ -4,34 +4,16 @@ use std::collections::BTreeMap;
 
 use ledgermq_bootstrap::config::LIVE_KEYS;
 use ledgermq_catalogue::{Item, Value};
-use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::topic::CreateTopic;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{Command, GroupSettings, PutSubscriptionGroup, SetRequestMode};
-use ledgermq_state::stamp::{Refusal, unreadable};
-use ledgermq_state::tables::{GroupTopic, Topic};
-use ledgermq_state::wait::sent_ms;
+use ledgermq_state::stamp::Refusal;
+use ledgermq_state::tables::GroupTopic;
 
 use super::{subscription_group, topic};
 use crate::namesrv::topics::config_of;
-use crate::reading::queue::record_at_offset;
-use crate::reading::time::store_time;
 use crate::replica::Replica;
-
-/// Returns all items for which the Raft group has a value that the catalogue should know.
-pub fn all(replica: &Replica) -> Vec<Item> {
-    let tables = replica.tables();
-    let settings = LIVE_KEYS.into_iter().map(|key| Item::Setting(key.to_owned()));
-    let groups = tables.groups().into_iter().filter(|(_, settings)| **settings != GroupSettings::standard());
-    let topics = tables.topics().into_iter().filter(|topic| replica.is_catalogued(topic.name()));
-    let modes = tables.modes().into_iter().filter(|(of, _)| replica.is_catalogued(&of.topic.name));
-    settings
-        .chain(groups.map(|(group, _)| Item::ConsumerGroup(group.to_string())))
-        .chain(topics.map(|topic| Item::Topic(topic.name().to_string())))
-        .chain(modes.map(|(of, _)| Item::Mode { topic: of.topic.name.to_string(), group: of.group.to_string() }))
-        .collect()
-}
 
 /// Returns the value of an item in the Raft group.
 pub fn value(replica: &Replica, item: &Item) -> Option<Value> {
@@ -113,42 +95,6 @@ pub fn delete(replica: &Replica, item: &Item) -> Option<Command> {
         }
         Item::Setting(_) | Item::Mode { .. } => None,
     }
-}
-
-/// Whether the deletion of an item would take a message that a client has sent after `time_ms`. A
-/// message that cannot be read counts as such. The call reads from the disk.
-pub fn has_message_after(replica: &Replica, item: &Item, time_ms: u64) -> bool {
-    let name = match item {
-        Item::Topic(name) => name.clone(),
-        Item::ConsumerGroup(group) => names::retry_topic(group),
-        Item::Setting(_) | Item::Mode { .. } => return false,
-    };
-    let Some(topic) = replica.tables().topic(&name) else { return false };
-    // The delayed messages come first, or a message that falls due meanwhile would be missed.
-    replica.applied.waiting.has_delayed_since(&name, time_ms).unwrap_or(true)
-        || (0..topic.queue_count()).any(|queue| is_sent_to_after(replica, &topic, queue, time_ms).unwrap_or(true))
-}
-
-/// Searches the end of a queue. The broker itself stores a delayed message when it falls due, so
-/// such a message counts from its send, if that time is known. The producer's clock may be wrong.
-fn is_sent_to_after(replica: &Replica, topic: &Topic, queue: u32, time_ms: u64) -> Result<bool, Refusal> {
-    let is_later = |ms: u64| ms > time_ms;
-    // The time of the last message is known without the store, and mostly decides.
-    let last_ms = store_time(replica, topic, queue, topic.next_offset(queue).saturating_sub(1))?;
-    if !last_ms.map(i64::unsigned_abs).is_some_and(is_later) {
-        return Ok(false);
-    }
-    for offset in (topic.min_offset(queue)..topic.next_offset(queue)).rev() {
-        let Some(record) = record_at_offset(replica, topic, queue, offset)? else { break };
-        let record = RecordRef::decode(&record).map_err(|error| unreadable(&error))?;
-        if !is_later(record.store_timestamp_ms().unsigned_abs()) {
-            break;
-        }
-        if sent_ms(topic.name(), record.properties()).is_none_or(is_later) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 pub(super) fn illegal(remark: String) -> Refusal {

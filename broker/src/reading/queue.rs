@@ -208,12 +208,7 @@ fn read_log(replica: &Replica, wanted: &ReadRequest<'_>, reads: ReadScope) -> Re
 ///
 /// # Errors
 /// Fails if the log or the queue cannot be read.
-pub(crate) fn record_at_offset(
-    replica: &Replica,
-    topic: &Topic,
-    queue: u32,
-    offset: u64,
-) -> Result<Option<Bytes>, Refusal> {
+pub fn record_at_offset(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> Result<Option<Bytes>, Refusal> {
     let local = local_record(replica, topic, queue, offset)?;
     if local.is_some() || !topic.remote_offsets(queue).contains(&offset) {
         return Ok(local);

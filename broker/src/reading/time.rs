@@ -90,7 +90,10 @@ fn search_history(
 ///
 /// Statistics must work while the store is down, so this function never asks it. An uncached
 /// message in the middle of a pack gets the time of its queue's first message in that pack.
-pub(crate) fn store_time(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> Result<Option<i64>, Refusal> {
+///
+/// # Errors
+/// Fails if the log or the queue cannot be read.
+pub fn store_time(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> Result<Option<i64>, Refusal> {
     if let Some(record) = local_record(replica, topic, queue, offset)? {
         return store_ms(&record).map(Some);
     }

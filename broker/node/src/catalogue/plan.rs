@@ -10,19 +10,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ledgermq_bootstrap::config::LIVE_KEYS;
 use ledgermq_broker::handler::items;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
 use ledgermq_catalogue::{Change, GroupRow, Item, Report, Rows, Value};
-use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, Command, ItemNote, NotedChange};
+use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, Command, GroupSettings, ItemNote, NotedChange};
 use ledgermq_state::plant::{self, Bug};
+
+use super::deletion::deletion_step;
 
 /// A report is full once its changes have about this many bytes.
 const REPORT_BYTES_MAX: usize = 256 << 10;
-
-/// Time after an order in which a running group carries out a deletion. The deletion takes the
-/// messages of that time along, because they were sent while the operator's command ran.
-const DELETION_TIME_MS: u64 = 5_000;
 
 /// The items that may differ from the catalogue. After a leader's first plan, only changed items
 /// are looked at, so a plan costs nothing for the others.
@@ -122,7 +121,7 @@ impl Agenda {
         let keys: Vec<_> = tables.with_catalogue(|rows| rows.keys_after(number).cloned().collect());
         self.open.extend(keys.iter().filter_map(|key| Item::of_key(key)));
         let Some((_, topics)) = since else {
-            self.open.extend(items::all(replica));
+            self.open.extend(all_items(replica));
             return self.open.append(&mut self.differences);
         };
         for topic in topics.iter().filter(|topic| replica.is_catalogued(topic)) {
@@ -188,27 +187,6 @@ impl Agenda {
     }
 }
 
-/// Returns the step that carries out the deletion ordered at `deletion_ms`. A group that learns of
-/// it late may have acknowledged messages since, and then keeps the item. So does a group that is
-/// older than the catalogue, because the operator's command has changed it directly.
-fn deletion_step(replica: &Replica, item: &Item, deletion_ms: u64, is_recreated: bool, is_import: bool) -> NotedChange {
-    let last_doomed_ms = deletion_ms.saturating_add(if is_recreated { 0 } else { DELETION_TIME_MS });
-    let is_used = items::has_message_after(replica, item, last_doomed_ms);
-    if is_used {
-        let group = &replica.identity().broker_name;
-        tracing::warn!(group, "{item} is not deleted here, because it has stored messages since that was ordered");
-    }
-    let command = if is_used || is_import { None } else { items::delete(replica, item) };
-    NotedChange {
-        command: command.map(|command| command.encode()).unwrap_or_default(),
-        items: vec![item.key()],
-        note: Some(ItemNote { deletion: deletion_ms, ..ItemNote::default() }),
-        planned_index: None,
-        // A message that arrives after the search must make the leader refuse, and plan again.
-        spares_messages: is_recreated || replica.log.time_ms() > last_doomed_ms,
-    }
-}
-
 /// Reports the operators' changes after `heard_index`, oldest first. Returns the Raft index up to
 /// which the report is complete.
 fn report_asked(
@@ -230,4 +208,18 @@ fn report_asked(
         last_index = index;
     }
     applied_index
+}
+
+/// Returns all items for which the Raft group has a value that the catalogue should know.
+fn all_items(replica: &Replica) -> Vec<Item> {
+    let tables = replica.tables();
+    let settings = LIVE_KEYS.into_iter().map(|key| Item::Setting(key.to_owned()));
+    let groups = tables.groups().into_iter().filter(|(_, settings)| **settings != GroupSettings::standard());
+    let topics = tables.topics().into_iter().filter(|topic| replica.is_catalogued(topic.name()));
+    let modes = tables.modes().into_iter().filter(|(of, _)| replica.is_catalogued(&of.topic.name));
+    settings
+        .chain(groups.map(|(group, _)| Item::ConsumerGroup(group.to_string())))
+        .chain(topics.map(|topic| Item::Topic(topic.name().to_string())))
+        .chain(modes.map(|(of, _)| Item::Mode { topic: of.topic.name.to_string(), group: of.group.to_string() }))
+        .collect()
 }
