@@ -32,6 +32,7 @@ pub use self::in_force::InForce;
 pub(crate) use self::order::{Author, Ordered};
 pub(crate) use self::ordering::Errand;
 pub use self::peers::Peers;
+pub use self::poll::Answer as CatalogueAnswer;
 use crate::live_list::LiveList;
 use crate::replica::Replica;
 

@@ -174,7 +174,7 @@ impl LiveConfig {
     }
 
     /// Returns `retention_ms` of the node's config file.
-    pub(crate) fn file_retention_ms(&self) -> u64 {
+    pub fn file_retention_ms(&self) -> u64 {
         self.node.retention_ms
     }
 

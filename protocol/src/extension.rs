@@ -426,6 +426,9 @@ pub mod field {
     pub const WITH_WAITING: &str = "ledgermq_with_waiting";
     /// In UPDATE_AND_CREATE_TOPIC: the change is meant for all Raft groups that have the topic.
     pub const FOR_ALL_GROUPS: &str = "ledgermq_for_all_groups";
+    /// In UPDATE_AND_CREATE_TOPIC, beside [`FOR_ALL_GROUPS`]: the operator has chosen the topic's
+    /// retention. A Raft group that is down takes it later, unless it is shorter than its own.
+    pub const RETENTION_FOR_ALL: &str = "ledgermq_retention_for_all";
     /// In a change of the invisible time: when the receipt expires, in ms since 1970. The leader
     /// refuses the change from then on.
     pub const RECEIPT_EXPIRY: &str = "ledgermq_receipt_expiry";

@@ -49,7 +49,7 @@ pub struct Entry {
     /// The parts in which a group's copy of a topic lacks a change that the other copies have.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) missed: BTreeMap<String, BTreeSet<Part>>,
-    /// The last order of a topic's retention, for each group that has reported no copy since.
+    /// The last choice of a topic's retention for each group, also for a group without a copy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) retention_orders: BTreeMap<String, RetentionOrder>,
 }
@@ -63,6 +63,10 @@ pub(crate) enum Part {
 }
 
 impl Part {
+    fn retention() -> Part {
+        Part::Attribute(RETENTION_MS.to_owned())
+    }
+
     /// Returns the parts in which two copies differ, also by an attribute that one of them lacks.
     fn changed(a: &TopicConfig, b: &TopicConfig) -> BTreeSet<Part> {
         let attributes = a.attributes.keys().chain(b.attributes.keys()).cloned().map(Part::Attribute);
@@ -111,9 +115,9 @@ impl Entry {
         self.variant_of(group).map_or(&self.common, |variant| &variant.value).as_ref()
     }
 
-    /// Returns when an order last set the item, in ms since 1970, or 0.
+    /// Returns when an order last set the item or a topic's retention, in ms since 1970, or 0.
     pub fn last_order_ms(&self) -> u64 {
-        self.last_order_ms
+        self.retention_orders.values().map(|order| order.ordered_ms).fold(self.last_order_ms, u64::max)
     }
 
     /// Returns the time, in ms since 1970, of a deletion that a Raft group must carry out first.
@@ -121,9 +125,12 @@ impl Entry {
         self.deletions.get(group).copied()
     }
 
-    /// Whether a topic's retention was ordered for a Raft group after `made_ms`.
-    pub fn has_retention_order_after(&self, group: &str, made_ms: u64) -> bool {
-        self.retention_orders.get(group).is_some_and(|order| order.ordered_ms > made_ms)
+    /// Returns a topic's settings in one Raft group.
+    pub(crate) fn topic_in(&self, group: &str) -> Option<&TopicConfig> {
+        match self.value_in(group) {
+            Some(Value::Topic(copy)) => Some(copy),
+            _ => None,
+        }
     }
 
     /// Returns a topic's settings in each Raft group that has it.
@@ -161,27 +168,44 @@ impl Entry {
     }
 
     /// Marks the copies of a topic that lack what `new` changes in the copy of `group`. A new copy
-    /// counts as a change of the type alone.
-    pub(crate) fn mark_missed(&mut self, group: &str, new: &TopicConfig) {
+    /// counts as a change of the type alone. An ordered retention has a rule of its own.
+    pub(crate) fn mark_missed(&mut self, group: &str, new: &TopicConfig, is_retention_ordered: bool) {
         let mut others = self.topics();
-        let changed = match others.remove(group) {
+        let mut changed = match others.remove(group) {
             Some(old) => Part::changed(&old, new),
             None => [Part::Attribute(MESSAGE_TYPE.to_owned())].into(),
         };
+        if is_retention_ordered {
+            changed.remove(&Part::retention());
+        }
         for (name, other) in others {
             self.missed.entry(name).or_default().extend(changed.iter().filter(|it| it.differs(&other, new)).cloned());
         }
     }
 
-    /// Gives the ordered retention to the copy that a group has just reported, if that copy is
-    /// older than the order. A shorter retention counts as missed instead. `group_ms` is the
-    /// group's `retention_ms`.
+    /// Records a choice of a topic's retention for a group. Returns false if a later one exists.
+    pub(crate) fn choose_retention(&mut self, group: &str, order: RetentionOrder) -> bool {
+        let is_latest = self.retention_orders.get(group).is_none_or(|last| last.ordered_ms <= order.ordered_ms);
+        if is_latest {
+            self.retention_orders.insert(group.to_owned(), order);
+        }
+        is_latest
+    }
+
+    /// Gives a group's copy of a topic the retention that was last chosen for it. A shorter one is
+    /// not given, and counts as missed if the copy was made before it. `group_ms` is the group's
+    /// `retention_ms`.
     pub(crate) fn restore_retention(&mut self, group: &str, made_ms: u64, group_ms: u64) {
-        let order = self.retention_orders.remove(group).filter(|order| order.ordered_ms > made_ms);
-        let (Some(order), Some(Value::Topic(copy))) = (order, self.value_in(group)) else { return };
+        let (Some(order), Some(copy)) = (self.retention_orders.get(group), self.topic_in(group)) else { return };
         match order.apply_unless_shorter(copy, group_ms) {
-            Some(changed) => self.set(group, Some(Value::Topic(changed)), false),
-            None => _ = self.missed.entry(group.to_owned()).or_default().insert(Part::Attribute(RETENTION_MS.into())),
+            Some(changed) if changed != *copy => {
+                let is_asked = self.variant_of(group).is_some_and(|variant| variant.is_asked);
+                self.set(group, Some(Value::Topic(changed)), is_asked);
+            }
+            None if made_ms < order.ordered_ms => {
+                self.missed.entry(group.to_owned()).or_default().insert(Part::retention());
+            }
+            _ => {}
         }
     }
 

@@ -39,6 +39,11 @@ impl Item {
         format!("mode/{topic}/")
     }
 
+    /// Whether the item is a setting that says when a Raft group deletes messages.
+    pub fn is_retention_setting(&self) -> bool {
+        matches!(self, Item::Setting(key) if key.starts_with("retention_"))
+    }
+
     /// Returns the item with this key, or `None` for any other row.
     pub fn of_key(key: &str) -> Option<Self> {
         let (kind, name) = key.split_once('/')?;

@@ -11,7 +11,7 @@
 //! draft             changes rows by an order or a report, at the leader of the ordering group
 //! order, report     what an operator asks of all groups; what one group has changed
 //! entry             the value of one item in each Raft group
-//! item, retention   what a row describes, and its key; the last order of a topic's retention
+//! item, retention   what a row describes, and its key; the choices of a topic's retention
 //! ```
 
 #![forbid(unsafe_code)]
@@ -28,3 +28,4 @@ pub use entry::{Entry, Value};
 pub use item::Item;
 pub use order::{ConsumerGroupChange, Order, Outcome};
 pub use report::{Change, GroupRow, Report};
+pub use retention::{RetentionNote, RetentionOrder, RetentionReport};

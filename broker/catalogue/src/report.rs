@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry::Value;
 use crate::item::Item;
+use crate::retention::RetentionReport;
 
 /// The body of LEDGER_CATALOGUE_REPORT. A repeated or late report changes nothing.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -33,22 +34,14 @@ pub enum Change {
         for_all_ms: u64,
         /// When the change was made, in ms since 1970.
         asked_ms: u64,
+        /// The changes of a topic's retention. Release 0.3.0 does not report them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        retention: Option<RetentionReport>,
     },
     /// The item has this value since before the upgrade, or was created automatically.
     Found(Option<Value>),
     /// The group has carried out the deletion that was ordered at this time.
     Deleted(u64),
-}
-
-impl Change {
-    /// Returns when a reported value was set, in ms since 1970. A found value counts as the oldest.
-    pub fn made_ms(&self) -> Option<u64> {
-        match self {
-            Change::Asked { asked_ms, .. } => Some(*asked_ms),
-            Change::Found(_) => Some(0),
-            Change::Deleted(_) => None,
-        }
-    }
 }
 
 /// What the catalogue has heard from one Raft group.
@@ -61,6 +54,9 @@ pub struct GroupRow {
     pub heard_index: u64,
     /// Whether the catalogue has all values that the group had before the upgrade.
     pub is_imported: bool,
+    /// The `retention_ms` in the config file of the group's leader. Release 0.3.0 reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_retention_ms: Option<u64>,
 }
 
 impl GroupRow {

@@ -1,17 +1,18 @@
-//! The order of a topic's retention, for a Raft group that may report an older copy afterwards.
+//! The choices of a topic's retention. Each has its time, because a Raft group may report an older
+//! copy of the topic afterwards.
 
 use ledgermq_protocol::retention::{FOREVER_MS, RETENTION_MS, topic_retention_ms};
 use ledgermq_protocol::topic::TopicConfig;
 use serde::{Deserialize, Serialize};
 
-/// The retention that an operator has last ordered for one Raft group.
+/// A retention that an operator has chosen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RetentionOrder {
+pub struct RetentionOrder {
     /// The time of the order, in ms since 1970.
-    pub(crate) ordered_ms: u64,
+    pub ordered_ms: u64,
     /// The value of `retention.ms`, or `None` for the retention of the group.
-    value: Option<String>,
+    pub value: Option<String>,
 }
 
 impl RetentionOrder {
@@ -32,5 +33,59 @@ impl RetentionOrder {
         let default_ms = if group_ms == 0 { FOREVER_MS } else { group_ms };
         let kept_ms = |copy: &TopicConfig| topic_retention_ms(&copy.attributes).unwrap_or(default_ms);
         (kept_ms(&changed) >= kept_ms(copy)).then_some(changed)
+    }
+}
+
+/// What operators have done to a topic's retention in one Raft group, since its last report.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RetentionReport {
+    /// When the group's own copy last got its retention, in ms since 1970, or 0.
+    pub set_ms: u64,
+    /// The last retention that was meant for all groups.
+    pub for_all: Option<RetentionOrder>,
+}
+
+/// The subject of a Raft group's note on a topic's retention. Such a note stands beside the topic's
+/// own note, which any later change of the topic replaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetentionNote<'a> {
+    /// The group's copy has got another retention, or is new.
+    Own {
+        /// The topic.
+        topic: &'a str,
+    },
+    /// All groups should get this retention.
+    ForAll {
+        /// The topic.
+        topic: &'a str,
+        /// The value of `retention.ms`, or `None` for the retention of the group.
+        value: Option<&'a str>,
+    },
+}
+
+impl<'a> RetentionNote<'a> {
+    /// Returns the note's key. The key holds the value, because a note of level 3 has only numbers.
+    pub fn key(self) -> String {
+        match self {
+            Self::Own { topic } => format!("retention/{topic}"),
+            Self::ForAll { topic, value } => format!("retention/{topic}/{}", value.unwrap_or_default()),
+        }
+    }
+
+    /// Returns the subject of the note with this key, or `None` for any other note.
+    pub fn of_key(key: &'a str) -> Option<Self> {
+        let name = key.strip_prefix("retention/")?;
+        Some(match name.split_once('/') {
+            None => Self::Own { topic: name },
+            Some((topic, "")) => Self::ForAll { topic, value: None },
+            Some((topic, value)) => Self::ForAll { topic, value: Some(value) },
+        })
+    }
+
+    /// Returns the note's topic.
+    pub fn topic(self) -> &'a str {
+        let (Self::Own { topic } | Self::ForAll { topic, .. }) = self;
+        topic
     }
 }

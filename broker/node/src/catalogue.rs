@@ -1,11 +1,11 @@
 //! The task that makes a Raft group converge to the catalogue (docs/internals/catalogue.md).
 
 mod deletion;
+mod gate;
 mod leader;
 mod plan;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ledgermq_broker::access::Keeper;
@@ -14,6 +14,7 @@ use ledgermq_net::beat;
 use ledgermq_state::command::CATALOGUE_LEVEL;
 use tokio::time::{Instant, sleep};
 
+use self::gate::Gate;
 use self::leader::Leader;
 
 /// Interval at which a leader compares its copy with others if nothing calls for it.
@@ -31,7 +32,8 @@ pub(super) async fn follow(keeper: Arc<Keeper>, replica: Arc<Replica>) {
     while let Ok(term) = role.wait_for(|role| role.serves()).await.map(|role| role.term) {
         let lead = async {
             if applied.wait_for(|_| replica.tables().level() >= CATALOGUE_LEVEL).await.is_ok() {
-                tokio::join!(converge(&keeper, &replica), announce(&keeper, &replica));
+                let gate = Gate::new(&keeper, &replica);
+                tokio::join!(converge(&keeper, &replica, &gate), announce(&keeper, &replica, &gate), gate.keep());
             }
         };
         tokio::select! {
@@ -39,14 +41,14 @@ pub(super) async fn follow(keeper: Arc<Keeper>, replica: Arc<Replica>) {
             _ = role.wait_for(|role| !role.serves() || role.term != term) => {}
         }
         replica.catalogue.set_passed(false);
-        replica.catalogue.may_delete.store(false, Ordering::Release);
+        replica.catalogue.permit_deletion(None);
         replica.catalogue.problems.lock().clear();
     }
 }
 
 /// Makes a pass whenever one is called for, and at least once a second.
-async fn converge(keeper: &Keeper, replica: &Arc<Replica>) {
-    let (mut leader, mut calls) = (Leader::new(keeper, replica), replica.catalogue.calls.subscribe());
+async fn converge(keeper: &Keeper, replica: &Arc<Replica>, gate: &Gate<'_>) {
+    let (mut leader, mut calls) = (Leader::new(keeper, replica, gate), replica.catalogue.calls.subscribe());
     loop {
         let (served, began) = (*calls.borrow_and_update(), Instant::now());
         let has_reported = leader.pass().await;
@@ -62,10 +64,12 @@ async fn converge(keeper: &Keeper, replica: &Arc<Replica>) {
 
 /// Tells the other groups of each change. It runs beside the passes, so that a group that hangs
 /// does not hold them up.
-async fn announce(keeper: &Keeper, replica: &Replica) {
+async fn announce(keeper: &Keeper, replica: &Replica, gate: &Gate<'_>) {
     let mut head = replica.tables().watch_catalogue();
     loop {
         beat::pause_unless(COMPARE_INTERVAL, head.changed()).await;
-        keeper.announce_catalogue(replica).await;
+        if !keeper.announce_catalogue(replica).await {
+            gate.note_silence();
+        }
     }
 }

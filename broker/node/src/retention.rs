@@ -82,8 +82,7 @@ async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: w
 /// deletion by age is paused.
 fn conditions(replica: &Replica) -> (Conditions, u64, bool) {
     // Read before the settings, which a leader's first pass may change.
-    let (awaits_catalogue, may_delete) =
-        (replica.awaits_catalogue(), replica.catalogue.may_delete.load(Ordering::Acquire));
+    let (awaits_catalogue, may_delete) = (replica.awaits_catalogue(), replica.catalogue.may_delete());
     let (verdict, rules) = (replica.disk.majority_room.verdict(), replica.config().rules());
     // The verdict may be a second old. An operator's change must not wait for the next one.
     let mut retention = verdict.retention.map_or(Retention::OFF, |agreed| agreed.relaxed_to(rules.retention));

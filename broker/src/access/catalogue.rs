@@ -251,24 +251,28 @@ impl Keeper {
     }
 
     /// Lets the other groups report the changes that they have made without the ordering group.
-    /// Returns whether one of them has done so, or is too old to report.
-    pub async fn await_reports(&self, replica: &Replica) -> bool {
+    pub async fn await_reports(&self, replica: &Replica) {
         let question = Question { awaited_item: Some(String::new()), ..question_of(replica) };
-        let answers = self.poll(&question, |group| group != replica.identity().broker_name).await;
-        answers.values().flatten().any(|(_, answer)| answer.has_followed || (answer.head.is_none() && answer.is_sure))
+        self.poll(&question, |group| group != replica.identity().broker_name).await;
+    }
+
+    /// Returns the answers of the other groups' leaders, by group. A silent group has none.
+    pub async fn ask_leaders(&self, replica: &Replica) -> Vec<(String, poll::Answer)> {
+        let answers = self.poll(&question_of(replica), |group| group != replica.identity().broker_name).await;
+        let named = answers.into_iter().flat_map(|(group, all)| all.into_iter().map(move |it| (group.clone(), it.1)));
+        named.filter(|(_, answer)| answer.speaks_for_group()).collect()
     }
 
     /// Keeps the list of groups fresh for a group's leader. The leader of the ordering group also
     /// shows its head to all others, which then fetch what they lack. It learns from their answers
-    /// whether it has been replaced.
-    pub async fn announce_catalogue(&self, replica: &Replica) {
+    /// whether it has been replaced. Returns false if no other leader has answered it.
+    pub async fn announce_catalogue(&self, replica: &Replica) -> bool {
         let own = &replica.identity().broker_name;
         let announced = async {
-            if replica.tables().catalogue_head().is_some_and(|head| head.ordering_group == *own) {
-                self.poll(&question_of(replica), |group| group != own).await;
-            }
+            let is_ordering = replica.tables().catalogue_head().is_some_and(|head| head.ordering_group == *own);
+            !is_ordering || !self.ask_leaders(replica).await.is_empty()
         };
-        tokio::join!(announced, self.refresh_listing());
+        tokio::join!(announced, self.refresh_listing()).0
     }
 }
 

@@ -51,9 +51,10 @@ pub(super) struct Question {
 
 /// The body of a response.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Answer {
+pub struct Answer {
+    /// The head of the member's copy.
     #[prost(message, optional, tag = "1")]
-    pub(super) head: Option<CatalogueHead>,
+    pub head: Option<CatalogueHead>,
     #[prost(message, optional, tag = "2")]
     pub(super) page: Option<SetCatalogue>,
     #[prost(bool, tag = "3")]
@@ -69,6 +70,19 @@ pub(super) struct Answer {
     /// Whether the member belongs to another cluster.
     #[prost(bool, tag = "7")]
     pub(super) is_foreign: bool,
+    /// The result of [`Replica::unreported_retentions`], if the member leads.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub unreported_retentions: BTreeMap<String, String>,
+    /// Whether the member leads, and knows the cluster's retentions.
+    #[prost(bool, tag = "9")]
+    pub may_delete: bool,
+}
+
+impl Answer {
+    /// Whether the member knows its group's latest changes. A group without a catalogue has none.
+    pub(super) fn speaks_for_group(&self) -> bool {
+        self.leads || (self.head.is_none() && self.is_sure)
+    }
 }
 
 /// A member that can be asked.
@@ -245,6 +259,9 @@ async fn answer(replica: &Replica, question: &Question) -> Answer {
         }
     }
     let bytes = PAGE_BYTES_MAX.min(question.page_bytes as usize);
+    // Read before the head, which must have each change that these two take for reported.
+    let unreported_retentions = if leads { replica.unreported_retentions() } else { BTreeMap::new() };
+    let may_delete = progress.may_delete();
     Answer {
         head: tables.catalogue_head().as_deref().cloned(),
         page: tables.with_catalogue(|own| (bytes > 0).then(|| own.page_for(question.head.clone(), bytes)).flatten()),
@@ -253,5 +270,7 @@ async fn answer(replica: &Replica, question: &Question) -> Answer {
         is_sure: leads || replica.log.handle.membership().voters.contains(&replica.identity().raft_id),
         has_followed,
         is_foreign: false,
+        unreported_retentions,
+        may_delete,
     }
 }

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ledgermq_catalogue::Item;
 use ledgermq_protocol::extension::{TOPIC_IN_ONE_GROUP, field};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
@@ -54,10 +53,11 @@ pub async fn create(replica: Arc<Replica>, request: RemotingCommand, _: &Respond
     let change = replica.topic_locks.lock(&[topic.as_str()]).await;
     let put = prepare(&replica, wanted)?;
     let home = one_group::check(&replica, &put).await?;
-    let mut command = Command::PutTopic(put);
-    if request.ext.get(field::FOR_ALL_GROUPS).is_some() && replica.is_catalogued(&topic) {
-        command = replica.noted_as(command, &[Item::Topic(topic.clone())], replica.log.time_ms());
-    }
+    let command = if request.ext.get(field::FOR_ALL_GROUPS).is_some() && replica.is_catalogued(&topic) {
+        replica.noted_for_all(put, request.ext.get(field::RETENTION_FOR_ALL).is_some())
+    } else {
+        Command::PutTopic(put)
+    };
     carry_out(&replica, command).await?;
     // Unlock the topic now, so that its next change need not wait while this request waits for the
     // name servers.

@@ -7,13 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ledgermq_catalogue::{Item, Rows};
+use ledgermq_catalogue::{Item, RetentionNote, Rows};
 use ledgermq_protocol::names;
-use ledgermq_state::command::{CATALOGUE_LEVEL, Command, ItemNote, NotedChange};
+use ledgermq_protocol::retention::RETENTION_MS;
+use ledgermq_state::command::{CATALOGUE_LEVEL, Command, ItemNote, NotedChange, PutTopic};
 use ledgermq_state::system_topics;
 use ledgermq_state::tables::Tables;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Replica;
 
@@ -25,6 +27,9 @@ const FIRST_PASS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of requests that wait for a leader's first pass.
 const HELD_MAX: usize = 4_096;
+
+/// Maximum number of unreported retentions that a leader names to another.
+pub const UNREPORTED_MAX: usize = 4_096;
 
 /// The progress of the task that makes a Raft group follow the catalogue. The task works in passes.
 #[derive(Default)]
@@ -39,8 +44,8 @@ pub struct CatalogueProgress {
     pub refused: Mutex<BTreeMap<String, String>>,
     /// What `ledgermq admin health` should report.
     pub problems: Mutex<Vec<String>>,
-    /// Whether this leader knows the cluster's settings well enough to delete messages by them.
-    pub may_delete: AtomicBool,
+    /// The end of the permission that [`Self::may_delete`] reads.
+    deletes_until: Mutex<Option<Instant>>,
     /// Whether this leader has finished its first pass. Every request reads it.
     has_passed: AtomicBool,
     held: Mutex<HeldRequests>,
@@ -86,8 +91,18 @@ impl CatalogueProgress {
         self.has_passed.store(has_passed, Ordering::Release);
     }
 
+    /// Whether this leader knows the cluster's retentions well enough to delete messages by them.
+    pub fn may_delete(&self) -> bool {
+        self.deletes_until.lock().is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Lets this leader delete messages by age and size until a time, or not at all.
+    pub fn permit_deletion(&self, until: Option<Instant>) {
+        *self.deletes_until.lock() = until;
+    }
+
     /// Calls for a pass, and waits for its end. The caller limits the wait.
-    pub(crate) async fn await_pass(&self) {
+    pub async fn await_pass(&self) {
         let number = self.call();
         let _ = self.served_calls.subscribe().wait_for(|served| *served >= number).await;
     }
@@ -193,8 +208,63 @@ impl Replica {
         }
         let after_order = |item| StoredRows(self.tables()).entry(item).last_order_ms().saturating_add(1);
         let asked_ms = items.iter().map(after_order).fold(self.log.time_ms(), u64::max);
-        let (command, items) = (command.encode(), items.iter().map(Item::key).collect());
+        let mut keys = Vec::from_iter(items.iter().map(Item::key));
+        if let (Command::PutTopic(put), [Item::Topic(topic)]) = (&command, items)
+            && self.changes_retention(put)
+        {
+            keys.push(RetentionNote::Own { topic }.key());
+        }
         let note = Some(ItemNote { for_all_ms, asked_ms, ..ItemNote::default() });
-        Command::NotedChange(NotedChange { command, items, note, ..NotedChange::default() })
+        Command::NotedChange(NotedChange { command: command.encode(), items: keys, note, ..NotedChange::default() })
+    }
+
+    /// Like [`Self::noted`], for a topic's change that is meant for all groups. `sets_retention`
+    /// says that the operator has chosen the retention in `put`.
+    pub(crate) fn noted_for_all(&self, put: PutTopic, sets_retention: bool) -> Command {
+        let value = put.settings.attributes.get(RETENTION_MS).map(String::as_str);
+        let retention_key = sets_retention.then(|| RetentionNote::ForAll { topic: &put.topic, value }.key());
+        let item = Item::Topic(put.topic.clone());
+        let mut command = self.noted_as(Command::PutTopic(put), &[item], self.log.time_ms());
+        if let Command::NotedChange(noted) = &mut command {
+            noted.items.extend(retention_key);
+        }
+        command
+    }
+
+    /// Whether a command creates a topic, or gives it another retention.
+    fn changes_retention(&self, put: &PutTopic) -> bool {
+        let wanted = put.settings.attributes.get(RETENTION_MS);
+        self.tables().topic(&put.topic).is_none_or(|topic| topic.settings().attributes.get(RETENTION_MS) != wanted)
+    }
+
+    /// Returns the retentions for all groups that the catalogue may still lack, by their items'
+    /// keys. An empty value stands for the default.
+    pub fn unreported_retentions(&self) -> BTreeMap<String, String> {
+        let is_for_all = |(_, note): &(&Arc<str>, &ItemNote)| note.for_all_ms > 0;
+        let mut notes: Vec<_> = self.tables().with_notes(|notes| {
+            notes.iter().filter(is_for_all).map(|(key, note)| (note.asked_index, Arc::clone(key))).collect()
+        });
+        // A topic's last retention replaces its earlier ones.
+        notes.sort();
+        let mut retentions = BTreeMap::new();
+        for (_, key) in notes {
+            if let Some(RetentionNote::ForAll { topic, value }) = RetentionNote::of_key(&key) {
+                retentions.insert(Item::Topic(topic.to_owned()).key(), value.unwrap_or_default().to_owned());
+            } else if let Some(item) = Item::of_key(&key).filter(Item::is_retention_setting) {
+                retentions.extend(self.retention_of(&item).map(|value| (item.key(), value)));
+            }
+        }
+        // The settings sort before the topics, and so always stay.
+        retentions.into_iter().take(UNREPORTED_MAX).collect()
+    }
+
+    /// Returns the value of a setting, or the `retention.ms` of a topic that this group has.
+    pub fn retention_of(&self, item: &Item) -> Option<String> {
+        let value = match item {
+            Item::Setting(key) => self.config().stored(key),
+            Item::Topic(topic) => self.tables().topic(topic)?.settings().attributes.get(RETENTION_MS).cloned(),
+            Item::ConsumerGroup(_) | Item::Mode { .. } => return None,
+        };
+        Some(value.unwrap_or_default())
     }
 }

@@ -59,9 +59,30 @@ impl Admin {
         config: &TopicConfig,
         is_for_all: bool,
     ) -> Result<(), CallError> {
-        let request =
+        let flags: &[&str] = if is_for_all { &[field::FOR_ALL_GROUPS] } else { &[] };
+        self.put_flagged_topic(broker_name, config, flags).await
+    }
+
+    /// Like [`Self::put_topic_as`] for all broker names, if the change sets the topic's retention.
+    /// A LedgerMQ group that has missed a longer retention then takes it when it returns.
+    ///
+    /// # Errors
+    /// As [`Self::put_topic`].
+    pub async fn put_topic_retention(&self, broker_name: &str, config: &TopicConfig) -> Result<(), CallError> {
+        self.put_flagged_topic(broker_name, config, &[field::FOR_ALL_GROUPS, field::RETENTION_FOR_ALL]).await
+    }
+
+    async fn put_flagged_topic(
+        &self,
+        broker_name: &str,
+        config: &TopicConfig,
+        flags: &[&'static str],
+    ) -> Result<(), CallError> {
+        let mut request =
             RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC, 0).with_header(&CreateTopic::from(config));
-        let request = if is_for_all { request.with_ext(field::FOR_ALL_GROUPS, "true") } else { request };
+        for flag in flags {
+            request = request.with_ext(flag, "true");
+        }
         self.change_at_leader(broker_name, &request).await?;
         let is_routed = |route: &TopicRoute| {
             route.data().queue_datas.iter().any(|queues| {

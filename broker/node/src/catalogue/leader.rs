@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ledgermq_broker::access::{Comparison, Copier, Keeper};
@@ -23,6 +22,7 @@ use ledgermq_state::stamp::Answer;
 use ledgermq_state::tables::RowVersion;
 use tokio::time::Instant;
 
+use super::gate::Gate;
 use super::plan::{Agenda, Plan};
 
 /// Maximum number of plans in one pass. A deletion, a creation and their reports take one each.
@@ -38,14 +38,6 @@ const LISTING_WAIT: Duration = Duration::from_secs(3);
 /// without delay.
 const FIRST_LOOK_MAX: Duration = Duration::from_secs(3);
 
-/// Time for which a new leader follows the ordering leader before it deletes messages. That leader
-/// may have just returned too, and first collects the changes that were made without it.
-const REPORTS_WAIT: Duration = Duration::from_secs(3);
-
-/// Time after which a group that reaches no other deletes messages by the settings that it has.
-/// The others may be gone for good, and its disk would fill up.
-const ISOLATION_MAX: Duration = Duration::from_secs(600);
-
 /// Time without the current catalogue after which `admin health` warns. An election takes less.
 const LAG_WARNING: Duration = Duration::from_secs(10);
 
@@ -56,15 +48,10 @@ const PROBLEMS_MAX: usize = 16;
 pub(super) struct Leader<'a> {
     keeper: &'a Keeper,
     replica: &'a Arc<Replica>,
+    gate: &'a Gate<'a>,
     copier: Copier,
     agenda: Agenda,
     began: Instant,
-    /// When another group last answered, if one has.
-    last_contact: Option<Instant>,
-    /// Whether another group has reported to this leader, if it is that of the ordering group.
-    has_reports: bool,
-    /// When this leader first reached the leader of the ordering group, if it has.
-    first_followed: Option<Instant>,
     /// When the group last had the ordering group's catalogue.
     last_current: Instant,
     /// The groups that the layout lists as retired, and the version of that layout.
@@ -73,17 +60,15 @@ pub(super) struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    pub(super) fn new(keeper: &'a Keeper, replica: &'a Arc<Replica>) -> Self {
+    pub(super) fn new(keeper: &'a Keeper, replica: &'a Arc<Replica>, gate: &'a Gate<'a>) -> Self {
         let (copier, agenda, began) = (Copier::default(), Agenda::default(), Instant::now());
         Self {
             keeper,
             replica,
+            gate,
             copier,
             agenda,
             began,
-            last_contact: None,
-            has_reports: false,
-            first_followed: None,
             last_current: began,
             retired: BTreeSet::new(),
             layout_version: None,
@@ -95,8 +80,8 @@ impl<'a> Leader<'a> {
         let (keeper, replica) = (self.keeper, self.replica);
         let topics_version = replica.tables().topics_version();
         let mut comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
-        if (replica.awaits_catalogue() || !self.has_reports) && self.is_owner() {
-            self.has_reports = keeper.await_reports(replica).await;
+        if replica.awaits_catalogue() && self.is_owner() {
+            keeper.await_reports(replica).await;
         }
         self.forget_retired().await;
         // A retired group runs on for a moment, and a report would bring its row back.
@@ -104,7 +89,8 @@ impl<'a> Leader<'a> {
         for plans in 1..=PLANS_MAX {
             let (has_changed, report) = self.follow().await;
             if !has_changed || plans == PLANS_MAX {
-                self.open_gates(comparison).await;
+                self.admit_requests(comparison).await;
+                self.inform_gate(comparison, !has_changed && report.is_none());
                 match report.filter(|_| self.copier.reaches_owner && !is_retired) {
                     Some(report) if self.report(&report).await => has_reported = true,
                     _ => break,
@@ -196,8 +182,8 @@ impl<'a> Leader<'a> {
         has_changed
     }
 
-    /// Lets the group serve and delete messages, as far as the comparison allows it.
-    async fn open_gates(&mut self, comparison: Comparison) {
+    /// Lets the group serve, as far as the comparison allows it.
+    async fn admit_requests(&self, comparison: Comparison) {
         let (replica, own) = (self.replica, &self.replica.identity().broker_name);
         let may_join = match comparison {
             Comparison::Current => *replica.catalogue.followed.lock() > (0, 0),
@@ -211,20 +197,6 @@ impl<'a> Leader<'a> {
             // The next pass tries again.
             let _ = replica.call_for_groups(&[JOINED.to_owned()], join).await;
         }
-        let is_alone = StoredRows(replica.tables()).groups().union(&self.keeper.known_groups()).all(|name| name == own);
-        // The others may have changed the retention while the ordering group was down.
-        let has_contact = is_alone || if self.is_owner() { self.has_reports } else { self.copier.has_contact };
-        if has_contact {
-            self.last_contact = Some(Instant::now());
-        }
-        let silence = self.last_contact.unwrap_or(self.began).elapsed();
-        let is_informed = has_contact && !self.has_refused_retention();
-        if self.copier.reaches_owner {
-            self.first_followed.get_or_insert_with(Instant::now);
-        }
-        let may_lack_orders = self.is_behind(comparison) || self.awaits_owner(comparison);
-        let is_current = !may_lack_orders || self.last_current.elapsed() >= ISOLATION_MAX;
-        replica.catalogue.may_delete.store((is_informed && is_current) || silence >= ISOLATION_MAX, Ordering::Release);
         // The first question of a node that has just started may time out, so it is repeated.
         let has_looked = (self.copier.has_contact && comparison != Comparison::Behind)
             || self.keeper.known_groups().iter().all(|name| name == own)
@@ -236,21 +208,17 @@ impl<'a> Leader<'a> {
         }
     }
 
-    /// Whether the group may lack an order.
-    fn is_behind(&self, comparison: Comparison) -> bool {
-        comparison == Comparison::Behind || self.agenda.awaits_retention
-    }
-
-    /// Whether a new leader may lack a change that was made without the ordering group. No copy of
-    /// the catalogue has such a change before that group returns.
-    fn awaits_owner(&self, comparison: Comparison) -> bool {
-        let has_followed = self.first_followed.is_some_and(|first| first.elapsed() >= REPORTS_WAIT);
-        comparison == Comparison::Current && !self.is_owner() && !has_followed
-    }
-
-    fn has_refused_retention(&self) -> bool {
-        let prefix = Item::Setting("retention_".to_owned()).key();
-        self.replica.catalogue.refused.lock().keys().any(|key| key.starts_with(&prefix))
+    /// Tells the gate what a pass has found. `is_done` says that the last plan was empty.
+    fn inform_gate(&self, comparison: Comparison, is_done: bool) {
+        let is_retention = |key: &String| Item::of_key(key).is_some_and(|item| item.is_retention_setting());
+        let has_refused_retention = self.replica.catalogue.refused.lock().keys().any(is_retention);
+        let is_behind = comparison == Comparison::Behind || has_refused_retention;
+        self.gate.set_settled(is_done && !is_behind);
+        if is_behind {
+            self.gate.doubt();
+        } else if comparison == Comparison::Current && !self.copier.reaches_owner {
+            self.gate.note_silence();
+        }
     }
 
     /// Sends a report to the ordering group, and returns whether that has taken it.
@@ -287,7 +255,7 @@ impl<'a> Leader<'a> {
     /// Updates what `admin health` reports about this group.
     fn publish_problems(&mut self, comparison: Comparison) {
         let (replica, rows) = (self.replica, StoredRows(self.replica.tables()));
-        if !self.is_behind(comparison) && (self.copier.reaches_owner || comparison != Comparison::Current) {
+        if comparison != Comparison::Behind && (self.copier.reaches_owner || comparison != Comparison::Current) {
             self.last_current = Instant::now();
         }
         let mut problems = Vec::new();
@@ -298,6 +266,12 @@ impl<'a> Leader<'a> {
                 self.keeper.ordering_group()
             ));
         }
+        problems.extend(self.gate.missed().map(|item| {
+            format!(
+                "deletes nothing by age or size, because it has missed a change of {item} that the catalogue lacks \
+                 too: repeat that command, or start the ordering group"
+            )
+        }));
         let mut published = replica.catalogue.problems.lock();
         // A new group is not listed, so `admin health` cannot ask it.
         if let (Some(problem), true) = (problems.first(), published.is_empty() && replica.is_new()) {

@@ -9,12 +9,13 @@
 //! | has another value in the catalogue | the group takes that value |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ledgermq_bootstrap::config::LIVE_KEYS;
 use ledgermq_broker::handler::items;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
-use ledgermq_catalogue::{Change, GroupRow, Item, Report, Rows, Value};
+use ledgermq_catalogue::{Change, GroupRow, Item, Report, RetentionNote, RetentionOrder, RetentionReport, Rows, Value};
 use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, Command, GroupSettings, ItemNote, NotedChange};
 use ledgermq_state::plant::{self, Bug};
 
@@ -32,8 +33,6 @@ pub(super) struct Agenda {
     seen: Option<(u64, u64, u64)>,
     /// The items in which the group differs from the others although nobody has asked for it.
     pub(super) differences: BTreeSet<Item>,
-    /// Whether the group's report may bring it a longer retention for a topic.
-    pub(super) awaits_retention: bool,
 }
 
 /// What a group's leader has to do next.
@@ -81,27 +80,26 @@ impl Agenda {
         let heard_index = row.as_ref().map_or(0, |row| row.heard_from(&id));
         let is_import = tables.genesis().is_some_and(|genesis| genesis.log_format < CATALOGUE_LEVEL)
             && row.as_ref().is_none_or(|row| !row.is_imported);
-        let notes: BTreeMap<Item, ItemNote> = tables
-            .with_notes(|notes| notes.iter().filter_map(|(key, note)| Some((Item::of_key(key)?, *note))).collect());
+        let all_notes = tables.with_notes(Clone::clone);
+        let notes: BTreeMap<Item, ItemNote> =
+            all_notes.iter().filter_map(|(key, note)| Some((Item::of_key(key)?, *note))).collect();
         self.open.extend(notes.keys().cloned());
+        let is_unheard = |item: &Item| notes.get(item).is_some_and(|note| note.asked_index > heard_index);
+        let retentions = unreported_retentions(&all_notes, is_unheard, &mut plan.settled);
 
         let mut changes = Changes::default();
-        let reported_index = report_asked(replica, &notes, heard_index, plan.index, &mut changes);
+        let reported_index = report_asked(replica, &notes, &retentions, heard_index, plan.index, &mut changes);
         let mut open = std::mem::take(&mut self.open);
         open.retain(|item| {
-            let note = notes.get(item);
-            note.is_some_and(|note| note.asked_index > heard_index)
-                || self.decide(replica, item, note, is_import, &mut plan, &mut changes)
+            is_unheard(item) || self.decide(replica, item, notes.get(item), is_import, &mut plan, &mut changes)
         });
         self.open = open;
-        let is_outdated = |(item, change): &(Item, Change)| {
-            let entry = StoredRows(tables).entry(item);
-            change.made_ms().is_some_and(|made_ms| entry.has_retention_order_after(own, made_ms))
-        };
-        // A full report may have left such a topic out.
-        self.awaits_retention = changes.is_full() || changes.list.iter().any(is_outdated);
-        if !changes.list.is_empty() || row.is_none_or(|row| row.id != id || !row.is_imported) {
-            let row = GroupRow { id, heard_index: reported_index, is_imported: !is_import || !changes.is_full() };
+        let file_ms = replica.config().file_retention_ms();
+        let is_current =
+            |row: GroupRow| row.id == id && row.is_imported && row.file_retention_ms.is_none_or(|ms| ms == file_ms);
+        if !changes.list.is_empty() || !row.is_some_and(is_current) {
+            let is_imported = !is_import || !changes.is_full();
+            let row = GroupRow { id, heard_index: reported_index, is_imported, file_retention_ms: Some(file_ms) };
             plan.report = Some(Report { group: own.clone(), row, is_import, changes: changes.list });
         }
         plan
@@ -187,11 +185,39 @@ impl Agenda {
     }
 }
 
+/// Returns the noted retentions of the topics that the catalogue has yet to hear of. Adds the keys
+/// of the other topics' retention notes to `settled`.
+fn unreported_retentions(
+    notes: &BTreeMap<Arc<str>, ItemNote>,
+    is_unheard: impl Fn(&Item) -> bool,
+    settled: &mut Vec<String>,
+) -> BTreeMap<Item, RetentionReport> {
+    let mut noted = Vec::from_iter(notes.iter().filter_map(|(key, note)| Some((RetentionNote::of_key(key)?, note))));
+    noted.sort_by_key(|(_, note)| note.asked_index);
+    let mut reports = BTreeMap::<Item, RetentionReport>::new();
+    for (subject, note) in noted {
+        let topic = Item::Topic(subject.topic().to_owned());
+        if !is_unheard(&topic) {
+            settled.push(subject.key());
+            continue;
+        }
+        let report = reports.entry(topic).or_default();
+        match subject {
+            RetentionNote::Own { .. } => report.set_ms = note.asked_ms,
+            RetentionNote::ForAll { value, .. } => {
+                report.for_all = Some(RetentionOrder { ordered_ms: note.asked_ms, value: value.map(str::to_owned) });
+            }
+        }
+    }
+    reports
+}
+
 /// Reports the operators' changes after `heard_index`, oldest first. Returns the Raft index up to
 /// which the report is complete.
 fn report_asked(
     replica: &Replica,
     notes: &BTreeMap<Item, ItemNote>,
+    retentions: &BTreeMap<Item, RetentionReport>,
     heard_index: u64,
     applied_index: u64,
     changes: &mut Changes,
@@ -204,7 +230,9 @@ fn report_asked(
         if changes.is_full() && index > last_index {
             return last_index;
         }
-        changes.push(item, Change::Asked { value: items::value(replica, item), index, for_all_ms, asked_ms });
+        let retention = matches!(item, Item::Topic(_)).then(|| retentions.get(item).cloned().unwrap_or_default());
+        let value = items::value(replica, item);
+        changes.push(item, Change::Asked { value, index, for_all_ms, asked_ms, retention });
         last_index = index;
     }
     applied_index

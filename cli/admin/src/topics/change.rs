@@ -100,7 +100,7 @@ pub struct Saved {
 pub struct Unreached {
     /// The broker names that are down, and get the change when they return.
     pub down: Vec<String>,
-    /// The broker names that are down while the ordering group is, and so do not get the change.
+    /// The broker names that are down with the ordering group. They get only a longer retention.
     pub missed: Vec<String>,
     /// The broker names that have not responded to a change of the retention, and are not known to
     /// have the topic.
@@ -110,7 +110,9 @@ pub struct Unreached {
 impl Plan {
     /// Plans `topic create`, and changes nothing.
     pub async fn save(cluster: &Cluster, name: &str, change: &Change) -> Result<Plan> {
-        let groups = Groups::read(cluster).await?;
+        let mut groups = Groups::read(cluster).await?;
+        // A missed group takes only a longer retention, so its messages need no count.
+        groups.holding.retain(|broker| !groups.missed.contains(broker));
         // A copy that nobody sees would lose messages uncounted, or keep a retention that is gone.
         let found = match change.retention {
             Some(_) => copies::search(cluster, name, &change.brokers, &groups).await?,

@@ -41,8 +41,8 @@ pub(super) struct Groups {
     pub(super) holding: Vec<String>,
     /// The ordering group, if the cluster has one and it is out of reach.
     pub(super) missing_orderer: Option<String>,
-    /// The broker names that are not listed while the ordering group is out of reach. No change
-    /// reaches them, not even later.
+    /// The broker names that are not listed while the ordering group is out of reach. Only a longer
+    /// retention reaches them later.
     pub(super) missed: Vec<String>,
 }
 
@@ -60,12 +60,11 @@ impl Groups {
             for (name, group) in overview.layout.groups {
                 if matches!(group.state, GroupState::Active | GroupState::Draining) && !listed.contains_key(&name) {
                     groups.holding.push(name.clone());
+                    groups.missed.extend(groups.missing_orderer.is_some().then(|| name.clone()));
                 }
                 match group.state {
                     GroupState::Founding(_) => {}
-                    GroupState::Active if groups.missing_orderer.is_some() && !listed.contains_key(&name) => {
-                        groups.missed.push(name);
-                    }
+                    GroupState::Active if groups.missed.contains(&name) => {}
                     GroupState::Active => drop(groups.open.insert(name)),
                     GroupState::Draining | GroupState::Retired => {
                         groups.open.remove(&name);
@@ -226,12 +225,17 @@ pub(super) struct Intent {
 /// Stores copies of a topic.
 pub(super) async fn write(cluster: &Cluster, name: &str, copies: &Copies, intent: &Intent) -> Result<Unwritten> {
     let Intent { is_for_all, retention_for } = intent.clone();
+    let sets_all_retentions = is_for_all && retention_for.is_some();
     let order = Order::PutTopic { topic: name.to_owned(), groups: copies.clone(), retention_for };
     let outcome = catalogue::order(cluster, &order).await?;
     let mut failed = BTreeMap::new();
     // A failure does not end the loop, because a later group's copy may have to be taken back too.
     for (broker, copy) in copies.iter().filter(|(broker, _)| !outcome.covers(broker)) {
         let put = match cluster.admin.topic_config(broker, name).await {
+            // Even a group with this retention must keep the order for the groups that are down.
+            Ok(own) if sets_all_retentions => {
+                cluster.admin.put_topic_retention(broker, &with_removals(copy, own.as_ref())).await
+            }
             Ok(own) if own.as_ref() != Some(copy) => {
                 cluster.admin.put_topic_as(broker, &with_removals(copy, own.as_ref()), is_for_all).await
             }

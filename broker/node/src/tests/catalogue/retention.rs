@@ -1,13 +1,25 @@
 //! A Raft group that may have missed a longer retention must delete nothing by its own.
 
-use std::sync::atomic::Ordering;
-
 use ledgermq_state::retention::LOOK_INTERVAL;
 
 use super::*;
 
 fn may_delete(groups: &Groups, name: &str) -> bool {
-    groups.replica(name).catalogue.may_delete.load(Ordering::Acquire)
+    groups.replica(name).catalogue.may_delete()
+}
+
+/// Time in which a leader's gate makes several rounds.
+const ROUNDS: Duration = Duration::from_secs(3);
+
+/// Runs `topic create T --retention`, and returns the groups that it names as missed.
+async fn keep(groups: &Groups, retention_ms: u64) -> Vec<String> {
+    let change = topics::Change { retention: Some(topics::Retention::Ms(retention_ms)), ..Default::default() };
+    let plan = topics::Plan::save(&groups.cluster, "T", &change).await.unwrap();
+    plan.execute(&groups.cluster).await.unwrap().unreached.missed
+}
+
+fn kept_ms(groups: &Groups, name: &str) -> u64 {
+    groups.replica(name).tables().topic("T").unwrap().settings().attributes["retention.ms"].parse().unwrap()
 }
 
 /// The other groups may have changed the retention while the ordering group was down.
@@ -74,8 +86,7 @@ async fn a_group_that_returns_before_the_ordering_group_deletes_nothing() {
     groups.keep_days(None, 90).await;
     groups.up("d").await;
     await_that("the leader has caught up", || !groups.replica("d").awaits_catalogue()).await;
-    // The pause outlasts a new leader's wait for reports.
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    tokio::time::sleep(ROUNDS).await;
     assert_eq!((groups.days("d"), may_delete(&groups, "d")), (0, false));
 
     groups.up("b").await;
@@ -89,12 +100,8 @@ async fn a_group_that_returns_before_the_ordering_group_deletes_nothing() {
 async fn a_group_with_an_unreported_topic_deletes_nothing_by_an_outdated_retention() {
     const SHORT: Duration = Duration::from_secs(5);
     let mut groups = Groups::start(LEVEL, false).await;
-    let keep = async |groups: &Groups, retention| {
-        let change = topics::Change { retention: Some(retention), ..Default::default() };
-        topics::Plan::save(&groups.cluster, "T", &change).await.unwrap().execute(&groups.cluster).await.unwrap();
-    };
     groups.down("b").await;
-    keep(&groups, topics::Retention::Ms(SHORT.as_millis() as u64)).await;
+    keep(&groups, SHORT.as_millis() as u64).await;
     groups.client("d").await.produce("T", 0, "kept", "").await;
     // A busy machine may take longer than the retention to stop the group.
     let stopped = groups.replica("d").tables().topic("T").unwrap();
@@ -102,7 +109,7 @@ async fn a_group_with_an_unreported_topic_deletes_nothing_by_an_outdated_retenti
     let first_offset = stopped.min_offset(0);
     groups.up("b").await;
     groups.await_rest().await;
-    keep(&groups, topics::Retention::Ms(DAY_MS)).await;
+    keep(&groups, DAY_MS).await;
     tokio::time::sleep(SHORT).await;
 
     // The group can copy the order from `c`, but cannot report.
@@ -116,5 +123,101 @@ async fn a_group_with_an_unreported_topic_deletes_nothing_by_an_outdated_retenti
     assert_eq!(topic.settings().attributes["retention.ms"], DAY_MS.to_string());
     assert_eq!(topic.min_offset(0), first_offset);
     groups.await_warnings(&[]).await;
+    groups.stop().await;
+}
+
+/// A longer retention that is set without the ordering group must reach that group and any other
+/// that was down. Neither may delete before, not even while the only witness is down too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topics_longer_retention_reaches_the_groups_that_were_down_with_the_ordering_group() {
+    const SHORT: Duration = Duration::from_secs(5);
+    let mut groups = Groups::start(LEVEL, true).await;
+    let active = |name: &str| (name.to_owned(), Group { state: GroupState::Active, ..Group::default() });
+    let layout = serde_json::to_vec(&Layout { groups: ["b", "c", "d"].map(active).into(), ..Layout::default() });
+    let rows = vec![("layout".to_owned(), Some(layout.unwrap().into()))];
+    groups.nodes["b"].host().keeper().edit_catalogue(&groups.replica("b"), |_| Ok(rows)).await.unwrap();
+    keep(&groups, SHORT.as_millis() as u64).await;
+    let mut first_offsets = Vec::new();
+    for name in ["d", "b"] {
+        groups.client(name).await.produce("T", 0, "kept", "").await;
+        // A busy machine may take longer than the retention to stop the group.
+        let stopped = groups.replica(name).tables().topic("T").unwrap();
+        groups.down(name).await;
+        first_offsets.push((name, stopped.min_offset(0)));
+    }
+    assert_eq!(keep(&groups, DAY_MS).await, ["b", "d"]);
+    // This change replaces the topic's note in `c`.
+    groups.create_topics("c", vec![TopicConfig::new("T", 9, 6)]).await;
+    groups.down("c").await;
+    tokio::time::sleep(SHORT).await;
+
+    groups.up("b").await;
+    groups.up("d").await;
+    groups.create_topics("d", vec![TopicConfig::new("T", 9, 6)]).await;
+    tokio::time::sleep(ROUNDS).await;
+    assert_eq!([may_delete(&groups, "b"), may_delete(&groups, "d")], [false; 2]);
+
+    groups.up("c").await;
+    for (name, first_offset) in first_offsets {
+        await_that("the group may delete", || may_delete(&groups, name)).await;
+        assert_eq!(kept_ms(&groups, name), DAY_MS, "{name}");
+        assert_eq!(groups.replica(name).tables().topic("T").unwrap().min_offset(0), first_offset, "{name}");
+    }
+    let has_no_note = || groups.replica("c").tables().with_notes(|notes| notes.keys().all(|key| !key.contains("/T")));
+    await_that("the notes are gone", has_no_note).await;
+    groups.await_warnings(&[]).await;
+    groups.stop().await;
+}
+
+/// A leader that keeps running can miss a change too, while it cannot reach the ordering group.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_has_lost_the_ordering_group_deletes_nothing() {
+    let mut groups = Groups::start(LEVEL, false).await;
+    await_that("the group may delete", || may_delete(&groups, "d")).await;
+    groups.down("b").await;
+    await_that("the group has noticed the silence", || !may_delete(&groups, "d")).await;
+    tokio::time::sleep(ROUNDS).await;
+    assert!(!may_delete(&groups, "d"));
+    groups.up("b").await;
+    await_that("the group may delete again", || may_delete(&groups, "d")).await;
+    groups.stop().await;
+}
+
+/// The outage of another group must not stop the deletion in a group that has a new leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_ordering_leader_speaks_for_a_silent_group() {
+    let mut groups = Groups::start(LEVEL, false).await;
+    // The ordering leader keeps in touch with this group while the two others are down.
+    groups.found("e", LEVEL, Some("b"));
+    groups.up("e").await;
+    groups.await_imported().await;
+    await_that("the ordering group may delete", || may_delete(&groups, "b")).await;
+    groups.down("c").await;
+    groups.down("d").await;
+    groups.up("d").await;
+    // A stall of the machine ends the ordering leader's own permission.
+    await_that("the group may delete", || may_delete(&groups, "d") || !may_delete(&groups, "b")).await;
+    groups.stop().await;
+}
+
+/// A wait without a limit must be visible, and the operator must be able to end it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missed_retention_is_reported_until_its_command_is_repeated() {
+    let mut groups = Groups::start(LEVEL, false).await;
+    keep(&groups, DAY_MS).await;
+    groups.down("d").await;
+    groups.down("b").await;
+    keep(&groups, 2 * DAY_MS).await;
+    groups.keep_days(None, 90).await;
+    groups.up("d").await;
+    let has_missed = |name: &str, item: &str| {
+        let words = format!("has missed a change of {item}");
+        groups.replica(name).catalogue.problems.lock().iter().any(|problem| problem.contains(&words))
+    };
+    await_that("the setting is reported", || has_missed("d", "the setting retention_ms")).await;
+    groups.keep_days(None, 90).await;
+    await_that("the topic is reported", || has_missed("d", "topic T")).await;
+    keep(&groups, 2 * DAY_MS).await;
+    await_that("nothing is missed", || !has_missed("c", "") && !has_missed("d", "")).await;
     groups.stop().await;
 }
