@@ -1,4 +1,4 @@
-//! Draws the schedule of a seed. A new item gets one row in [`KINDS`].
+//! Draws the schedule of a seed. A new item gets one row in [`ADDED_KINDS`].
 
 use std::ops::RangeInclusive;
 
@@ -39,6 +39,9 @@ const KIND_CHANCE: f64 = 0.7;
 
 /// The chance that a fault begins during a command.
 const AMBUSH_CHANCE: f64 = 0.4;
+
+/// The chance that a step of [`ADDED_KINDS`] begins during a fault.
+const WITHIN_FAULT_CHANCE: f64 = 0.7;
 
 /// A command takes about this long on a calm cluster.
 const COMMAND_MS: u64 = 300;
@@ -120,6 +123,10 @@ const KINDS: [Kind; 36] = {
     ]
 };
 
+/// Kinds that are drawn after all others. A row at the end leaves the other steps of each seed as
+/// they are, so a seed that has found a bug finds it again. The weight is the number of steps.
+const ADDED_KINDS: [Kind; 1] = [kind(List::Changes, 1, |_| Item::LengthenRetention)];
+
 /// The topics that spread to Raft groups and leave them. Most services read the first one.
 const MOVED_TOPICS: [&str; 6] = [ORDERS, ORDERS, SHIPMENTS, REMINDERS, TRANSFERS, AUDIT];
 
@@ -145,6 +152,14 @@ pub(crate) fn schedule(seed: u64, wishes: &Wishes) -> Schedule {
         for _ in 0..count {
             let fits = |step: &Step| fits(step, &steps, &shape, wishes);
             let drawn = (0..DRAWS_MAX).find_map(|_| dice.step(&kinds, calm_ms, &steps).filter(fits));
+            steps.extend(drawn);
+        }
+    }
+    for kind in &ADDED_KINDS {
+        let count = if dice.chance(KIND_CHANCE) { kind.weight } else { 0 };
+        for _ in 0..count {
+            let fits = |step: &Step| fits(step, &steps, &shape, wishes);
+            let drawn = (0..DRAWS_MAX).find_map(|_| dice.added_step(kind, calm_ms, &steps).filter(fits));
             steps.extend(drawn);
         }
     }
@@ -209,6 +224,18 @@ impl Dice {
             at_ms = earlier.choose(&mut self.rng)?.at_ms + self.rng.random_range(0..COMMAND_MS);
         }
         (at_ms >= earliest_ms).then_some(Step { at_ms, for_ms, item })
+    }
+
+    /// Draws a step that often begins within a fault. No fault that is drawn earlier can aim at it.
+    fn added_step(&mut self, kind: &Kind, calm_ms: u64, earlier: &[Step]) -> Option<Step> {
+        let mut step = self.step(&[kind], calm_ms, earlier)?;
+        let faults = Vec::from_iter(earlier.iter().filter(|step| step.item.may_fail_calls()));
+        if self.chance(WITHIN_FAULT_CHANCE)
+            && let Ok(fault) = faults.choose_weighted(&mut self.rng, |fault| fault.item.hindered_per_group())
+        {
+            step.at_ms = fault.at_ms + self.rng.random_range(0..=fault.for_ms);
+        }
+        (step.at_ms <= kind.latest_ms).then_some(step)
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -301,7 +328,7 @@ mod tests {
     #[test]
     fn a_hundred_seeds_draw_every_kind() {
         let steps = (0..100).flat_map(|seed| schedule(seed, &ALL).steps);
-        assert_eq!(BTreeSet::from_iter(steps.map(|step| step.item.name())).len(), KINDS.len());
+        assert_eq!(BTreeSet::from_iter(steps.map(|step| step.item.name())).len(), KINDS.len() + ADDED_KINDS.len());
     }
 
     #[test]

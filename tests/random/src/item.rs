@@ -3,7 +3,7 @@
 use ledgermq_tests::network::Cut;
 use serde::{Deserialize, Serialize};
 
-use crate::workload::{Library, SCRATCH};
+use crate::workload::{CLICKS, Library, SCRATCH};
 
 /// One fault, order or change. No item is the script of one bug: bugs come from their overlaps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +65,8 @@ pub(crate) enum Item {
     SpreadTopic { topic: String },
     /// `topic leave`, which waits for the consumers.
     LeaveGroup { topic: String, group: String },
+    /// The topic with the short retention is kept for ever.
+    LengthenRetention,
     /// A live setting changes.
     SetSetting { key: String, value: String },
     /// A consumer group gets another number of retries.
@@ -191,6 +193,7 @@ impl Item {
             Item::Rehearse { .. } => "the spare machine",
             Item::CreateTopic { .. } | Item::DeleteTopic => SCRATCH,
             Item::PurgeTopic { topic } | Item::SpreadTopic { topic } | Item::LeaveGroup { topic, .. } => topic,
+            Item::LengthenRetention => CLICKS,
             Item::SetSetting { key, .. } => key,
             Item::SetTries { .. } => "the retries",
             Item::ToggleUser => "the user",

@@ -47,6 +47,8 @@ pub(crate) struct Sighting {
 pub(crate) struct Model {
     /// The possible values, in the order of their commands. A fact without an entry is [`ABSENT`].
     possible: BTreeMap<Fact, Vec<String>>,
+    /// When the short retention was lengthened, CLOCK_MONOTONIC in ns.
+    pub(crate) lengthened_at: Option<u64>,
 }
 
 impl Model {

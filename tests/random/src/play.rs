@@ -95,6 +95,7 @@ fn one(scene: &Scene, clients: &Clients, step: &Step, copies: &Mutex<Vec<Copy>>)
         Item::PurgeTopic { topic } => changes::purge_topic(scene, topic),
         Item::SpreadTopic { topic } => changes::spread_topic(scene, topic),
         Item::LeaveGroup { topic, group } => changes::leave_group(scene, topic, group),
+        Item::LengthenRetention => changes::lengthen_retention(scene),
         Item::SetSetting { key, value } => changes::set_setting(scene, key, value),
         Item::SetTries { tries } => changes::set_tries(scene, *tries),
         Item::ToggleUser => changes::toggle_user(scene),

@@ -14,7 +14,7 @@ use crate::servers::Program;
 use crate::workload::{self, CLICKS, CLICKS_RETENTION_S, GROUPS, PAYMENTS, QUEUES, SCRATCH, TOPICS, Topic};
 
 /// The value of the attribute `retention.ms` for a topic that is kept for ever.
-const FOR_EVER_MS: &str = "-1";
+pub(crate) const FOR_EVER_MS: &str = "-1";
 
 /// Number of queues of a topic that a send has created.
 const AUTOMATIC_QUEUES: u64 = 4;

@@ -12,11 +12,14 @@ use crate::model::Fact;
 use crate::play::orders::RETIRING;
 use crate::reading::{self, Stored};
 use crate::scene::{Scene, persist};
-use crate::workload::{GROUPS, Service, TOPICS};
+use crate::workload::{CLICKS, GROUPS, Service, TOPICS};
 
 /// Maximum wait for the next missing delivery. An official client may need two of its 30 s timers,
 /// and the lock of an ordered queue lasts a minute.
 const DELIVERY_PATIENCE: Duration = Duration::from_secs(100);
+
+/// Time in which a running leader that has missed a longer retention stops deleting.
+const LENGTHENING_NS: u64 = 5_000_000_000;
 
 /// Waits until the consumers have received all messages, or make no more progress.
 pub(crate) fn await_consumers(scene: &Scene) {
@@ -43,9 +46,11 @@ pub(crate) fn read_expiring(scene: &Scene) -> Result<()> {
         // A retention may delete unread messages only if `health` names the group that misses them.
         let mut readers = Service::all(scene.shape.reads_clicks).filter(|service| service.topics.contains(&topic));
         let is_announced = readers.any(|service| health.contains(service.group));
+        let lengthened_at = scene.model.lock().lengthened_at.filter(|_| topic == CLICKS);
+        let last_expiry = lengthened_at.map_or(read_at, |at| read_at.min(at + LENGTHENING_NS));
         scene.journal.record([Event::Deletion(Deletion {
             t: 0,
-            until: read_at - retention_s * 1_000_000_000,
+            until: last_expiry - retention_s * 1_000_000_000,
             topic: topic.to_owned(),
             broker: None,
             reach: if is_announced { Reach::Any } else { Reach::Consumed },

@@ -5,11 +5,11 @@ use anyhow::Result;
 use ledgermq_tests::history::{Deletion, Event, Reach};
 
 use crate::finding::Effect;
-use crate::model::{ABSENT, Fact};
+use crate::model::{ABSENT, Fact, topic_value};
 use crate::operator::{Reply, list, text};
 use crate::scene::{APP, GUEST, IDLE_GROUP, PARTNER, Scene};
-use crate::set_up::{allow_automatic_topic, usual_value};
-use crate::workload::{GROUPS, ORDERS, PAYMENTS, PAYMENTS_GROUP, QUEUES, SCRATCH, Service};
+use crate::set_up::{FOR_EVER_MS, allow_automatic_topic, usual_value};
+use crate::workload::{CLICKS, GROUPS, ORDERS, PAYMENTS, PAYMENTS_GROUP, QUEUES, SCRATCH, Service};
 
 /// The value of a user or a right that exists.
 pub(crate) const PRESENT: &str = "present";
@@ -125,6 +125,24 @@ pub(super) fn delete_topic(scene: &Scene) -> Result<Effect> {
     };
     let reach = if reply.is_certain() { Reach::All } else { Reach::Any };
     record_deletion(scene, SCRATCH, None, &reply, until, reach);
+    Ok(reply.effect())
+}
+
+pub(super) fn lengthen_retention(scene: &Scene) -> Result<Effect> {
+    let reply = scene.order(&format!("topic create {CLICKS} --retention forever"))?;
+    // A Raft group takes a longer retention even if the command says that it has missed the change.
+    // The last release does not promise that.
+    let is_promised = reply.is_success() && !scene.shape.begins_on_release;
+    let is_certain = is_promised || reply.is_certain();
+    let (mut model, value) = (scene.model.lock(), topic_value(QUEUES.into(), "normal", Some(FOR_EVER_MS), false));
+    for group in GROUPS {
+        let fact = Fact::topic(CLICKS, group);
+        let has_topic = !model.allows(&fact, ABSENT);
+        model.order(fact, &value, is_certain && has_topic);
+    }
+    if is_promised {
+        model.lengthened_at.get_or_insert(reply.ended);
+    }
     Ok(reply.effect())
 }
 
