@@ -30,6 +30,21 @@ const LEASE: Duration = Duration::from_secs(5);
 /// silent groups may be gone for good, and its disk would fill up.
 const DOUBT_MAX: Duration = Duration::from_secs(600);
 
+/// Length of a pause after which `admin health` names the silent groups. An election takes less.
+const SILENCE_WARNING: Duration = Duration::from_secs(10);
+
+/// The unreported retentions of the other groups, by the name of the group.
+type Unreported = BTreeMap<String, BTreeMap<String, String>>;
+
+/// What keeps a gate closed.
+#[derive(Debug, Clone)]
+pub(super) enum Obstacle {
+    /// Another group has a retention for this item that this group lacks. The wait has no limit.
+    Missed(Item),
+    /// This group has not answered, and may have such a retention.
+    Silent(String),
+}
+
 /// The gate of one leadership.
 pub(super) struct Gate<'a> {
     keeper: &'a Keeper,
@@ -38,14 +53,14 @@ pub(super) struct Gate<'a> {
     doubt_since: Mutex<Option<Instant>>,
     /// Whether the last pass has left nothing to copy, to change or to report.
     is_settled: AtomicBool,
-    /// The item whose retention the leader knows that it lacks.
-    missed: Mutex<Option<Item>>,
+    /// Why the last investigation has failed, if `admin health` should say so.
+    obstacle: Mutex<Option<Obstacle>>,
 }
 
 impl<'a> Gate<'a> {
     pub(super) fn new(keeper: &'a Keeper, replica: &'a Replica) -> Self {
         let doubt_since = Mutex::new(Some(Instant::now()));
-        Self { keeper, replica, doubt_since, is_settled: AtomicBool::new(false), missed: Mutex::new(None) }
+        Self { keeper, replica, doubt_since, is_settled: AtomicBool::new(false), obstacle: Mutex::new(None) }
     }
 
     /// Closes the gate, because the leader may lack a retention.
@@ -69,14 +84,14 @@ impl<'a> Gate<'a> {
         self.is_settled.store(is_settled, Ordering::Release);
     }
 
-    /// Returns the item whose retention keeps the gate closed without a limit.
-    pub(super) fn missed(&self) -> Option<Item> {
-        self.missed.lock().clone()
+    /// Returns what keeps the gate closed.
+    pub(super) fn obstacle(&self) -> Option<Obstacle> {
+        self.obstacle.lock().clone()
     }
 
     /// Renews the permission to delete, or seeks it, until the leadership ends.
     pub(super) async fn keep(&self) {
-        let mut last_round = Instant::now();
+        let (mut last_round, mut unreported) = (Instant::now(), Unreported::new());
         loop {
             let round = Instant::now();
             if round - last_round > LEASE {
@@ -84,7 +99,7 @@ impl<'a> Gate<'a> {
             }
             last_round = round;
             if self.doubt_since.lock().is_some() {
-                self.investigate().await;
+                self.investigate(&mut unreported).await;
             }
             let may_delete = self.doubt_since.lock().is_none_or(|since| since + DOUBT_MAX <= round);
             self.replica.catalogue.permit_deletion(may_delete.then_some(round + LEASE));
@@ -92,20 +107,28 @@ impl<'a> Gate<'a> {
         }
     }
 
-    /// Takes the two steps, and ends the doubt if both succeed.
-    async fn investigate(&self) {
+    /// Takes the two steps, and ends the doubt if both succeed. A group that has fallen silent
+    /// keeps its last answer in `unreported`.
+    async fn investigate(&self, unreported: &mut Unreported) {
         let answers = self.keeper.ask_leaders(self.replica).await;
-        let missed = answers.iter().find_map(|(_, answer)| self.first_missed(&answer.unreported_retentions));
-        self.missed.lock().clone_from(&missed);
-        if missed.is_some() {
+        unreported.extend(answers.iter().map(|(group, answer)| (group.clone(), answer.unreported_retentions.clone())));
+        let others = self.other_groups();
+        unreported.retain(|group, _| others.contains(group));
+        if let Some(item) = unreported.values().find_map(|retentions| self.first_missed(retentions)) {
+            *self.obstacle.lock() = Some(Obstacle::Missed(item));
             // The missed change is no guess, so the wait for it has no limit.
             *self.doubt_since.lock() = Some(Instant::now());
             return;
         }
         self.replica.catalogue.await_pass().await;
-        if self.has_heard_all(&answers) && self.has_followed(&answers) && self.is_settled.load(Ordering::Acquire) {
-            *self.doubt_since.lock() = None;
+        let silent = self.first_silent(&answers);
+        let mut doubt_since = self.doubt_since.lock();
+        if silent.is_none() && self.has_followed(&answers) && self.is_settled.load(Ordering::Acquire) {
+            *doubt_since = None;
+            unreported.clear();
         }
+        let is_long = doubt_since.is_some_and(|since| (SILENCE_WARNING..DOUBT_MAX).contains(&since.elapsed()));
+        *self.obstacle.lock() = silent.filter(|_| is_long).map(Obstacle::Silent);
     }
 
     /// Returns the first item for which this group lacks another group's unreported retention.
@@ -119,11 +142,13 @@ impl<'a> Gate<'a> {
         items.find(|(item, value)| differs(item, value)).map(|(item, _)| item)
     }
 
-    fn has_heard_all(&self, answers: &[(String, CatalogueAnswer)]) -> bool {
+    /// Returns a group that has not answered, unless the ordering leader speaks for it.
+    fn first_silent(&self, answers: &[(String, CatalogueAnswer)]) -> Option<String> {
         let ordering_group = self.keeper.ordering_group();
-        let is_vouched_for = answers.iter().any(|(group, answer)| *group == ordering_group && answer.may_delete);
-        let heard = BTreeSet::from_iter(answers.iter().map(|(group, _)| group.clone()));
-        is_vouched_for || self.other_groups().is_subset(&heard)
+        if answers.iter().any(|(group, answer)| *group == ordering_group && answer.may_delete) {
+            return None;
+        }
+        self.other_groups().into_iter().find(|other| answers.iter().all(|(group, _)| group != other))
     }
 
     /// Whether the group has followed the newest catalogue among the answers.

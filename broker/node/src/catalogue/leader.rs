@@ -22,7 +22,7 @@ use ledgermq_state::stamp::Answer;
 use ledgermq_state::tables::RowVersion;
 use tokio::time::Instant;
 
-use super::gate::Gate;
+use super::gate::{Gate, Obstacle};
 use super::plan::{Agenda, Plan};
 
 /// Maximum number of plans in one pass. A deletion, a creation and their reports take one each.
@@ -266,12 +266,18 @@ impl<'a> Leader<'a> {
                 self.keeper.ordering_group()
             ));
         }
-        problems.extend(self.gate.missed().map(|item| {
-            format!(
+        match self.gate.obstacle() {
+            Some(Obstacle::Missed(item)) => problems.push(format!(
                 "deletes nothing by age or size, because it has missed a change of {item} that the catalogue lacks \
-                 too: repeat that command, or start the ordering group"
-            )
-        }));
+                 too: repeat that command, or start the groups that are down"
+            )),
+            // The warning above names a silent ordering group.
+            Some(Obstacle::Silent(group)) if problems.is_empty() && self.copier.reaches_owner => problems.push(format!(
+                "deletes nothing by age or size for up to 10 minutes, because {group} does not answer and may have a \
+                 longer retention: start that group"
+            )),
+            _ => {}
+        }
         let mut published = replica.catalogue.problems.lock();
         // A new group is not listed, so `admin health` cannot ask it.
         if let (Some(problem), true) = (problems.first(), published.is_empty() && replica.is_new()) {

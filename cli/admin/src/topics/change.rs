@@ -110,12 +110,10 @@ pub struct Unreached {
 impl Plan {
     /// Plans `topic create`, and changes nothing.
     pub async fn save(cluster: &Cluster, name: &str, change: &Change) -> Result<Plan> {
-        let mut groups = Groups::read(cluster).await?;
-        // A missed group takes only a longer retention, so its messages need no count.
-        groups.holding.retain(|broker| !groups.missed.contains(broker));
+        let groups = Groups::read(cluster).await?;
         // A copy that nobody sees would lose messages uncounted, or keep a retention that is gone.
         let found = match change.retention {
-            Some(_) => copies::search(cluster, name, &change.brokers, &groups).await?,
+            Some(_) => search(cluster, name, &change.brokers, &groups).await?,
             None => copies::read(cluster, name, &change.brokers).await?.into(),
         };
         Plan::new(cluster, name, change, found, &groups).await
@@ -219,6 +217,19 @@ impl Plan {
         saved.unreached.down = unwritten.check()?;
         Ok(saved)
     }
+}
+
+/// Searches the copies for a change of the retention. A missed group takes only a longer retention,
+/// so its messages need no count.
+async fn search(cluster: &Cluster, name: &str, needed: &[String], groups: &Groups) -> Result<Search> {
+    let mut reachable = groups.clone();
+    reachable.holding.retain(|broker| !groups.missed.contains(broker));
+    let found = copies::search(cluster, name, needed, &reachable).await?;
+    // The missed groups may have the only copies. The change would then create another topic.
+    if found.copies.is_empty() && !groups.missed.is_empty() {
+        return copies::search(cluster, name, needed, groups).await;
+    }
+    Ok(found)
 }
 
 /// Returns the broker names that have the topic with the change afterwards.

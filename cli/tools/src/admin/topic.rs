@@ -297,8 +297,7 @@ fn warn_of(unreached: &Unreached, topic: &str) {
     for broker in &unreached.missed {
         note(format_args!(
             "warning: {broker} does not get the change of {topic}, because it is down and no ordering group keeps \
-             the change for it: run this command again when it has returned. Only a longer retention reaches it by \
-             itself"
+             the change for it: run this command again when it has returned"
         ));
     }
     warn_of_silent(&unreached.silent, topic);

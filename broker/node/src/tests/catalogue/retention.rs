@@ -18,6 +18,14 @@ async fn keep(groups: &Groups, retention_ms: u64) -> Vec<String> {
     plan.execute(&groups.cluster).await.unwrap().unreached.missed
 }
 
+/// Stores the layout that a cluster with seeds has. The tool learns from it which groups are down.
+async fn store_layout(groups: &Groups) {
+    let active = |name: &str| (name.to_owned(), Group { state: GroupState::Active, ..Group::default() });
+    let layout = serde_json::to_vec(&Layout { groups: ["b", "c", "d"].map(active).into(), ..Layout::default() });
+    let rows = vec![("layout".to_owned(), Some(layout.unwrap().into()))];
+    groups.nodes["b"].host().keeper().edit_catalogue(&groups.replica("b"), |_| Ok(rows)).await.unwrap();
+}
+
 fn kept_ms(groups: &Groups, name: &str) -> u64 {
     groups.replica(name).tables().topic("T").unwrap().settings().attributes["retention.ms"].parse().unwrap()
 }
@@ -132,10 +140,7 @@ async fn a_group_with_an_unreported_topic_deletes_nothing_by_an_outdated_retenti
 async fn a_topics_longer_retention_reaches_the_groups_that_were_down_with_the_ordering_group() {
     const SHORT: Duration = Duration::from_secs(5);
     let mut groups = Groups::start(LEVEL, true).await;
-    let active = |name: &str| (name.to_owned(), Group { state: GroupState::Active, ..Group::default() });
-    let layout = serde_json::to_vec(&Layout { groups: ["b", "c", "d"].map(active).into(), ..Layout::default() });
-    let rows = vec![("layout".to_owned(), Some(layout.unwrap().into()))];
-    groups.nodes["b"].host().keeper().edit_catalogue(&groups.replica("b"), |_| Ok(rows)).await.unwrap();
+    store_layout(&groups).await;
     keep(&groups, SHORT.as_millis() as u64).await;
     let mut first_offsets = Vec::new();
     for name in ["d", "b"] {
@@ -210,14 +215,47 @@ async fn a_missed_retention_is_reported_until_its_command_is_repeated() {
     keep(&groups, 2 * DAY_MS).await;
     groups.keep_days(None, 90).await;
     groups.up("d").await;
-    let has_missed = |name: &str, item: &str| {
+    let has_missed = |item: &str| {
         let words = format!("has missed a change of {item}");
-        groups.replica(name).catalogue.problems.lock().iter().any(|problem| problem.contains(&words))
+        groups.replica("d").catalogue.problems.lock().iter().any(|problem| problem.contains(&words))
     };
-    await_that("the setting is reported", || has_missed("d", "the setting retention_ms")).await;
+    await_that("the setting is reported", || has_missed("the setting retention_ms")).await;
     groups.keep_days(None, 90).await;
-    await_that("the topic is reported", || has_missed("d", "topic T")).await;
+    await_that("the topic is reported", || has_missed("topic T")).await;
+
+    // The group must not forget the change when its only witness goes down.
+    groups.down("c").await;
+    let has_missed = || groups.replica("d").catalogue.problems.lock().iter().any(|it| it.contains("of topic T"));
+    tokio::time::sleep(ROUNDS).await;
+    assert!(has_missed());
     keep(&groups, 2 * DAY_MS).await;
-    await_that("nothing is missed", || !has_missed("c", "") && !has_missed("d", "")).await;
+    await_that("nothing is missed", || !has_missed()).await;
+    groups.stop().await;
+}
+
+/// A new ordering leader waits for a silent group, and `admin health` must explain that pause.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_for_a_silent_group_is_reported() {
+    let mut groups = Groups::start(LEVEL, false).await;
+    groups.down("d").await;
+    groups.down("b").await;
+    groups.up("b").await;
+    let names_d = || groups.replica("b").catalogue.problems.lock().iter().any(|it| it.contains("d does not answer"));
+    await_that("the pause is reported", names_d).await;
+    assert!(!may_delete(&groups, "b"));
+    groups.stop().await;
+}
+
+/// A change of the retention must not create a topic anew while all its groups are down.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retention_is_refused_while_no_copy_is_within_reach() {
+    let mut groups = Groups::start(LEVEL, false).await;
+    store_layout(&groups).await;
+    groups.order(put_topic("T", 2, &["d"])).await;
+    groups.down("d").await;
+    groups.down("b").await;
+    let change = topics::Change { retention: Some(topics::Retention::Ms(DAY_MS)), ..Default::default() };
+    let refusal = topics::Plan::save(&groups.cluster, "T", &change).await.unwrap_err();
+    assert!(matches!(refusal, ledgermq_admin::Error::OldMessagesUnknown { .. }), "{refusal}");
     groups.stop().await;
 }
