@@ -173,9 +173,7 @@ impl Keeper {
     /// Returns false if that failed.
     async fn copy_newest(&self, replica: &Replica, answers: &Answers) -> bool {
         let copies = answers.values().flatten().filter_map(|(source, answer)| Some((source, answer.head.as_ref()?)));
-        let newest = copies
-            .filter(|(_, head)| head.is_whole)
-            .max_by(|(_, a), (_, b)| a.cmp_history(b).then(a.number.cmp(&b.number)));
+        let newest = copies.filter(|(_, head)| head.is_whole).max_by(|(_, a), (_, b)| a.cmp_progress(b));
         let Some((source, newest)) = newest else { return true };
         loop {
             let question = Question { page_bytes: page_bytes(replica) as u32, ..question_of(replica) };
@@ -265,7 +263,7 @@ impl Keeper {
 
     /// Keeps the list of groups fresh for a group's leader. The leader of the ordering group also
     /// shows its head to all others, which then fetch what they lack. It learns from their answers
-    /// whether it has been replaced. Returns false if no other leader has answered it.
+    /// whether it has been replaced. Returns false if the ordering leader hears no other leader.
     pub async fn announce_catalogue(&self, replica: &Replica) -> bool {
         let own = &replica.identity().broker_name;
         let announced = async {

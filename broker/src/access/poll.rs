@@ -111,7 +111,7 @@ impl Keeper {
     pub(super) fn newest_head(&self) -> Option<Arc<CatalogueHead>> {
         let mut heads: Vec<_> = self.replicas().iter().filter_map(|it| it.tables().catalogue_head()).collect();
         heads.extend(self.hearsay.lock().head.clone());
-        heads.into_iter().max_by(|a, b| a.cmp_history(b).then(a.number.cmp(&b.number)))
+        heads.into_iter().max_by(|a, b| a.cmp_progress(b))
     }
 
     /// Returns the Raft groups of this cluster, as last seen.

@@ -244,7 +244,7 @@ impl Replica {
         let mut notes: Vec<_> = self.tables().with_notes(|notes| {
             notes.iter().filter(is_for_all).map(|(key, note)| (note.asked_index, Arc::clone(key))).collect()
         });
-        // A topic's last retention replaces its earlier ones.
+        // The notes sort by Raft index, so the map keeps each topic's last retention.
         notes.sort();
         let mut retentions = BTreeMap::new();
         for (_, key) in notes {

@@ -1,5 +1,5 @@
-//! Plans the catalogue's deletion of an item. A group that learns of it late spares what it has
-//! acknowledged since.
+//! Plans the catalogue's deletion of an item. A group that learns of the deletion late keeps the
+//! messages that it has acknowledged since.
 
 use ledgermq_broker::handler::items;
 use ledgermq_broker::reading::queue::record_at_offset;

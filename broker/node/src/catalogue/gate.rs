@@ -154,7 +154,7 @@ impl<'a> Gate<'a> {
     /// Whether the group has followed the newest catalogue among the answers.
     fn has_followed(&self, answers: &[(String, CatalogueAnswer)]) -> bool {
         let heads = answers.iter().filter_map(|(_, answer)| answer.head.as_ref()).filter(|head| head.is_whole);
-        let newest = heads.max_by(|a, b| a.cmp_history(b).then(a.number.cmp(&b.number)));
+        let newest = heads.max_by(|a, b| a.cmp_progress(b));
         newest.is_none_or(|head| *self.replica.catalogue.followed.lock() >= (head.epoch, head.number))
     }
 

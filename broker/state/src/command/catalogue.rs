@@ -55,6 +55,11 @@ impl CatalogueHead {
         self.history().cmp(&other.history())
     }
 
+    /// Compares two copies by their histories, and then by their changes. The newer one is greater.
+    pub fn cmp_progress(&self, other: &Self) -> Ordering {
+        self.cmp_history(other).then(self.number.cmp(&other.number))
+    }
+
     fn history(&self) -> impl Ord {
         (self.epoch, Reverse(self.born_ms), &self.ordering_group, &self.ordering_group_id)
     }

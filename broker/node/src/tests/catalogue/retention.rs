@@ -26,6 +26,11 @@ async fn store_layout(groups: &Groups) {
     groups.nodes["b"].host().keeper().edit_catalogue(&groups.replica("b"), |_| Ok(rows)).await.unwrap();
 }
 
+/// Whether a group has a problem with these words for `admin health`.
+fn reports(groups: &Groups, name: &str, words: &str) -> bool {
+    groups.replica(name).catalogue.problems.lock().iter().any(|problem| problem.contains(words))
+}
+
 fn kept_ms(groups: &Groups, name: &str) -> u64 {
     groups.replica(name).tables().topic("T").unwrap().settings().attributes["retention.ms"].parse().unwrap()
 }
@@ -215,21 +220,17 @@ async fn a_missed_retention_is_reported_until_its_command_is_repeated() {
     keep(&groups, 2 * DAY_MS).await;
     groups.keep_days(None, 90).await;
     groups.up("d").await;
-    let has_missed = |item: &str| {
-        let words = format!("has missed a change of {item}");
-        groups.replica("d").catalogue.problems.lock().iter().any(|problem| problem.contains(&words))
-    };
-    await_that("the setting is reported", || has_missed("the setting retention_ms")).await;
+    let has_missed = |groups: &Groups, item: &str| reports(groups, "d", &format!("has missed a change of {item}"));
+    await_that("the setting is reported", || has_missed(&groups, "the setting retention_ms")).await;
     groups.keep_days(None, 90).await;
-    await_that("the topic is reported", || has_missed("topic T")).await;
+    await_that("the topic is reported", || has_missed(&groups, "topic T")).await;
 
     // The group must not forget the change when its only witness goes down.
     groups.down("c").await;
-    let has_missed = || groups.replica("d").catalogue.problems.lock().iter().any(|it| it.contains("of topic T"));
     tokio::time::sleep(ROUNDS).await;
-    assert!(has_missed());
+    assert!(has_missed(&groups, "topic T"));
     keep(&groups, 2 * DAY_MS).await;
-    await_that("nothing is missed", || !has_missed()).await;
+    await_that("nothing is missed", || !has_missed(&groups, "topic T")).await;
     groups.stop().await;
 }
 
@@ -240,8 +241,7 @@ async fn a_wait_for_a_silent_group_is_reported() {
     groups.down("d").await;
     groups.down("b").await;
     groups.up("b").await;
-    let names_d = || groups.replica("b").catalogue.problems.lock().iter().any(|it| it.contains("d does not answer"));
-    await_that("the pause is reported", names_d).await;
+    await_that("the pause is reported", || reports(&groups, "b", "d does not answer")).await;
     assert!(!may_delete(&groups, "b"));
     groups.stop().await;
 }
