@@ -122,7 +122,10 @@ fn remove_node(layout: &mut Layout, reports: &Reports, node: &str) -> Result<(),
     let node = layout.name_of(&address).to_owned();
     for (index, placed) in present.groups.iter().enumerate() {
         let group = placed.name.to_owned();
-        if placed.group.members.iter().any(|it| it.node == address && !it.votes && !it.is_ordered()) {
+        // A group without a majority cannot remove its learner, and may have to be given up.
+        let is_beyond_help = reports.is_silent(&address) && !placed.has_majority();
+        if !is_beyond_help && placed.group.members.iter().any(|it| it.node == address && !it.votes && !it.is_ordered())
+        {
             return Err(Refusal::HoldsLearner { node, group });
         }
         let voters = placed.voters.len().min(layout.settings.voters);

@@ -284,6 +284,25 @@ fn a_node_stays_while_its_group_has_no_majority() {
     assert_eq!((world.layout().nodes.len(), kinds(&world)), (3, vec![]));
 }
 
+/// Only its leader could remove the learner, and the other groups wait for a lost group.
+#[test]
+fn a_lost_group_with_a_learner_can_be_given_up() {
+    let mut world = cluster(&NO_ZONES, &NO_ZONES, &[500; 2]);
+    world.order(&Order::Pause).unwrap();
+    world.note("by hand", "");
+    let standby = world.join(None, LARGE_DISK_BYTES);
+    settle(&mut world);
+    world.add_by_hand("broker-b", &standby, false);
+    settle(&mut world);
+    let members: Vec<String> = world.rafts["broker-b"].members.iter().map(|member| member.node.clone()).collect();
+    assert!(members.contains(&standby));
+    members.iter().for_each(|node| world.stop(node, 1_000));
+    settle(&mut world);
+    members.iter().for_each(|node| world.order(&remove(node)).unwrap());
+    world.order(&retire("broker-b", false)).unwrap();
+    assert_eq!(world.layout().groups["broker-b"].state, GroupState::Retired);
+}
+
 #[test]
 fn a_draining_group_is_deleted_once_it_is_empty_and_its_name_stays_taken() {
     let mut world = cluster(&NO_ZONES, &[], &[500; 2]);
