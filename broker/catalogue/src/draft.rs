@@ -1,6 +1,8 @@
 //! Changes rows by an operator's order or by a Raft group's report. The leader of the ordering
 //! group commits the result.
 
+mod former;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -8,6 +10,7 @@ use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_protocol::topic::TopicConfig;
 
+pub use self::former::retentions_in;
 use crate::entry::{Entry, Value, Variant, kind};
 use crate::item::Item;
 use crate::order::{ConsumerGroupChange, Order};
@@ -173,6 +176,9 @@ impl<'a> Draft<'a> {
     /// Takes a Raft group's report. `file_retention_ms` is the `retention_ms` of this node's config
     /// file, and stands in for the groups that have not reported theirs.
     pub fn report(&mut self, report: &Report, file_retention_ms: u64) {
+        if !report.former.is_empty() {
+            return self.inherit(report, file_retention_ms);
+        }
         let (group, before) = (&report.group, self.group_row(&report.group));
         let heard_index = before.as_ref().map_or(0, |row| row.heard_from(&report.row.id));
         if report.row.heard_index < heard_index {

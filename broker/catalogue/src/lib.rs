@@ -23,7 +23,7 @@ mod order;
 mod report;
 mod retention;
 
-pub use draft::{Draft, Rows};
+pub use draft::{Draft, Rows, retentions_in};
 pub use entry::{Entry, Value};
 pub use item::Item;
 pub use order::{ConsumerGroupChange, Order, Outcome};

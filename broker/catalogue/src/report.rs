@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::entry::Value;
+use crate::entry::{Entry, Value};
 use crate::item::Item;
 use crate::retention::RetentionReport;
 
@@ -18,6 +18,10 @@ pub struct Report {
     pub is_import: bool,
     /// The changed items.
     pub changes: Vec<(Item, Change)>,
+    /// The retentions in the group's copy, before a new history replaces that. Such a report has no
+    /// `changes`, and leaves the group's row as it is. Release 0.3.0 ignores the retentions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<(Item, Entry)>,
 }
 
 /// What has happened to one item in a Raft group.

@@ -1,5 +1,6 @@
 //! Orders and reports, on rows in memory.
 
+mod former;
 mod retention;
 
 use super::*;
@@ -7,7 +8,7 @@ use super::*;
 const GROUP_RETENTION_MS: u64 = 5_000;
 
 /// The rows of a cluster with the Raft groups a, b and c.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Stored {
     rows: BTreeMap<String, Bytes>,
     number: u64,
@@ -40,7 +41,8 @@ impl Stored {
 
     fn report(&mut self, group: &str, heard_index: u64, item: &Item, change: Change) {
         let row = GroupRow { id: "id".to_owned(), heard_index, is_imported: true, file_retention_ms: self.file_ms };
-        let report = Report { group: group.to_owned(), row, is_import: true, changes: vec![(item.clone(), change)] };
+        let changes = vec![(item.clone(), change)];
+        let report = Report { group: group.to_owned(), row, is_import: true, changes, former: Vec::new() };
         self.edit(|draft| draft.report(&report, GROUP_RETENTION_MS));
     }
 

@@ -22,7 +22,7 @@ use ledgermq_state::plant::{self, Bug};
 use super::deletion::deletion_step;
 
 /// A report is full once its changes have about this many bytes.
-const REPORT_BYTES_MAX: usize = 256 << 10;
+pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
 
 /// The items that may differ from the catalogue. After a leader's first plan, only changed items
 /// are looked at, so a plan costs nothing for the others.
@@ -100,7 +100,8 @@ impl Agenda {
         if !changes.list.is_empty() || !row.is_some_and(is_current) {
             let is_imported = !is_import || !changes.is_full();
             let row = GroupRow { id, heard_index: reported_index, is_imported, file_retention_ms: Some(file_ms) };
-            plan.report = Some(Report { group: own.clone(), row, is_import, changes: changes.list });
+            plan.report =
+                Some(Report { group: own.clone(), row, is_import, changes: changes.list, former: Vec::new() });
         }
         plan
     }

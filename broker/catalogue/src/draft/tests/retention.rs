@@ -3,7 +3,7 @@
 use super::*;
 use crate::retention::RetentionReport;
 
-fn keeping(retention_ms: Option<i64>) -> TopicConfig {
+pub(super) fn keeping(retention_ms: Option<i64>) -> TopicConfig {
     let plain = TopicConfig::new("T", 1, 6);
     retention_ms.map_or(plain.clone(), |ms| with_attribute(&plain, "retention.ms", &ms.to_string()))
 }
