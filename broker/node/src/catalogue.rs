@@ -2,6 +2,7 @@
 
 mod deletion;
 mod gate;
+mod handover;
 mod leader;
 mod plan;
 

@@ -45,6 +45,10 @@ pub struct Copier {
     pub has_contact: bool,
     /// Whether the leader of the ordering group has answered then, or is this leader.
     pub reaches_owner: bool,
+    /// Whether another history was about to replace the group's whole copy then.
+    pub meets_other_history: bool,
+    /// Whether another history may replace the copy. The caller first saves what must survive.
+    pub may_change_history: bool,
     /// Whether the leader has asked all groups once.
     has_asked_all: bool,
     /// Since when the leader has expected its own group to found the catalogue.
@@ -142,7 +146,10 @@ impl Keeper {
             answers = self.poll(&question, |group| group != own).await;
             copier.has_asked_all = true;
         }
-        let is_current = self.copy_newest(replica, &answers).await;
+        let heads = tables.catalogue_head().filter(|head| head.is_whole).zip(self.newest_head());
+        copier.meets_other_history = heads.is_some_and(|(head, newest)| newest.cmp_history(&head).is_gt());
+        let may_copy = copier.may_change_history || !copier.meets_other_history;
+        let is_current = may_copy && self.copy_newest(replica, &answers).await;
         let has_none = self.newest_head().is_none() && have_answered(&answers, |_| false);
         let is_listed = self.peers().known().is_listed;
         if self.ordering_group() != *own {

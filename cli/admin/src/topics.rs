@@ -39,6 +39,12 @@ pub async fn list(cluster: &Cluster) -> Result<Vec<String>> {
     Ok(topics)
 }
 
+/// Returns the Raft groups that are out of reach together with the ordering group. They may still
+/// run beyond a partition.
+pub async fn missed_groups(cluster: &Cluster) -> Result<Vec<String>> {
+    Ok(copies::Groups::read(cluster).await?.missed)
+}
+
 /// Like [`list`], without the topics that brokers and consumer groups have for themselves.
 async fn list_of_users(cluster: &Cluster) -> Result<Vec<String>> {
     let listed = cluster.brokers().await?;
@@ -140,7 +146,7 @@ impl Deletion {
     /// Deletes the topics that exist, and passes each to `on_deleted`. Then fails if any did not
     /// exist.
     pub async fn execute(&self, cluster: &Cluster, mut on_deleted: impl FnMut(&str, &Unreached)) -> Result<()> {
-        let missed = copies::Groups::read(cluster).await?.missed;
+        let missed = missed_groups(cluster).await?;
         for name in &self.topics.known {
             on_deleted(
                 name,

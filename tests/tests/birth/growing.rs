@@ -149,15 +149,51 @@ fn a_group_is_added_with_the_clusters_settings_and_retired_when_empty() -> Resul
     site.await_whole()
 }
 
-/// The balancer runs in the ordering group, so `health` must notice that group's loss by itself.
-#[test]
-fn health_reports_a_vanished_ordering_group() -> Result<()> {
+/// Returns a cluster with the ordering group on the machines 1 to 3, and `broker-b` on 4 to 6.
+fn with_groups_apart() -> Result<Site> {
     let site = found(empty()?, "group_count = 1")?;
     site.run(&["admin", "balance", "pause"])?;
     (4..=6).try_for_each(|machine| join(&site, machine).map(drop))?;
     site.run(&["admin", "group", "add"])?;
     await_placed(&site, 2, |machine, count| count == usize::from(machine <= 6))?;
     site.await_whole()?;
+    Ok(site)
+}
+
+/// A lost group may have been the only one to know of a longer retention. The others wait for it
+/// without a limit, so the commands that `health` names must end that wait.
+#[test]
+fn deletion_by_age_goes_on_once_a_lost_group_is_given_up() -> Result<()> {
+    let site = with_groups_apart()?;
+    let await_health = |words: &str| {
+        await_that(words, PATIENCE, || Ok(site.fail(&["admin", "health"]).is_ok_and(|it| it.contains(words))))
+    };
+    let await_success = |words: &[&str]| await_that(&words.join(" "), PATIENCE, || Ok(site.run(words).is_ok()));
+    site.run(&["admin", "topic", "create", "Orders", "--broker", "broker-b", "--retention", "1s"])?;
+    (1..=3).try_for_each(|machine| site.kill_node(machine))?;
+    await_health("deletes nothing by age or size, because broker-a does not answer")?;
+    site.send("expired")?;
+    // Without `--yes`, the commands only show their warnings.
+    let warns = |words: &[&str], warning: &str| site.fail(words).is_ok_and(|it| it.contains(warning));
+    let names_group = || Ok(warns(&["admin", "config", "retention_ms=90d"], "neither broker-a nor an ordering group"));
+    await_that("a change names the group that it misses", PATIENCE, names_group)?;
+
+    await_success(&["admin", "acl", "move", "broker-b", "--yes"])?;
+    for node in ["mq-1", "mq-2", "mq-3"] {
+        await_success(&["admin", "node", "remove", node, "--no-wait", "--yes"])?;
+    }
+    site.await_stored(&["expired"])?;
+    await_health("give it up with `admin group retire broker-a`")?;
+    assert!(warns(&["admin", "group", "retire", "broker-a"], "first repeat any change of a retention"));
+    await_success(&["admin", "group", "retire", "broker-a", "--yes"])?;
+    let is_deleted = || Ok(site.run(&["consume", "-t", "Orders"]).is_ok_and(|read| !read.contains("expired")));
+    await_that("the message is deleted", PATIENCE, is_deleted).map(drop)
+}
+
+/// The balancer runs in the ordering group, so `health` must notice that group's loss by itself.
+#[test]
+fn health_reports_a_vanished_ordering_group() -> Result<()> {
+    let site = with_groups_apart()?;
     (1..=3).try_for_each(|machine| site.kill_node(machine))?;
     // A new name server has never heard of the group.
     site.kill_namesrvs()?;

@@ -7,6 +7,8 @@
 //! 1. All other groups answer, and none has noted a retention that this group lacks. An ordering
 //!    leader that deletes speaks for the silent groups.
 //! 2. The leader has followed the newest catalogue among the answers, and has nothing to report.
+//!
+//! The wait has no limit. An operator ends the wait for a lost group with `admin group retire`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +19,8 @@ use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::{StoredRows, UNREPORTED_MAX};
 use ledgermq_catalogue::{Item, Rows};
 use ledgermq_net::beat;
+use ledgermq_placement::{GroupState, Layout};
+use ledgermq_state::command::CatalogueHead;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -26,50 +30,71 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Lifetime of the permission to delete. A process that was frozen for longer has lost touch.
 const LEASE: Duration = Duration::from_secs(5);
 
-/// Time after which a leader deletes by the settings that it has, unless it knows of a change. The
-/// silent groups may be gone for good, and its disk would fill up.
-const DOUBT_MAX: Duration = Duration::from_secs(600);
-
-/// Length of a pause after which `admin health` names the silent groups. An election takes less.
-const SILENCE_WARNING: Duration = Duration::from_secs(10);
+/// Length of a pause after which `admin health` reports it. An election takes less.
+const PAUSE_WARNING: Duration = Duration::from_secs(10);
 
 /// The unreported retentions of the other groups, by the name of the group.
 type Unreported = BTreeMap<String, BTreeMap<String, String>>;
 
-/// What keeps a gate closed.
-#[derive(Debug, Clone)]
+/// What keeps a gate closed. The text follows "deletes nothing by age or size, because".
+#[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Obstacle {
-    /// Another group has a retention for this item that this group lacks. The wait has no limit.
+    /// Another group has a retention for this item that this group lacks.
+    #[error(
+        "it has missed a change of {0} that the catalogue lacks too: repeat that command, or start the groups that \
+         are down"
+    )]
     Missed(Item),
     /// This group has not answered, and may have such a retention.
+    #[error(
+        "{0} does not answer and may have a longer retention: start that group. If it is lost, repeat your last \
+         changes of a retention, and then give it up with `admin group retire {0}`"
+    )]
     Silent(String),
+    /// The leader has yet to copy, to follow or to report a change.
+    #[error(
+        "it has not caught up with the catalogue: see its other warnings, or check its connection to the ordering group"
+    )]
+    Behind,
+}
+
+/// The names of a layout's groups.
+struct Roster {
+    living: BTreeSet<String>,
+    retired: BTreeSet<String>,
 }
 
 /// The gate of one leadership.
 pub(super) struct Gate<'a> {
     keeper: &'a Keeper,
     replica: &'a Replica,
-    /// Since when the leader may lack a retention. `None` once it has passed the gate.
-    doubt_since: Mutex<Option<Instant>>,
+    /// Whether the leader may lack a retention.
+    is_in_doubt: Mutex<bool>,
     /// Whether the last pass has left nothing to copy, to change or to report.
     is_settled: AtomicBool,
-    /// Why the last investigation has failed, if `admin health` should say so.
+    /// The groups of the layout. `None` until the leader has read a layout.
+    roster: Mutex<Option<Roster>>,
+    /// Why the gate is closed, if `admin health` should say so.
     obstacle: Mutex<Option<Obstacle>>,
 }
 
 impl<'a> Gate<'a> {
     pub(super) fn new(keeper: &'a Keeper, replica: &'a Replica) -> Self {
-        let doubt_since = Mutex::new(Some(Instant::now()));
-        Self { keeper, replica, doubt_since, is_settled: AtomicBool::new(false), obstacle: Mutex::new(None) }
+        Self {
+            keeper,
+            replica,
+            is_in_doubt: Mutex::new(true),
+            is_settled: AtomicBool::new(false),
+            roster: Mutex::new(None),
+            obstacle: Mutex::new(None),
+        }
     }
 
     /// Closes the gate, because the leader may lack a retention.
     pub(super) fn doubt(&self) {
-        let mut since = self.doubt_since.lock();
-        if since.is_none() {
-            *since = Some(Instant::now());
-            self.replica.catalogue.permit_deletion(None);
-        }
+        let mut is_in_doubt = self.is_in_doubt.lock();
+        *is_in_doubt = true;
+        self.replica.catalogue.permit_deletion(None);
     }
 
     /// Closes the gate after a loss of touch, unless the cluster has no other group.
@@ -84,6 +109,17 @@ impl<'a> Gate<'a> {
         self.is_settled.store(is_settled, Ordering::Release);
     }
 
+    /// Notes the groups of a new layout.
+    pub(super) fn set_layout(&self, Layout { groups, .. }: &Layout) {
+        let (retired, living) = groups.keys().cloned().partition(|name| groups[name].state == GroupState::Retired);
+        *self.roster.lock() = Some(Roster { living, retired });
+    }
+
+    /// Returns the groups that the layout lists as retired.
+    pub(super) fn retired(&self) -> BTreeSet<String> {
+        self.roster.lock().as_ref().map(|roster| roster.retired.clone()).unwrap_or_default()
+    }
+
     /// Returns what keeps the gate closed.
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
         self.obstacle.lock().clone()
@@ -91,44 +127,69 @@ impl<'a> Gate<'a> {
 
     /// Renews the permission to delete, or seeks it, until the leadership ends.
     pub(super) async fn keep(&self) {
-        let (mut last_round, mut unreported) = (Instant::now(), Unreported::new());
+        let (mut last_round, mut last_open, mut unreported) = (Instant::now(), Instant::now(), Unreported::new());
         loop {
             let round = Instant::now();
             if round - last_round > LEASE {
-                *self.doubt_since.lock() = Some(round);
+                self.doubt();
             }
             last_round = round;
-            if self.doubt_since.lock().is_some() {
-                self.investigate(&mut unreported).await;
+            let is_in_doubt = *self.is_in_doubt.lock();
+            let obstacle = if is_in_doubt { self.investigate(&mut unreported).await.err() } else { None };
+            self.renew(round + LEASE);
+            if self.replica.catalogue.may_delete() {
+                last_open = Instant::now();
             }
-            let may_delete = self.doubt_since.lock().is_none_or(|since| since + DOUBT_MAX <= round);
-            self.replica.catalogue.permit_deletion(may_delete.then_some(round + LEASE));
+            self.publish(match obstacle {
+                Some(Obstacle::Missed(_)) => obstacle,
+                _ if last_open.elapsed() < PAUSE_WARNING => None,
+                // Each round has outlasted the permission that it has won.
+                None => Some(Obstacle::Behind),
+                Some(_) => obstacle,
+            });
             beat::pause(ROUND_INTERVAL).await;
         }
     }
 
+    /// Extends the permission to delete, unless the leader is in doubt.
+    fn renew(&self, until: Instant) {
+        let is_in_doubt = self.is_in_doubt.lock();
+        self.replica.catalogue.permit_deletion((!*is_in_doubt).then_some(until));
+    }
+
+    /// Shows an obstacle to `admin health`, and logs the beginning of a pause.
+    fn publish(&self, obstacle: Option<Obstacle>) {
+        let mut published = self.obstacle.lock();
+        if let (None, Some(obstacle)) = (&*published, &obstacle) {
+            let group = &self.replica.identity().broker_name;
+            tracing::warn!(group, "this group deletes nothing by age or size, because {obstacle}");
+        }
+        *published = obstacle;
+    }
+
     /// Takes the two steps, and ends the doubt if both succeed. A group that has fallen silent
     /// keeps its last answer in `unreported`.
-    async fn investigate(&self, unreported: &mut Unreported) {
-        let answers = self.keeper.ask_leaders(self.replica).await;
-        unreported.extend(answers.iter().map(|(group, answer)| (group.clone(), answer.unreported_retentions.clone())));
-        let others = self.other_groups();
+    async fn investigate(&self, unreported: &mut Unreported) -> Result<(), Obstacle> {
+        let mut answers = self.keeper.ask_leaders(self.replica).await;
+        let (others, retired) = (self.other_groups(), self.retired());
+        // A retired group can run on, and never reports what it has noted.
+        answers.retain(|(group, _)| !retired.contains(group));
         unreported.retain(|group, _| others.contains(group));
+        unreported.extend(answers.iter().map(|(group, answer)| (group.clone(), answer.unreported_retentions.clone())));
         if let Some(item) = unreported.values().find_map(|retentions| self.first_missed(retentions)) {
-            *self.obstacle.lock() = Some(Obstacle::Missed(item));
-            // The missed change is no guess, so the wait for it has no limit.
-            *self.doubt_since.lock() = Some(Instant::now());
-            return;
+            return Err(Obstacle::Missed(item));
         }
         self.replica.catalogue.await_pass().await;
-        let silent = self.first_silent(&answers);
-        let mut doubt_since = self.doubt_since.lock();
-        if silent.is_none() && self.has_followed(&answers) && self.is_settled.load(Ordering::Acquire) {
-            *doubt_since = None;
-            unreported.clear();
+        if let Some(group) = self.first_silent(&answers) {
+            return Err(Obstacle::Silent(group));
         }
-        let is_long = doubt_since.is_some_and(|since| (SILENCE_WARNING..DOUBT_MAX).contains(&since.elapsed()));
-        *self.obstacle.lock() = silent.filter(|_| is_long).map(Obstacle::Silent);
+        let mut is_in_doubt = self.is_in_doubt.lock();
+        if !self.has_followed(&answers) || !self.is_settled.load(Ordering::Acquire) {
+            return Err(Obstacle::Behind);
+        }
+        *is_in_doubt = false;
+        unreported.clear();
+        Ok(())
     }
 
     /// Returns the first item for which this group lacks another group's unreported retention.
@@ -148,7 +209,13 @@ impl<'a> Gate<'a> {
         if answers.iter().any(|(group, answer)| *group == ordering_group && answer.may_delete) {
             return None;
         }
-        self.other_groups().into_iter().find(|other| answers.iter().all(|(group, _)| group != other))
+        let own = self.replica.tables().catalogue_head();
+        // A group with an older history has yet to hand that history's retentions over.
+        let has_history =
+            |head: &CatalogueHead| head.is_whole && own.as_ref().is_none_or(|own| head.cmp_history(own).is_ge());
+        let heard = answers.iter().filter(|(_, answer)| answer.head.as_ref().is_none_or(has_history));
+        let heard: BTreeSet<_> = heard.map(|(group, _)| group).collect();
+        self.other_groups().into_iter().find(|other| !heard.contains(other))
     }
 
     /// Whether the group has followed the newest catalogue among the answers.
@@ -158,9 +225,12 @@ impl<'a> Gate<'a> {
         newest.is_none_or(|head| *self.replica.catalogue.followed.lock() >= (head.epoch, head.number))
     }
 
+    /// Returns the groups that the leader waits for. The layout decides if there is one, because
+    /// `admin group retire` can give up only its groups.
     fn other_groups(&self) -> BTreeSet<String> {
-        let mut groups = StoredRows(self.replica.tables()).groups();
-        groups.extend(self.keeper.known_groups());
+        let living = self.roster.lock().as_ref().map(|roster| roster.living.clone());
+        let heard_of = || &StoredRows(self.replica.tables()).groups() | &self.keeper.known_groups();
+        let mut groups = living.unwrap_or_else(heard_of);
         groups.remove(&self.replica.identity().broker_name);
         groups
     }

@@ -1,7 +1,7 @@
 //! The passes of one leadership. A pass copies the catalogue, changes the Raft group to match it,
 //! and reports the group's own changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,6 @@ use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::{JOINED, StoredRows};
 use ledgermq_catalogue::{Draft, Item, Report, Rows};
 use ledgermq_dledger::Outcome;
-use ledgermq_placement::{GroupState, Layout};
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -22,7 +21,8 @@ use ledgermq_state::stamp::Answer;
 use ledgermq_state::tables::RowVersion;
 use tokio::time::Instant;
 
-use super::gate::{Gate, Obstacle};
+use super::gate::Gate;
+use super::handover;
 use super::plan::{Agenda, Plan};
 
 /// Maximum number of plans in one pass. A deletion, a creation and their reports take one each.
@@ -54,8 +54,9 @@ pub(super) struct Leader<'a> {
     began: Instant,
     /// When the group last had the ordering group's catalogue.
     last_current: Instant,
-    /// The groups that the layout lists as retired, and the version of that layout.
-    retired: BTreeSet<String>,
+    /// The reports with the retentions of a replaced history that the ordering group still lacks.
+    handover: VecDeque<Report>,
+    /// The version of the layout that the gate knows.
     layout_version: Option<RowVersion>,
 }
 
@@ -70,7 +71,7 @@ impl<'a> Leader<'a> {
             agenda,
             began,
             last_current: began,
-            retired: BTreeSet::new(),
+            handover: VecDeque::new(),
             layout_version: None,
         }
     }
@@ -79,23 +80,25 @@ impl<'a> Leader<'a> {
     pub(super) async fn pass(&mut self) -> bool {
         let (keeper, replica) = (self.keeper, self.replica);
         let topics_version = replica.tables().topics_version();
-        let mut comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
+        let mut comparison = self.compare().await;
         if replica.awaits_catalogue() && self.is_owner() {
             keeper.await_reports(replica).await;
         }
+        self.read_layout();
         self.forget_retired().await;
         // A retired group runs on for a moment, and a report would bring its row back.
-        let (is_retired, mut has_reported) = (self.retired.contains(&replica.identity().broker_name), false);
+        let (is_retired, mut has_reported) = (self.gate.retired().contains(&replica.identity().broker_name), false);
         for plans in 1..=PLANS_MAX {
             let (has_changed, report) = self.follow().await;
+            let report = report.filter(|_| !is_retired);
             if !has_changed || plans == PLANS_MAX {
                 self.admit_requests(comparison).await;
                 self.inform_gate(comparison, !has_changed && report.is_none());
-                match report.filter(|_| self.copier.reaches_owner && !is_retired) {
+                match report.filter(|_| self.copier.reaches_owner) {
                     Some(report) if self.report(&report).await => has_reported = true,
                     _ => break,
                 }
-                comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
+                comparison = self.compare().await;
             }
         }
         self.publish_problems(comparison);
@@ -103,6 +106,29 @@ impl<'a> Leader<'a> {
             replica.wait_for_listing().await;
         }
         has_reported
+    }
+
+    /// Brings the group's copy up to date. Another history replaces the copy only after the
+    /// ordering group has got its retentions, so that a crash in between loses none.
+    async fn compare(&mut self) -> Comparison {
+        let (keeper, replica) = (self.keeper, self.replica);
+        let mut comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
+        if self.copier.meets_other_history && self.handover.is_empty() {
+            self.handover = handover::reports_of(replica).await;
+        }
+        while let Some(report) = self.handover.front()
+            && self.report(report).await
+        {
+            self.handover.pop_front();
+        }
+        // The new ordering group takes reports, including its own, only once it has the history.
+        let is_ordering = keeper.ordering_group() == replica.identity().broker_name;
+        if self.copier.meets_other_history && (self.handover.is_empty() || is_ordering) {
+            self.copier.may_change_history = true;
+            comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
+            self.copier.may_change_history = false;
+        }
+        comparison
     }
 
     fn is_owner(&self) -> bool {
@@ -212,7 +238,7 @@ impl<'a> Leader<'a> {
     fn inform_gate(&self, comparison: Comparison, is_done: bool) {
         let is_retention = |key: &String| Item::of_key(key).is_some_and(|item| item.is_retention_setting());
         let has_refused_retention = self.replica.catalogue.refused.lock().keys().any(is_retention);
-        let is_behind = comparison == Comparison::Behind || has_refused_retention;
+        let is_behind = comparison == Comparison::Behind || has_refused_retention || !self.handover.is_empty();
         self.gate.set_settled(is_done && !is_behind);
         if is_behind {
             self.gate.doubt();
@@ -232,16 +258,21 @@ impl<'a> Leader<'a> {
             .is_ok_and(|response| response.code == ResponseCode::SUCCESS)
     }
 
-    /// Reads the retired groups from the layout, and removes them from the catalogue's items. They
-    /// would never confirm a deletion.
-    async fn forget_retired(&mut self) {
-        let tables = self.replica.tables();
-        if let Some(row) = tables.catalogue_row(LAYOUT_KEY).filter(|row| Some(row.version) != self.layout_version) {
-            let groups = serde_json::from_slice::<Layout>(&row.value).unwrap_or_default().groups.into_iter();
-            self.retired = groups.filter(|(_, it)| it.state == GroupState::Retired).map(|(name, _)| name).collect();
-            self.layout_version = Some(row.version);
+    /// Tells the gate of a changed layout.
+    fn read_layout(&mut self) {
+        let row = self.replica.tables().catalogue_row(LAYOUT_KEY);
+        let Some(row) = row.filter(|row| Some(row.version) != self.layout_version) else { return };
+        self.layout_version = Some(row.version);
+        if let Ok(layout) = serde_json::from_slice(&row.value) {
+            self.gate.set_layout(&layout);
         }
-        let left: Vec<_> = self.retired.iter().filter(|group| StoredRows(tables).group_row(group).is_some()).collect();
+    }
+
+    /// Removes the retired groups from the catalogue's items. They would never confirm a deletion.
+    async fn forget_retired(&self) {
+        let tables = self.replica.tables();
+        let mut left = self.gate.retired();
+        left.retain(|group| StoredRows(tables).group_row(group).is_some());
         if !left.is_empty() && self.is_owner() {
             let forget = |draft: &mut Draft<'_>| {
                 left.iter().for_each(|group| draft.forget(group));
@@ -266,18 +297,7 @@ impl<'a> Leader<'a> {
                 self.keeper.ordering_group()
             ));
         }
-        match self.gate.obstacle() {
-            Some(Obstacle::Missed(item)) => problems.push(format!(
-                "deletes nothing by age or size, because it has missed a change of {item} that the catalogue lacks \
-                 too: repeat that command, or start the groups that are down"
-            )),
-            // The warning above names a silent ordering group.
-            Some(Obstacle::Silent(group)) if problems.is_empty() && self.copier.reaches_owner => problems.push(format!(
-                "deletes nothing by age or size for up to 10 minutes, because {group} does not answer and may have a \
-                 longer retention: start that group"
-            )),
-            _ => {}
-        }
+        problems.extend(self.gate.obstacle().map(|it| format!("deletes nothing by age or size, because {it}")));
         let mut published = replica.catalogue.problems.lock();
         // A new group is not listed, so `admin health` cannot ask it.
         if let (Some(problem), true) = (problems.first(), published.is_empty() && replica.is_new()) {

@@ -3,8 +3,8 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use ledgermq_admin::Error;
 use ledgermq_admin::settings::{self, Change};
+use ledgermq_admin::{Error, topics};
 use ledgermq_protocol::retention::Forecast;
 use serde_json::json;
 
@@ -44,6 +44,13 @@ pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
         let change = Change::plan(cluster, only, values).await.map_err(with_suggestion)?;
         if change.changes_retention() {
             change.forecasts(cluster).await.iter().for_each(|(group, forecast)| warn_of(group, forecast.as_ref()));
+            let missed = if only.is_none() { topics::missed_groups(cluster).await? } else { Vec::new() };
+            for group in missed {
+                note(format_args!(
+                    "warning: neither {group} nor an ordering group is within reach, so {group} takes this change \
+                     only when it is in touch with the others again"
+                ));
+            }
             confirm(format_args!("change when old messages are deleted in {}", change.groups.join(", ")), session.yes)?;
         }
         let (changed, down) = change.execute(cluster).await?;

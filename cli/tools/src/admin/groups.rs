@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Subcommand;
-use ledgermq_admin::placement::{self, Goal, GroupRow, Order, Overview};
+use ledgermq_admin::placement::{self, Goal, GroupRow, GroupState, Order, Overview};
 use ledgermq_admin::topics::Withdrawal;
 use serde_json::json;
 
@@ -106,7 +106,14 @@ async fn add(session: &Session, mut names: Vec<String>, count: usize, is_dry_run
 
 async fn retire(session: &Session, name: String, drains: bool, returns_at_once: bool) -> Result<()> {
     let (cluster, order) = (&session.cluster, Order::RetireGroup { group: name.clone(), drains });
-    placement::preview(cluster, order.clone()).await?;
+    let preview = placement::preview(cluster, order.clone()).await?;
+    // Only a lost group is retired without draining.
+    if preview.layout.groups.get(&name).is_some_and(|group| group.state == GroupState::Retired) {
+        note(format_args!(
+            "warning: the other groups stop waiting for {name}, and delete by the retentions that they know: first \
+             repeat any change of a retention that only {name} has got"
+        ));
+    }
     let Withdrawal { homeless, key_moves } = Withdrawal::plan(cluster, &name).await?;
     for topic in homeless {
         note(format_args!(

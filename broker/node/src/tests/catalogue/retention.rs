@@ -20,8 +20,12 @@ async fn keep(groups: &Groups, retention_ms: u64) -> Vec<String> {
 
 /// Stores the layout that a cluster with seeds has. The tool learns from it which groups are down.
 async fn store_layout(groups: &Groups) {
-    let active = |name: &str| (name.to_owned(), Group { state: GroupState::Active, ..Group::default() });
-    let layout = serde_json::to_vec(&Layout { groups: ["b", "c", "d"].map(active).into(), ..Layout::default() });
+    store_layout_of(groups, &["b", "c", "d"]).await;
+}
+
+async fn store_layout_of(groups: &Groups, names: &[&str]) {
+    let active = |name: &&str| (name.to_string(), Group { state: GroupState::Active, ..Group::default() });
+    let layout = serde_json::to_vec(&Layout { groups: names.iter().map(active).collect(), ..Layout::default() });
     let rows = vec![("layout".to_owned(), Some(layout.unwrap().into()))];
     groups.nodes["b"].host().keeper().edit_catalogue(&groups.replica("b"), |_| Ok(rows)).await.unwrap();
 }
@@ -234,16 +238,50 @@ async fn a_missed_retention_is_reported_until_its_command_is_repeated() {
     groups.stop().await;
 }
 
-/// A new ordering leader waits for a silent group, and `admin health` must explain that pause.
+/// A new ordering leader waits for a silent group, and `admin health` must explain that pause. No
+/// command gives up a group that the layout lacks, so such a group must not count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_for_a_silent_group_is_reported() {
     let mut groups = Groups::start(LEVEL, false).await;
+    store_layout(&groups).await;
     groups.down("d").await;
     groups.down("b").await;
     groups.up("b").await;
     await_that("the pause is reported", || reports(&groups, "b", "d does not answer")).await;
     assert!(!may_delete(&groups, "b"));
+    store_layout_of(&groups, &["b", "c"]).await;
+    await_that("the pause has ended", || may_delete(&groups, "b") && !reports(&groups, "b", "deletes nothing")).await;
     groups.stop().await;
+}
+
+/// `acl move` drops the changes that the new ordering group has not copied. A longer retention
+/// among them must survive if a group returns with it, even if that group never ordered.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_longer_retention_survives_a_move_of_the_ordering_group() {
+    for (witness, lost) in [("b", "c"), ("c", "b")] {
+        let mut groups = Groups::start(LEVEL, true).await;
+        groups.keep_days(None, 30).await;
+        keep(&groups, DAY_MS).await;
+        groups.await_rest().await;
+        groups.down("d").await;
+        groups.keep_days(None, 90).await;
+        keep(&groups, 60 * DAY_MS).await;
+        groups.await_rest().await;
+        groups.down("b").await;
+        groups.down("c").await;
+        groups.up("d").await;
+        eventually("the move succeeds", async || groups.cluster.admin.move_acl_ordering("d").await.is_ok()).await;
+        groups.up(witness).await;
+        let has_both = |name| (groups.days(name), kept_ms(&groups, name)) == (90, 60 * DAY_MS);
+        await_that("the new ordering group has the retentions", || has_both("d")).await;
+        groups.await_rest().await;
+        assert!(has_both(witness));
+        assert!(!may_delete(&groups, "d"));
+        groups.up(lost).await;
+        await_that("all groups may delete", || ["b", "c", "d"].iter().all(|name| may_delete(&groups, name))).await;
+        groups.await_warnings(&[]).await;
+        groups.stop().await;
+    }
 }
 
 /// A change of the retention must not create a topic anew while all its groups are down.
