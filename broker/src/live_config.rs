@@ -178,6 +178,11 @@ impl LiveConfig {
         self.node.retention_ms
     }
 
+    /// Returns all retention settings of the node's config file.
+    pub fn file_retention(&self) -> Retention {
+        Rules::of(&self.node, 0).retention
+    }
+
     /// Builds the command that pauses deletion by age; `None` before the group is initialized.
     pub fn pause_retention(&self, until_ms: u64) -> Option<PutTopic> {
         // The stored settings may not fit this node's config. That must not keep the pause out of

@@ -1,5 +1,7 @@
 //! A Raft group's report of its own changes, and the catalogue's row about that group.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::entry::{Entry, Value};
@@ -22,6 +24,9 @@ pub struct Report {
     /// `changes`, and leaves the group's row as it is. Release 0.3.0 ignores the retentions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<(Item, Entry)>,
+    /// With `former`: the retention settings in the config file of the group's leader, by key.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_settings: BTreeMap<String, String>,
 }
 
 /// What has happened to one item in a Raft group.

@@ -23,15 +23,17 @@ pub fn retentions_in(rows: &dyn Rows) -> Vec<(Item, Entry)> {
 }
 
 impl Draft<'_> {
-    /// Takes each retention of a replaced history, unless this history has a later choice.
-    /// `file_ms` is as in [`Draft::report`].
+    /// Takes each longer retention of a replaced history, unless this history has a later order. A
+    /// shorter one stays dropped, because operators have relied on the present one since. `file_ms`
+    /// is as in [`Draft::report`].
     pub(super) fn inherit(&mut self, report: &Report, file_ms: u64) {
         // The settings sort first, as they must: a topic without a retention has that of its group.
         for (item, former) in &report.former {
             let mut entry = self.entry(item);
             match item {
                 Item::Setting(key) => {
-                    inherit_setting(&mut entry, former, &report.group, (key == "retention_ms").then_some(file_ms));
+                    let Some(in_file) = report.file_settings.get(key) else { continue };
+                    inherit_setting(&mut entry, former, &report.group, in_file);
                 }
                 _ => self.inherit_topic(&mut entry, former, file_ms),
             }
@@ -49,32 +51,35 @@ impl Draft<'_> {
     }
 }
 
-/// Takes the cluster's value, and the value of the reporting `group`. The differences of the other
-/// groups have no time, so each group reports its own. `file_limit` is the setting's value in the
-/// config file, if known.
-fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, file_limit: Option<u64>) {
+/// Takes the cluster's value and the value of the reporting `group`, where they keep more. The
+/// differences of the other groups have no time, so each group reports its own. `in_file` is the
+/// setting's value in the config file.
+fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, in_file: &str) {
     if former.ordered_ms < entry.ordered_ms {
         return;
     }
-    let is_shorter = |a: &Option<Value>, b: &Option<Value>| {
-        limit_of(a.as_ref(), file_limit).zip(limit_of(b.as_ref(), file_limit)).is_some_and(|(a, b)| a < b)
-    };
-    // A shorter retention stays dropped, because operators have relied on the longer one since.
-    if former.ordered_ms > entry.ordered_ms && !is_shorter(&former.common, &entry.common) {
+    let keeps_more = |a: Option<&Value>, b: Option<&Value>| limit_of(a, in_file) > limit_of(b, in_file);
+    if former.ordered_ms > entry.ordered_ms && keeps_more(former.common.as_ref(), entry.common.as_ref()) {
         if former.last_order_ms > entry.last_order_ms {
             // An order ends all differences. A longer one may be younger than the order, and stays.
-            entry.variants.retain(|variant| !is_shorter(&variant.value, &former.common));
+            entry.variants.retain(|variant| !keeps_more(former.common.as_ref(), variant.value.as_ref()));
             entry.last_order_ms = former.last_order_ms;
         }
         entry.set_common(former.common.clone());
         entry.ordered_ms = former.ordered_ms;
     }
-    let is_asked = former.variant_of(group).is_some_and(|variant| variant.is_asked);
-    entry.set(group, former.value_in(group).cloned(), is_asked);
+    if keeps_more(former.value_in(group), entry.value_in(group)) {
+        let is_asked = former.variant_of(group).is_some_and(|variant| variant.is_asked);
+        entry.set(group, former.value_in(group).cloned(), is_asked);
+    }
 }
 
-/// Returns the age or size up to which a setting keeps messages, if that is known.
-fn limit_of(value: Option<&Value>, file_limit: Option<u64>) -> Option<u64> {
-    let limit = if let Some(Value::Setting(text)) = value { text.parse().ok() } else { file_limit };
-    limit.map(|limit| if limit == 0 { u64::MAX } else { limit })
+/// Returns a number that grows with what a retention setting keeps.
+fn limit_of(value: Option<&Value>, in_file: &str) -> u64 {
+    let text = if let Some(Value::Setting(text)) = value { text } else { in_file };
+    match text {
+        // These turn a limit, or forced deletion, off.
+        "0" | "false" => u64::MAX,
+        _ => text.parse().unwrap_or(0),
+    }
 }

@@ -42,7 +42,7 @@ impl Stored {
     fn report(&mut self, group: &str, heard_index: u64, item: &Item, change: Change) {
         let row = GroupRow { id: "id".to_owned(), heard_index, is_imported: true, file_retention_ms: self.file_ms };
         let changes = vec![(item.clone(), change)];
-        let report = Report { group: group.to_owned(), row, is_import: true, changes, former: Vec::new() };
+        let report = Report { group: group.to_owned(), row, is_import: true, changes, ..Report::default() };
         self.edit(|draft| draft.report(&report, GROUP_RETENTION_MS));
     }
 

@@ -51,6 +51,9 @@ pub(super) enum Obstacle {
          changes of a retention, and then give it up with `admin group retire {0}`"
     )]
     Silent(String),
+    /// This group has yet to hand over the retentions of an old history, or to copy the new one.
+    #[error("{0} has an outdated catalogue and may have a longer retention: see that group's warnings")]
+    Outdated(String),
     /// The leader has yet to copy, to follow or to report a change.
     #[error(
         "it has not caught up with the catalogue: see its other warnings, or check its connection to the ordering group"
@@ -180,9 +183,7 @@ impl<'a> Gate<'a> {
             return Err(Obstacle::Missed(item));
         }
         self.replica.catalogue.await_pass().await;
-        if let Some(group) = self.first_silent(&answers) {
-            return Err(Obstacle::Silent(group));
-        }
+        self.check_heard(&answers)?;
         let mut is_in_doubt = self.is_in_doubt.lock();
         if !self.has_followed(&answers) || !self.is_settled.load(Ordering::Acquire) {
             return Err(Obstacle::Behind);
@@ -203,19 +204,25 @@ impl<'a> Gate<'a> {
         items.find(|(item, value)| differs(item, value)).map(|(item, _)| item)
     }
 
-    /// Returns a group that has not answered, unless the ordering leader speaks for it.
-    fn first_silent(&self, answers: &[(String, CatalogueAnswer)]) -> Option<String> {
+    /// Fails unless each other group has answered, or the ordering leader speaks for it.
+    fn check_heard(&self, answers: &[(String, CatalogueAnswer)]) -> Result<(), Obstacle> {
         let ordering_group = self.keeper.ordering_group();
         if answers.iter().any(|(group, answer)| *group == ordering_group && answer.may_delete) {
-            return None;
+            return Ok(());
         }
         let own = self.replica.tables().catalogue_head();
-        // A group with an older history has yet to hand that history's retentions over.
-        let has_history =
-            |head: &CatalogueHead| head.is_whole && own.as_ref().is_none_or(|own| head.cmp_history(own).is_ge());
-        let heard = answers.iter().filter(|(_, answer)| answer.head.as_ref().is_none_or(has_history));
-        let heard: BTreeSet<_> = heard.map(|(group, _)| group).collect();
-        self.other_groups().into_iter().find(|other| !heard.contains(other))
+        let is_outdated =
+            |head: &CatalogueHead| !head.is_whole || own.as_ref().is_some_and(|own| head.cmp_history(own).is_lt());
+        for other in self.other_groups() {
+            match answers.iter().find(|(group, _)| *group == other) {
+                None => return Err(Obstacle::Silent(other)),
+                Some((_, answer)) if answer.head.as_ref().is_some_and(is_outdated) => {
+                    return Err(Obstacle::Outdated(other));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
     }
 
     /// Whether the group has followed the newest catalogue among the answers.

@@ -94,7 +94,7 @@ impl<'a> Leader<'a> {
             if !has_changed || plans == PLANS_MAX {
                 self.admit_requests(comparison).await;
                 self.inform_gate(comparison, !has_changed && report.is_none());
-                match report.filter(|_| self.copier.reaches_owner) {
+                match report.filter(|_| self.copier.reaches_owner && self.handover.is_empty()) {
                     Some(report) if self.report(&report).await => has_reported = true,
                     _ => break,
                 }
@@ -109,26 +109,33 @@ impl<'a> Leader<'a> {
     }
 
     /// Brings the group's copy up to date. Another history replaces the copy only after the
-    /// ordering group has got its retentions, so that a crash in between loses none.
+    /// ordering group has got its retentions, so that a crash in between loses none. Only a new
+    /// ordering group hands them over afterwards, because it takes no report before.
     async fn compare(&mut self) -> Comparison {
         let (keeper, replica) = (self.keeper, self.replica);
         let mut comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
-        if self.copier.meets_other_history && self.handover.is_empty() {
-            self.handover = handover::reports_of(replica).await;
+        if self.copier.meets_other_history {
+            if self.handover.is_empty() {
+                self.handover = handover::reports_of(replica).await;
+            }
+            self.hand_over().await;
+            if self.handover.is_empty() || keeper.ordering_group() == replica.identity().broker_name {
+                self.copier.may_change_history = true;
+                comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
+            }
+            (self.copier.may_change_history, self.copier.meets_other_history) = (false, false);
         }
+        self.hand_over().await;
+        comparison
+    }
+
+    /// Sends the reports of the handover, until one fails.
+    async fn hand_over(&mut self) {
         while let Some(report) = self.handover.front()
             && self.report(report).await
         {
             self.handover.pop_front();
         }
-        // The new ordering group takes reports, including its own, only once it has the history.
-        let is_ordering = keeper.ordering_group() == replica.identity().broker_name;
-        if self.copier.meets_other_history && (self.handover.is_empty() || is_ordering) {
-            self.copier.may_change_history = true;
-            comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
-            self.copier.may_change_history = false;
-        }
-        comparison
     }
 
     fn is_owner(&self) -> bool {

@@ -101,7 +101,7 @@ impl Agenda {
             let is_imported = !is_import || !changes.is_full();
             let row = GroupRow { id, heard_index: reported_index, is_imported, file_retention_ms: Some(file_ms) };
             plan.report =
-                Some(Report { group: own.clone(), row, is_import, changes: changes.list, former: Vec::new() });
+                Some(Report { group: own.clone(), row, is_import, changes: changes.list, ..Report::default() });
         }
         plan
     }
