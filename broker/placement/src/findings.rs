@@ -215,7 +215,7 @@ impl Survey<'_> {
         let nodes = group.members.iter().map(|it| layout.name_of(&it.node)).collect::<Vec<_>>().join(", ");
         let text = format!(
             "{name} has vanished with its messages: start its replicas on {nodes}. To give it up, run `ledgermq admin \
-             node remove` for each lost node, and then `ledgermq admin group retire {name}`"
+             node remove` for each of these nodes that is gone, and then `ledgermq admin group retire {name}`"
         );
         self.add(FindingKind::VanishedGroup, text);
         false

@@ -114,6 +114,13 @@ pub fn node_name<'a>(layout: &'a Layout, group: &str, raft_id: u64) -> Option<&'
     Some(layout.name_of(address)).filter(|name| name != address)
 }
 
+/// Returns a group with a member at the node `address`, if all that group's nodes are silent. No
+/// move can take such a replica away.
+pub fn lost_group_at<'a>(Overview { layout, reports, .. }: &'a Overview, address: &str) -> Option<&'a str> {
+    let mut held = layout.groups.iter().filter(|(_, group)| group.members.iter().any(|it| it.node == address));
+    held.find(|(_, group)| group.members.iter().all(|it| reports.is_silent(&it.node))).map(|(name, _)| name.as_str())
+}
+
 /// Returns the number of voters that balancing would delete, because their groups have too many.
 pub fn surplus_voters(layout: &Layout) -> usize {
     let voters = layout.groups.values().map(|group| group.members.iter().filter(|member| member.votes).count());

@@ -180,7 +180,7 @@ fn deletion_by_age_goes_on_once_a_lost_group_is_given_up() -> Result<()> {
 
     await_success(&["admin", "acl", "move", "broker-b", "--yes"])?;
     for node in ["mq-1", "mq-2", "mq-3"] {
-        await_success(&["admin", "node", "remove", node, "--no-wait", "--yes"])?;
+        await_success(&["admin", "node", "remove", node, "--yes"])?;
     }
     site.await_stored(&["expired"])?;
     await_health("give it up with `admin group retire broker-a`")?;

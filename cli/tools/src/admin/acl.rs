@@ -174,7 +174,9 @@ async fn import(session: &Session, Conversion { import, mut notes }: Conversion,
 
 async fn move_ordering(session: &Session, group: &str) -> Result<()> {
     rights::check_ordering_group(&session.cluster, group).await?;
-    let what = format!("let {group} order all changes of users and rights, and drop changes that it has not copied");
+    let what = format!(
+        "let {group} order all changes of users, rights, settings and topics, and drop changes that it has not copied"
+    );
     confirm(what, session.yes)?;
     session.cluster.admin.move_acl_ordering(group).await?;
     report(session, json!({ "ordering_group": group }), &format!("{group} now orders the changes of users and rights"));

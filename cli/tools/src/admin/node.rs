@@ -86,7 +86,8 @@ async fn remove(session: &Session, node: String, is_dry_run: bool, returns_at_on
     if !session.json {
         moves::show(&overview.layout, &transfers);
     }
-    let waits = !is_dry_run && !returns_at_once;
+    let lost_group = placement::lost_group_at(&overview, &address);
+    let waits = !is_dry_run && !returns_at_once && lost_group.is_none();
     if waits {
         moves::wait(session, &Goal::NodeEmpty(address)).await?;
     }
@@ -96,6 +97,11 @@ async fn remove(session: &Session, node: String, is_dry_run: bool, returns_at_on
         say(format_args!("{node} holds nothing now, and may be switched off"));
     } else if is_dry_run {
         say(format_args!("{node} can be removed; nothing was changed"));
+    } else if let Some(group) = lost_group {
+        say(format_args!(
+            "{node} is leaving, but all nodes of {group} are silent: start them, or remove each and run `ledgermq admin \
+             group retire {group}`"
+        ));
     } else {
         say(format_args!("{node} is leaving: switch it off when `ledgermq admin node list` shows it as removed"));
     }
