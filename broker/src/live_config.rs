@@ -173,11 +173,6 @@ impl LiveConfig {
         Ok(Rules::of(&self.with(&self.change(changes)?.settings.attributes), 0).retention)
     }
 
-    /// Returns `retention_ms` of the node's config file.
-    pub fn file_retention_ms(&self) -> u64 {
-        self.node.retention_ms
-    }
-
     /// Returns all retention settings of the node's config file.
     pub fn file_retention(&self) -> Retention {
         Rules::of(&self.node, 0).retention

@@ -10,7 +10,6 @@ use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use ledgermq_protocol::topic::TopicConfig;
 
-pub use self::former::retentions_in;
 use crate::entry::{Entry, Value, Variant, kind};
 use crate::item::Item;
 use crate::order::{ConsumerGroupChange, Order};
@@ -177,7 +176,7 @@ impl<'a> Draft<'a> {
     /// file, and stands in for the groups that have not reported theirs.
     pub fn report(&mut self, report: &Report, file_retention_ms: u64) {
         if !report.former.is_empty() {
-            return self.inherit(report, file_retention_ms);
+            return report.former.iter().for_each(|former| _ = self.inherit(former, report, file_retention_ms));
         }
         let (group, before) = (&report.group, self.group_row(&report.group));
         let heard_index = before.as_ref().map_or(0, |row| row.heard_from(&report.row.id));
@@ -248,10 +247,9 @@ impl<'a> Draft<'a> {
     /// `had_retention` says whether the reporting group's earlier copy had a retention.
     fn merge_retention(&self, entry: &mut Entry, report: &Report, change: &Change, had_retention: bool, file_ms: u64) {
         let group = &report.group;
-        let group_ms = |name: &String| {
-            let row = if name == group { Some(report.row.clone()) } else { self.group_row(name) };
-            self.retention_ms_in(name, row.and_then(|row| row.file_retention_ms).unwrap_or(file_ms))
-        };
+        // The reporting group's row is stored only after its changes.
+        let own_ms = || self.retention_ms_in(group, report.row.file_retention_ms.unwrap_or(file_ms));
+        let group_ms = |name: &String| if name == group { own_ms() } else { self.reported_retention_ms(name, file_ms) };
         let (made_ms, set_ms, for_all) = match change {
             Change::Asked { asked_ms, retention: Some(it), .. } => (*asked_ms, it.set_ms, it.for_all.as_ref()),
             // Any change in release 0.3.0 may have been a choice of the retention.
@@ -275,6 +273,11 @@ impl<'a> Draft<'a> {
         if entry.retention_orders.contains_key(group) {
             entry.restore_retention(group, made_ms, group_ms(group));
         }
+    }
+
+    /// Returns a Raft group's `retention_ms`, by the config file that the group has reported.
+    fn reported_retention_ms(&self, group: &str, file_ms: u64) -> u64 {
+        self.retention_ms_in(group, self.group_row(group).and_then(|row| row.file_retention_ms).unwrap_or(file_ms))
     }
 
     /// Removes a retired Raft group from all rows.

@@ -4,6 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// Key of the note that a Raft group writes once it has the cluster's settings and consumer groups.
+pub const JOINED: &str = "joined";
+
 /// One thing that each Raft group stores for itself. A later variant may depend on an earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -10,6 +10,7 @@
 //! ```text
 //! draft             changes rows by an order or a report, at the leader of the ordering group
 //! order, report     what an operator asks of all groups; what one group has changed
+//! former            the retentions that a group saves from a replaced history
 //! entry             the value of one item in each Raft group
 //! item, retention   what a row describes, and its key; the choices of a topic's retention
 //! ```
@@ -18,14 +19,16 @@
 
 mod draft;
 mod entry;
+mod former;
 mod item;
 mod order;
 mod report;
 mod retention;
 
-pub use draft::{Draft, Rows, retentions_in};
+pub use draft::{Draft, Rows};
 pub use entry::{Entry, Value};
-pub use item::Item;
+pub use former::Former;
+pub use item::{Item, JOINED};
 pub use order::{ConsumerGroupChange, Order, Outcome};
 pub use report::{Change, GroupRow, Report};
-pub use retention::{RetentionNote, RetentionOrder, RetentionReport};
+pub use retention::{RetentionNote, RetentionOrder, RetentionReport, UNREPORTED_MAX};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::entry::{Entry, Value};
+use crate::entry::Value;
+use crate::former::Former;
 use crate::item::Item;
 use crate::retention::RetentionReport;
 
@@ -20,10 +21,10 @@ pub struct Report {
     pub is_import: bool,
     /// The changed items.
     pub changes: Vec<(Item, Change)>,
-    /// The retentions in the group's copy, before a new history replaces that. Such a report has no
-    /// `changes`, and leaves the group's row as it is. Release 0.3.0 ignores the retentions.
+    /// The saved retentions that the group's new copy lacks. Such a report has no `changes`, and
+    /// leaves the group's row as it is. Release 0.3.0 ignores the retentions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub former: Vec<(Item, Entry)>,
+    pub former: Vec<Former>,
     /// With `former`: the retention settings in the config file of the group's leader, by key.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub file_settings: BTreeMap<String, String>,

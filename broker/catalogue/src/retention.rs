@@ -5,6 +5,9 @@ use ledgermq_protocol::retention::{FOREVER_MS, RETENTION_MS, topic_retention_ms}
 use ledgermq_protocol::topic::TopicConfig;
 use serde::{Deserialize, Serialize};
 
+/// Maximum number of unreported retentions that a leader names to another.
+pub const UNREPORTED_MAX: usize = 4_096;
+
 /// A retention that an operator has chosen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -45,10 +45,6 @@ pub struct Copier {
     pub has_contact: bool,
     /// Whether the leader of the ordering group has answered then, or is this leader.
     pub reaches_owner: bool,
-    /// Whether another history was about to replace the group's whole copy then.
-    pub meets_other_history: bool,
-    /// Whether another history may replace the copy. The caller first saves what must survive.
-    pub may_change_history: bool,
     /// Whether the leader has asked all groups once.
     has_asked_all: bool,
     /// Since when the leader has expected its own group to found the catalogue.
@@ -122,8 +118,14 @@ impl Keeper {
     }
 
     /// Brings the copy of a group's leader up to date. If its group is the ordering group, it also
-    /// founds the catalogue or takes it over. The wait for any one group is limited.
-    pub async fn compare_catalogue(&self, replica: &Replica, copier: &mut Copier) -> Comparison {
+    /// founds the catalogue or takes it over. The wait for any one group is limited. Only this
+    /// call lets another history replace the copy, and only after `save` has returned true.
+    pub async fn compare_catalogue(
+        &self,
+        replica: &Replica,
+        copier: &mut Copier,
+        save: impl Future<Output = bool>,
+    ) -> Comparison {
         let (own, tables) = (&replica.identity().broker_name, replica.tables());
         if copier.has_asked_all && self.owns_catalogue(replica) {
             (copier.has_contact, copier.reaches_owner) = (true, true);
@@ -146,10 +148,7 @@ impl Keeper {
             answers = self.poll(&question, |group| group != own).await;
             copier.has_asked_all = true;
         }
-        let heads = tables.catalogue_head().filter(|head| head.is_whole).zip(self.newest_head());
-        copier.meets_other_history = heads.is_some_and(|(head, newest)| newest.cmp_history(&head).is_gt());
-        let may_copy = copier.may_change_history || !copier.meets_other_history;
-        let is_current = may_copy && self.copy_newest(replica, &answers).await;
+        let is_current = self.copy_newest(replica, &answers, save).await;
         let has_none = self.newest_head().is_none() && have_answered(&answers, |_| false);
         let is_listed = self.peers().known().is_listed;
         if self.ordering_group() != *own {
@@ -178,10 +177,13 @@ impl Keeper {
 
     /// Copies the rows that `replica` lacks from the newest of the copies that have answered.
     /// Returns false if that failed.
-    async fn copy_newest(&self, replica: &Replica, answers: &Answers) -> bool {
+    async fn copy_newest(&self, replica: &Replica, answers: &Answers, save: impl Future<Output = bool>) -> bool {
         let copies = answers.values().flatten().filter_map(|(source, answer)| Some((source, answer.head.as_ref()?)));
         let newest = copies.filter(|(_, head)| head.is_whole).max_by(|(_, a), (_, b)| a.cmp_progress(b));
         let Some((source, newest)) = newest else { return true };
+        if replica.tables().catalogue_head().is_some_and(|own| newest.cmp_history(&own).is_gt()) && !save.await {
+            return false;
+        }
         loop {
             let question = Question { page_bytes: page_bytes(replica) as u32, ..question_of(replica) };
             if !newest.is_ahead_of(question.head.as_ref()) && question.head.as_ref().is_some_and(|own| own.is_whole) {
@@ -189,6 +191,9 @@ impl Keeper {
             }
             let Ok(Some(answer)) = timeout(PAGE_TIMEOUT, source.ask(&question)).await else { return false };
             let Some(page) = answer.page else { return true };
+            if page.head.cmp_history(newest).is_ne() {
+                return false;
+            }
             if let Err(refusal) = self.commit_rows(replica, page).await {
                 tracing::debug!(group = replica.identity().broker_name, %refusal, "the catalogue is not copied");
                 return false;
@@ -232,7 +237,12 @@ impl Keeper {
         let answers = self.poll(&question_of(replica), |_| true).await;
         let present = self.ordering_group();
         let is_complete = self.peers().known().is_listed && have_answered(&answers, |group| group == present);
-        if !is_complete || !self.copy_newest(replica, &answers).await {
+        let heads = || answers.values().flatten().filter_map(|(_, answer)| answer.head.as_ref());
+        let is_behind = || heads().any(|head| head.is_ahead_of(replica.tables().catalogue_head().as_deref()));
+        if is_complete && is_behind() {
+            let _ = timeout(PAGE_TIMEOUT, replica.catalogue.await_pass()).await;
+        }
+        if !is_complete || is_behind() {
             let remark = "a move must reach a name server and every group except the present ordering group, because \
                 one of them may have a newer catalogue: try again";
             return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));

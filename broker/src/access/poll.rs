@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ledgermq_catalogue::Former;
 use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -76,6 +77,9 @@ pub struct Answer {
     /// Whether the member leads, and knows the cluster's retentions.
     #[prost(bool, tag = "9")]
     pub may_delete: bool,
+    /// Whether the member has retentions of a replaced history that its copy may lack.
+    #[prost(bool, tag = "10")]
+    pub is_handing_over: bool,
 }
 
 impl Answer {
@@ -259,11 +263,14 @@ async fn answer(replica: &Replica, question: &Question) -> Answer {
         }
     }
     let bytes = PAGE_BYTES_MAX.min(question.page_bytes as usize);
-    // Read before the head, which must have each change that these two take for reported.
+    // Read before the head, which must have each change that these take for reported.
+    let (round, has_former) = (tables.catalogue_head().map(|head| head.round), tables.has_note_under(Former::PREFIX));
     let unreported_retentions = if leads { replica.unreported_retentions() } else { BTreeMap::new() };
-    let may_delete = progress.may_delete();
+    let (may_delete, head) = (progress.may_delete(), tables.catalogue_head().as_deref().cloned());
     Answer {
-        head: tables.catalogue_head().as_deref().cloned(),
+        // A copy that has just been replaced may have left notes since they were read.
+        is_handing_over: has_former || round != head.as_ref().map(|head| head.round),
+        head,
         page: tables.with_catalogue(|own| (bytes > 0).then(|| own.page_for(question.head.clone(), bytes)).flatten()),
         leads,
         knows_leader: replica.role().leader.is_some(),

@@ -187,7 +187,7 @@ fn check_retentions(
 
 /// Returns retention settings with the limit of age that the catalogue has for a Raft group.
 fn retention_in(replica: &Replica, draft: &Draft<'_>, group: &str) -> Retention {
-    Retention { ms: draft.retention_ms_in(group, replica.config().file_retention_ms()), ..Retention::OFF }
+    Retention { ms: draft.retention_ms_in(group, replica.config().file_retention().ms), ..Retention::OFF }
 }
 
 fn changed(mut config: SubscriptionGroupConfig, change: &ConsumerGroupChange) -> SubscriptionGroupConfig {
@@ -233,7 +233,7 @@ pub async fn report(keeper: Arc<Keeper>, request: RemotingCommand, _: &Responder
 /// As [`Keeper::edit_catalogue`].
 pub async fn take_report(keeper: &Keeper, replica: &Replica, report: &Report) -> Handled {
     let take = |draft: &mut Draft<'_>| {
-        draft.report(report, replica.config().file_retention_ms());
+        draft.report(report, replica.config().file_retention().ms);
         Ok(())
     };
     change(keeper, replica, take).await.map(|()| success())

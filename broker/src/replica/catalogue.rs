@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ledgermq_catalogue::{Item, RetentionNote, Rows};
+use ledgermq_catalogue::{Item, JOINED, RetentionNote, Rows, UNREPORTED_MAX};
 use ledgermq_protocol::names;
 use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_state::command::{CATALOGUE_LEVEL, Command, ItemNote, NotedChange, PutTopic};
@@ -19,17 +19,11 @@ use tokio::time::Instant;
 
 use super::Replica;
 
-/// Key of the note that ends the time in which a Raft group is [new](Replica::is_new).
-pub const JOINED: &str = "joined";
-
 /// Maximum wait for a leader's first pass. It leaves time for a retry within a client's 3 s.
 const FIRST_PASS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of requests that wait for a leader's first pass.
 const HELD_MAX: usize = 4_096;
-
-/// Maximum number of unreported retentions that a leader names to another.
-pub const UNREPORTED_MAX: usize = 4_096;
 
 /// The progress of the task that makes a Raft group follow the catalogue. The task works in passes.
 #[derive(Default)]

@@ -456,6 +456,12 @@ impl Tables {
         visit(&self.catalogue.read())
     }
 
+    /// Whether the key of any note begins with `prefix`.
+    pub fn has_note_under(&self, prefix: &str) -> bool {
+        let from_prefix = (Bound::Included(prefix), Bound::Unbounded);
+        self.notes.read().range::<str, _>(from_prefix).next().is_some_and(|(key, _)| key.starts_with(prefix))
+    }
+
     /// Visits the notes about the catalogue's items, by the items' keys.
     pub fn with_notes<R>(&self, visit: impl FnOnce(&BTreeMap<Arc<str>, ItemNote>) -> R) -> R {
         visit(&self.notes.read())

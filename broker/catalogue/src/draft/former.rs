@@ -1,51 +1,50 @@
-//! Carries retentions over from a replaced history of the catalogue. `acl move` drops the changes
-//! that the new ordering group has not copied, and a dropped retention would cost messages.
+//! Takes the longer retentions of a replaced history into the catalogue.
 
 use super::{Draft, Rows};
 use crate::entry::{Entry, Value};
+use crate::former::Former;
 use crate::item::Item;
 use crate::report::Report;
 
-/// Returns what a copy of the catalogue says about retentions, for [`Report::former`].
-pub fn retentions_in(rows: &dyn Rows) -> Vec<(Item, Entry)> {
-    let mut retentions = Vec::new();
-    for item in rows.keys_under("").iter().filter_map(|key| Item::of_key(key)) {
-        if item.is_retention_setting() {
-            retentions.push((item.clone(), rows.entry(&item)));
-        } else if matches!(item, Item::Topic(_)) {
-            let retention_orders = rows.entry(&item).retention_orders;
-            if !retention_orders.is_empty() {
-                retentions.push((item, Entry { retention_orders, ..Entry::default() }));
-            }
-        }
-    }
-    retentions
-}
-
 impl Draft<'_> {
-    /// Takes each longer retention of a replaced history, unless this history has a later order. A
-    /// shorter one stays dropped, because operators have relied on the present one since. `file_ms`
-    /// is as in [`Draft::report`].
-    pub(super) fn inherit(&mut self, report: &Report, file_ms: u64) {
-        // The settings sort first, as they must: a topic without a retention has that of its group.
-        for (item, former) in &report.former {
-            let mut entry = self.entry(item);
-            match item {
-                Item::Setting(key) => {
-                    let Some(in_file) = report.file_settings.get(key) else { continue };
-                    inherit_setting(&mut entry, former, &report.group, in_file);
-                }
-                _ => self.inherit_topic(&mut entry, former, file_ms),
+    /// Takes each longer retention of `former`, unless this history has a later order. A shorter
+    /// one stays dropped, because operators have relied on the present one since. Returns whether
+    /// that has changed the item.
+    ///
+    /// `report` says who has saved `former`, and `file_ms` is as in [`Draft::report`]. The settings
+    /// must come first, because a topic without a retention has that of its group.
+    pub fn inherit(&mut self, Former(item, former): &Former, report: &Report, file_ms: u64) -> bool {
+        let before = self.entry(item);
+        let mut entry = before.clone();
+        match item {
+            Item::Setting(key) => {
+                let Some(in_file) = report.file_settings.get(key) else { return false };
+                inherit_setting(&mut entry, former, &report.group, in_file);
             }
-            self.store(item, entry);
+            _ => self.inherit_topic(&mut entry, former, file_ms),
         }
+        if entry == before {
+            return false;
+        }
+        entry.settle_missed();
+        // `store` would drop the choices for an unknown topic, which a group may still report.
+        self.changed.insert(item.key(), entry.encode());
+        true
     }
 
     fn inherit_topic(&self, entry: &mut Entry, former: &Entry, file_ms: u64) {
-        for (group, order) in former.retention_orders.iter().filter(|(group, _)| self.has_group(group)) {
-            if entry.retention_orders.get(group) != Some(order) && entry.choose_retention(group, order.clone()) {
-                let file_ms = self.group_row(group).and_then(|row| row.file_retention_ms).unwrap_or(file_ms);
-                entry.restore_retention(group, 0, self.retention_ms_in(group, file_ms));
+        let deleted_ms = entry.deletions.values().max().copied().filter(|_| entry.variants.is_empty());
+        for (group, order) in &former.retention_orders {
+            let group_ms = self.reported_retention_ms(group, file_ms);
+            let chosen_ms = entry.retention_orders.get(group).map(|last| last.ordered_ms);
+            let is_latest = Some(order.ordered_ms) > chosen_ms.max(deleted_ms).max(entry.deletion_in(group));
+            // A group without a known copy may have one that keeps less.
+            let keeps_more = entry
+                .topic_in(group)
+                .is_none_or(|copy| order.apply_unless_shorter(copy, group_ms).is_some_and(|changed| changed != *copy));
+            if is_latest && keeps_more {
+                entry.retention_orders.insert(group.clone(), order.clone());
+                entry.restore_retention(group, 0, group_ms);
             }
         }
     }

@@ -4,8 +4,8 @@
 //! catalogue, or in the notes of a group that has not reported it yet. So a leader that is new, or
 //! has lost touch with the ordering leader, deletes only after two steps:
 //!
-//! 1. All other groups answer, and none has noted a retention that this group lacks. An ordering
-//!    leader that deletes speaks for the silent groups.
+//! 1. All other groups answer, and none has noted a retention that this group lacks, or is handing
+//!    over those of a replaced history. An ordering leader that deletes speaks for all groups.
 //! 2. The leader has followed the newest catalogue among the answers, and has nothing to report.
 //!
 //! The wait has no limit. An operator ends the wait for a lost group with `admin group retire`.
@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use ledgermq_broker::access::{CatalogueAnswer, Keeper};
 use ledgermq_broker::replica::Replica;
-use ledgermq_broker::replica::catalogue::{StoredRows, UNREPORTED_MAX};
-use ledgermq_catalogue::{Item, Rows};
+use ledgermq_broker::replica::catalogue::StoredRows;
+use ledgermq_catalogue::{Former, Item, Rows, UNREPORTED_MAX};
 use ledgermq_net::beat;
 use ledgermq_placement::{GroupState, Layout};
 use ledgermq_state::command::CatalogueHead;
@@ -54,6 +54,12 @@ pub(super) enum Obstacle {
     /// This group has yet to hand over the retentions of an old history, or to copy the new one.
     #[error("{0} has an outdated catalogue and may have a longer retention: see that group's warnings")]
     Outdated(String),
+    /// The catalogue lacks a retention that this group has saved from a replaced history.
+    #[error(
+        "the ordering group has not taken the retentions that this group had under the former one: start \
+         it, or upgrade its nodes if they run release 0.3.0"
+    )]
+    Handover,
     /// The leader has yet to copy, to follow or to report a change.
     #[error(
         "it has not caught up with the catalogue: see its other warnings, or check its connection to the ordering group"
@@ -183,6 +189,9 @@ impl<'a> Gate<'a> {
             return Err(Obstacle::Missed(item));
         }
         self.replica.catalogue.await_pass().await;
+        if self.replica.tables().has_note_under(Former::PREFIX) {
+            return Err(Obstacle::Handover);
+        }
         self.check_heard(&answers)?;
         let mut is_in_doubt = self.is_in_doubt.lock();
         if !self.has_followed(&answers) || !self.is_settled.load(Ordering::Acquire) {
@@ -216,7 +225,7 @@ impl<'a> Gate<'a> {
         for other in self.other_groups() {
             match answers.iter().find(|(group, _)| *group == other) {
                 None => return Err(Obstacle::Silent(other)),
-                Some((_, answer)) if answer.head.as_ref().is_some_and(is_outdated) => {
+                Some((_, answer)) if answer.is_handing_over || answer.head.as_ref().is_some_and(is_outdated) => {
                     return Err(Obstacle::Outdated(other));
                 }
                 Some(_) => {}

@@ -1,23 +1,71 @@
-//! The reports with which a Raft group saves the retentions of its copy of the catalogue, before
-//! another history replaces that copy.
+//! Carries a Raft group's retentions into a new history of the catalogue.
+//!
+//! The leader saves them as notes in the group's log before it copies that history. A note stays
+//! until the copy has its retention or a later one. So a crash loses none, and neither does an
+//! ordering leader of release 0.3.0, which confirms the reports but ignores them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
-use ledgermq_catalogue::{GroupRow, Report, retentions_in};
+use ledgermq_catalogue::{Draft, Former, GroupRow, Item, Report, Rows};
+use ledgermq_state::command::{ItemNote, ROW_KEY_LEN_MAX};
 use ledgermq_state::retention::Retention;
 
 use super::plan::REPORT_BYTES_MAX;
 
-/// Returns the reports for `replica`'s copy, in the order in which they must be sent.
-pub(super) async fn reports_of(replica: &Arc<Replica>) -> VecDeque<Report> {
-    let replica = Arc::clone(replica);
-    tokio::task::spawn_blocking(move || read(&replica)).await.expect("reading the rows does not panic")
+/// What the saved retentions ask of a leader.
+#[derive(Debug, Default)]
+pub(super) struct Handover {
+    /// The items that have a saved retention.
+    pub(super) items: BTreeSet<Item>,
+    /// The keys of the notes whose retentions the copy has.
+    pub(super) settled: Vec<String>,
+    /// The first of the retentions that the copy lacks.
+    pub(super) report: Option<Report>,
 }
 
-fn read(replica: &Replica) -> VecDeque<Report> {
+impl Handover {
+    /// Compares the saved retentions among `notes` with the group's whole copy.
+    pub(super) fn plan(replica: &Replica, notes: &BTreeMap<Arc<str>, ItemNote>) -> Self {
+        let mut saved = notes.keys().filter_map(|key| Some((key, Former::of_key(key)?))).peekable();
+        let mut handover = Self::default();
+        if saved.peek().is_none() {
+            return handover;
+        }
+        let (rows, file_ms) = (StoredRows(replica.tables()), replica.config().file_retention().ms);
+        // The draft shows what the ordering leader would take, and is never committed.
+        let mut draft = Draft::new(&rows, BTreeSet::new(), 0);
+        let (mut report, mut bytes) = (empty_report(replica), 0);
+        // The keys of the settings sort first, as the ordering leader needs them.
+        for (key, former) in saved {
+            handover.items.insert(former.item().clone());
+            if !draft.inherit(&former, &report, file_ms) {
+                handover.settled.push(key.to_string());
+            } else if bytes < REPORT_BYTES_MAX {
+                bytes += key.len();
+                report.former.push(former);
+            }
+        }
+        handover.report = (!report.former.is_empty()).then_some(report);
+        handover
+    }
+}
+
+/// Returns the keys of the notes that save the retentions of `replica`'s copy.
+pub(super) async fn notes_for(replica: &Arc<Replica>) -> Vec<String> {
+    let replica = Arc::clone(replica);
+    let read = move || {
+        let (rows, own) = (StoredRows(replica.tables()), &replica.identity().broker_name);
+        let items = rows.keys_under("").into_iter().filter_map(|key| Item::of_key(&key));
+        let saved = items.flat_map(|item| Former::split(&item, &rows.entry(&item), own, ROW_KEY_LEN_MAX));
+        saved.map(|former| former.key()).collect()
+    };
+    tokio::task::spawn_blocking(read).await.expect("reading the rows does not panic")
+}
+
+fn empty_report(replica: &Replica) -> Report {
     // An ordering leader of release 0.3.0 reads only the row, and needs the right id in it.
     let row = GroupRow { id: replica.log.handle.group().to_string(), ..GroupRow::default() };
     let Retention { ms, bytes, forced } = replica.config().file_retention();
@@ -26,16 +74,5 @@ fn read(replica: &Replica) -> VecDeque<Report> {
         ("retention_bytes".to_owned(), bytes.to_string()),
         ("retention_forced".to_owned(), forced.to_string()),
     ]);
-    let empty = Report { group: replica.identity().broker_name.clone(), row, file_settings, ..Report::default() };
-    let (mut reports, mut report, mut bytes) = (VecDeque::new(), empty.clone(), 0);
-    for retention in retentions_in(&StoredRows(replica.tables())) {
-        if bytes >= REPORT_BYTES_MAX {
-            reports.push_back(std::mem::replace(&mut report, empty.clone()));
-            bytes = 0;
-        }
-        bytes += serde_json::to_vec(&retention).map_or(0, |json| json.len());
-        report.former.push(retention);
-    }
-    reports.extend((report != empty).then_some(report));
-    reports
+    Report { group: replica.identity().broker_name.clone(), row, file_settings, ..Report::default() }
 }

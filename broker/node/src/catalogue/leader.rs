@@ -1,7 +1,7 @@
 //! The passes of one leadership. A pass copies the catalogue, changes the Raft group to match it,
 //! and reports the group's own changes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use ledgermq_broker::access::{Comparison, Copier, Keeper};
 use ledgermq_broker::balancer::LAYOUT_KEY;
 use ledgermq_broker::handler::{catalogue, items};
 use ledgermq_broker::replica::Replica;
-use ledgermq_broker::replica::catalogue::{JOINED, StoredRows};
-use ledgermq_catalogue::{Draft, Item, Report, Rows};
+use ledgermq_broker::replica::catalogue::StoredRows;
+use ledgermq_catalogue::{Draft, Item, JOINED, Report, Rows};
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_state::command::{Command, ItemNote, NotedChange};
+use ledgermq_state::command::{CatalogueHead, Command, ItemNote, NotedChange, ROW_KEY_LEN_MAX};
 use ledgermq_state::stamp::Answer;
 use ledgermq_state::tables::RowVersion;
 use tokio::time::Instant;
@@ -54,10 +54,21 @@ pub(super) struct Leader<'a> {
     began: Instant,
     /// When the group last had the ordering group's catalogue.
     last_current: Instant,
-    /// The reports with the retentions of a replaced history that the ordering group still lacks.
-    handover: VecDeque<Report>,
+    /// Whether the last plan has found saved retentions of a replaced history.
+    is_handing_over: bool,
     /// The version of the layout that the gate knows.
     layout_version: Option<RowVersion>,
+}
+
+/// The result of one plan.
+#[derive(Default)]
+struct Followed {
+    /// Whether the group may need another plan.
+    has_changed: bool,
+    /// The group's own changes.
+    report: Option<Report>,
+    /// The saved retentions that the catalogue lacks.
+    handover: Option<Report>,
 }
 
 impl<'a> Leader<'a> {
@@ -71,7 +82,7 @@ impl<'a> Leader<'a> {
             agenda,
             began,
             last_current: began,
-            handover: VecDeque::new(),
+            is_handing_over: false,
             layout_version: None,
         }
     }
@@ -89,12 +100,14 @@ impl<'a> Leader<'a> {
         // A retired group runs on for a moment, and a report would bring its row back.
         let (is_retired, mut has_reported) = (self.gate.retired().contains(&replica.identity().broker_name), false);
         for plans in 1..=PLANS_MAX {
-            let (has_changed, report) = self.follow().await;
-            let report = report.filter(|_| !is_retired);
+            let Followed { has_changed, report, handover } = self.follow().await;
+            // The handover is older than the group's changes, and comes first. It gets only one
+            // report of a pass, because an ordering leader of release 0.3.0 never takes it.
+            let report = handover.filter(|_| !has_reported).or(report).filter(|_| !is_retired);
             if !has_changed || plans == PLANS_MAX {
                 self.admit_requests(comparison).await;
                 self.inform_gate(comparison, !has_changed && report.is_none());
-                match report.filter(|_| self.copier.reaches_owner && self.handover.is_empty()) {
+                match report.filter(|_| self.copier.reaches_owner) {
                     Some(report) if self.report(&report).await => has_reported = true,
                     _ => break,
                 }
@@ -108,66 +121,60 @@ impl<'a> Leader<'a> {
         has_reported
     }
 
-    /// Brings the group's copy up to date. Another history replaces the copy only after the
-    /// ordering group has got its retentions, so that a crash in between loses none. Only a new
-    /// ordering group hands them over afterwards, because it takes no report before.
+    /// Brings the group's copy up to date. The retentions of a replaced history become notes first.
     async fn compare(&mut self) -> Comparison {
-        let (keeper, replica) = (self.keeper, self.replica);
-        let mut comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
-        if self.copier.meets_other_history {
-            if self.handover.is_empty() {
-                self.handover = handover::reports_of(replica).await;
-            }
-            self.hand_over().await;
-            if self.handover.is_empty() || keeper.ordering_group() == replica.identity().broker_name {
-                self.copier.may_change_history = true;
-                comparison = keeper.compare_catalogue(replica, &mut self.copier).await;
-            }
-            (self.copier.may_change_history, self.copier.meets_other_history) = (false, false);
-        }
-        self.hand_over().await;
-        comparison
-    }
-
-    /// Sends the reports of the handover, until one fails.
-    async fn hand_over(&mut self) {
-        while let Some(report) = self.handover.front()
-            && self.report(report).await
-        {
-            self.handover.pop_front();
-        }
+        let replica = self.replica;
+        let save = async {
+            write_notes(replica, &handover::notes_for(replica).await, Some(ItemNote::default()), u64::MAX).await
+        };
+        self.keeper.compare_catalogue(replica, &mut self.copier, save).await
     }
 
     fn is_owner(&self) -> bool {
         self.keeper.ordering_leader().is_some_and(|leader| Arc::ptr_eq(&leader, self.replica))
     }
 
-    /// Carries out one plan. Returns whether the group may need another, and what it has to report.
-    async fn follow(&mut self) -> (bool, Option<Report>) {
+    /// Carries out one plan.
+    async fn follow(&mut self) -> Followed {
         let Some(head) = self.replica.tables().catalogue_head().filter(|head| head.is_whole) else {
-            return (false, None);
+            return Followed::default();
         };
         let (replica, mut agenda, planned) =
             (Arc::clone(self.replica), std::mem::take(&mut self.agenda), Arc::clone(&head));
         // A leader's first plan reads every row.
         let planning = tokio::task::spawn_blocking(move || (agenda.plan(&replica, &planned), agenda));
-        let Ok((plan, agenda)) = planning.await else { return (false, None) };
+        let Ok((plan, agenda)) = planning.await else { return Followed::default() };
         self.agenda = agenda;
-        let Plan { index, settings, steps, settled, mut refused, report } = plan;
+        let Plan { index, settings, steps, settled, mut refused, report, handover } = plan;
         let replica = self.replica;
+        self.is_handing_over = !handover.items.is_empty();
+        if self.is_handing_over {
+            // The steps may shorten a retention that the handover will restore.
+            self.gate.set_settled(false);
+            self.gate.doubt();
+        }
         let mut has_changed = self.put_settings(&settings, index, &mut refused).await;
         for steps in steps.chunks(STEPS_AT_A_TIME) {
             has_changed |= self.propose(steps, &mut refused).await;
         }
-        let forget =
-            |items| Command::NotedChange(NotedChange { items, planned_index: Some(index), ..NotedChange::default() });
         // A note that stays is deleted by the next plan.
-        let _ = replica.call_for_groups(&settled, forget).await;
+        write_notes(replica, &settled, None, index).await;
+        has_changed |= self.end_handover(&handover.settled, &head, index).await;
         *replica.catalogue.refused.lock() = refused;
         if !has_changed {
             *replica.catalogue.followed.lock() = (head.epoch, head.number);
         }
-        (has_changed, report)
+        Followed { has_changed, report, handover: handover.report }
+    }
+
+    /// Deletes the notes of saved retentions that the copy with this `head` has. Returns whether it
+    /// has deleted them.
+    async fn end_handover(&self, keys: &[String], head: &CatalogueHead, index: u64) -> bool {
+        let Some(first) = keys.get(..1) else { return false };
+        // A page whose commit has timed out may still replace the copy. It precedes this entry.
+        write_notes(self.replica, first, Some(ItemNote::default()), index).await
+            && self.replica.tables().catalogue_head().is_some_and(|now| now.round == head.round)
+            && write_notes(self.replica, keys, None, index).await
     }
 
     async fn put_settings(
@@ -224,11 +231,8 @@ impl<'a> Leader<'a> {
             Comparison::Behind => false,
         };
         if may_join && replica.is_new() {
-            let (note, planned_index) = (Some(ItemNote::default()), Some(u64::MAX));
-            let join =
-                |items| Command::NotedChange(NotedChange { items, note, planned_index, ..NotedChange::default() });
             // The next pass tries again.
-            let _ = replica.call_for_groups(&[JOINED.to_owned()], join).await;
+            write_notes(replica, &[JOINED.to_owned()], Some(ItemNote::default()), u64::MAX).await;
         }
         // The first question of a node that has just started may time out, so it is repeated.
         let has_looked = (self.copier.has_contact && comparison != Comparison::Behind)
@@ -245,7 +249,7 @@ impl<'a> Leader<'a> {
     fn inform_gate(&self, comparison: Comparison, is_done: bool) {
         let is_retention = |key: &String| Item::of_key(key).is_some_and(|item| item.is_retention_setting());
         let has_refused_retention = self.replica.catalogue.refused.lock().keys().any(is_retention);
-        let is_behind = comparison == Comparison::Behind || has_refused_retention || !self.handover.is_empty();
+        let is_behind = comparison == Comparison::Behind || has_refused_retention || self.is_handing_over;
         self.gate.set_settled(is_done && !is_behind);
         if is_behind {
             self.gate.doubt();
@@ -324,6 +328,20 @@ impl<'a> Leader<'a> {
         }
         *published = problems;
     }
+}
+
+/// Stores a note under each key, or deletes the keys' notes. Returns false if that has failed, as
+/// it does after an operator's change beyond `planned_index`.
+async fn write_notes(replica: &Replica, keys: &[String], note: Option<ItemNote>, planned_index: u64) -> bool {
+    let planned_index = Some(planned_index);
+    let write = |items| Command::NotedChange(NotedChange { items, note, planned_index, ..NotedChange::default() });
+    let keys_per_entry = replica.log.handle.reader().layout().max_payload_len() / (2 * ROW_KEY_LEN_MAX);
+    for keys in keys.chunks(keys_per_entry.max(1)) {
+        if replica.call_for_groups(keys, write).await.is_err() {
+            return false;
+        }
+    }
+    true
 }
 
 fn difference(item: &Item) -> String {

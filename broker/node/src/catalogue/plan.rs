@@ -3,6 +3,7 @@
 //! | The item | What happens |
 //! |---|---|
 //! | has an operator's change that the catalogue has not heard of | the group reports it |
+//! | is a setting with a retention that the group hands over | the group keeps it |
 //! | has a deletion for this group | the group deletes it once, and reports that |
 //! | has been used since that deletion was ordered | the group keeps it, and reports the same |
 //! | has a value that the catalogue lacks | the group reports it |
@@ -20,6 +21,7 @@ use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, Command, GroupSett
 use ledgermq_state::plant::{self, Bug};
 
 use super::deletion::deletion_step;
+use super::handover::Handover;
 
 /// A report is full once its changes have about this many bytes.
 pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
@@ -49,6 +51,7 @@ pub(super) struct Plan {
     /// Why an item cannot be followed, by its key.
     pub(super) refused: BTreeMap<String, String>,
     pub(super) report: Option<Report>,
+    pub(super) handover: Handover,
 }
 
 /// A report while it is being filled.
@@ -86,15 +89,20 @@ impl Agenda {
         self.open.extend(notes.keys().cloned());
         let is_unheard = |item: &Item| notes.get(item).is_some_and(|note| note.asked_index > heard_index);
         let retentions = unreported_retentions(&all_notes, is_unheard, &mut plan.settled);
+        let handover = Handover::plan(replica, &all_notes);
+        // The group keeps such a setting, because the gate does not hold forced deletion back.
+        let is_held = |item: &Item| item.is_retention_setting() && handover.items.contains(item);
 
         let mut changes = Changes::default();
         let reported_index = report_asked(replica, &notes, &retentions, heard_index, plan.index, &mut changes);
         let mut open = std::mem::take(&mut self.open);
         open.retain(|item| {
-            is_unheard(item) || self.decide(replica, item, notes.get(item), is_import, &mut plan, &mut changes)
+            is_unheard(item)
+                || is_held(item)
+                || self.decide(replica, item, notes.get(item), is_import, &mut plan, &mut changes)
         });
-        self.open = open;
-        let file_ms = replica.config().file_retention_ms();
+        (self.open, plan.handover) = (open, handover);
+        let file_ms = replica.config().file_retention().ms;
         let is_current =
             |row: GroupRow| row.id == id && row.is_imported && row.file_retention_ms.is_none_or(|ms| ms == file_ms);
         if !changes.list.is_empty() || !row.is_some_and(is_current) {

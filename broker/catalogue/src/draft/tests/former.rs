@@ -2,6 +2,7 @@
 
 use super::retention::keeping;
 use super::*;
+use crate::former::Former;
 
 fn order_ms(stored: &mut Stored, text: &str) {
     let values = [("retention_ms".to_owned(), text.to_owned())].into();
@@ -12,13 +13,112 @@ fn set_own_ms(stored: &mut Stored, group: &str, text: &str) {
     stored.report(group, 5, &Item::Setting("retention_ms".to_owned()), asked(text, 5, stored.number + 1, false));
 }
 
-/// Lets group a hand over what the `old` history says, and returns the retentions of a, b and c.
-fn hand_over(old: &Stored, new: &mut Stored) -> [u64; 3] {
+const KEY_LEN_MAX: usize = 1_024;
+
+/// Returns what group a saves of a history, as it reads that from its notes.
+fn saved(old: &Stored) -> Vec<Former> {
+    let items = old.rows.keys().filter_map(|key| Item::of_key(key));
+    let parts = items.flat_map(|item| Former::split(&item, &old.entry(&item), "a", KEY_LEN_MAX));
+    parts.map(|former| Former::of_key(&former.key()).unwrap()).collect()
+}
+
+/// Returns group a's report of the `old` retentions that the `new` history lacks.
+fn report_of(old: &Stored, new: &Stored) -> Report {
     let in_file = [("retention_ms", "5000"), ("retention_bytes", "100"), ("retention_forced", "true")];
     let file_settings = in_file.map(|(key, text)| (key.to_owned(), text.to_owned())).into();
-    let report = Report { group: "a".to_owned(), former: retentions_in(old), file_settings, ..Report::default() };
-    new.edit(|draft| draft.report(&report, GROUP_RETENTION_MS));
+    let report = Report { group: "a".to_owned(), file_settings, ..Report::default() };
+    let (mut draft, mut former) = (Draft::new(new, BTreeSet::new(), 0), saved(old));
+    former.retain(|former| draft.inherit(former, &report, GROUP_RETENTION_MS));
+    Report { former, ..report }
+}
+
+/// Lets group a hand over what the `old` history says, and returns the retentions of a, b and c.
+fn hand_over(old: &Stored, new: &mut Stored) -> [u64; 3] {
+    let report = report_of(old, new);
+    if !report.former.is_empty() {
+        new.edit(|draft| draft.report(&report, GROUP_RETENTION_MS));
+    }
+    assert_eq!(report_of(old, new).former, [], "one report ends the handover");
     ["a", "b", "c"].map(|group| new.retention_ms_in(group, GROUP_RETENTION_MS))
+}
+
+/// An ordering leader of release 0.3.0 takes no handover, so a needless one would never end.
+#[test]
+fn a_history_that_has_dropped_nothing_needs_no_handover() {
+    let mut old = Stored::default();
+    order_ms(&mut old, "9000");
+    set_own_ms(&mut old, "a", "20000");
+    put_retention(&mut old, &[("b", &keeping(Some(9_000)))], Some(&[]));
+    assert_eq!(saved(&old).len(), 2);
+    assert_eq!(report_of(&old, &old).former, []);
+    assert_eq!(report_of(&old, &Stored::default()).former, saved(&old));
+}
+
+#[test]
+fn the_choices_for_many_groups_fit_into_notes() {
+    let order = RetentionOrder { ordered_ms: u64::MAX, value: Some(u64::MAX.to_string()) };
+    for name_len in [1, 8, 127] {
+        let retention_orders = (0..100).map(|n| (format!("{n:0name_len$}"), order.clone())).collect();
+        let entry = Entry { retention_orders, ..Entry::default() };
+        let parts = Former::split(&Item::Topic("t".repeat(127)), &entry, "a", KEY_LEN_MAX);
+        assert!(parts.iter().all(|part| part.key().len() <= KEY_LEN_MAX));
+        let joined: BTreeMap<_, _> = parts.into_iter().flat_map(|part| part.1.retention_orders).collect();
+        assert_eq!(joined, entry.retention_orders);
+    }
+}
+
+#[test]
+fn a_padded_number_fits_into_a_note() {
+    let (mut old, padded) = (Stored::default(), format!("{:01000}", 9_000));
+    order_ms(&mut old, &padded);
+    put_retention(&mut old, &[("b", &with_attribute(&keeping(None), RETENTION_MS, &padded))], Some(&[]));
+    assert!(saved(&old).iter().all(|former| former.key().len() <= KEY_LEN_MAX));
+    assert_eq!(hand_over(&old, &mut Stored::default()), [9_000; 3]);
+}
+
+/// An ordering leader of release 0.3.0 records no choice, and drops those in each row it changes.
+#[test]
+fn a_retention_without_a_recorded_choice_is_handed_over_only_if_it_is_longer() {
+    let topic = Item::Topic("T".to_owned());
+    let of_release = |retention_ms, number| {
+        let mut stored = Stored { number, ..Stored::default() };
+        put_retention(&mut stored, &[("b", &keeping(Some(retention_ms)))], None);
+        assert_eq!(stored.entry(&topic).retention_orders, BTreeMap::new());
+        stored
+    };
+    let (old, mut new) = (of_release(9_000, 10), of_release(1_000, 0));
+    assert_eq!(report_of(&old, &old).former, []);
+    assert_eq!(report_of(&new, &old).former, []);
+    hand_over(&old, &mut new);
+    assert_eq!(new.entry(&topic).topics()["b"], keeping(Some(9_000)));
+}
+
+#[test]
+fn a_topic_follows_a_dropped_retention_of_its_group() {
+    let mut old = Stored::default();
+    put_retention(&mut old, &[("a", &keeping(Some(7_000)))], Some(&["a"]));
+    let mut new = old.clone();
+    set_own_ms(&mut old, "a", "9000");
+    put_retention(&mut old, &[("a", &keeping(None))], Some(&["a"]));
+    hand_over(&old, &mut new);
+    assert_eq!(new.entry(&Item::Topic("T".to_owned())).topics()["a"], keeping(None));
+}
+
+#[test]
+fn a_dropped_retention_waits_for_the_report_of_a_dropped_topic() {
+    let (mut old, mut new, topic) = (Stored::default(), Stored::default(), Item::Topic("T".to_owned()));
+    put_retention(&mut old, &[("b", &keeping(Some(9_000)))], Some(&[]));
+    hand_over(&old, &mut new);
+    new.report("b", 5, &topic, Change::Found(Some(Value::Topic(keeping(Some(1_000))))));
+    assert_eq!(new.entry(&topic).topics()["b"], keeping(Some(9_000)));
+}
+
+#[test]
+fn a_later_deletion_ends_a_dropped_retention() {
+    let (mut old, mut new) = (Stored::default(), Stored { number: 10, ..Stored::default() });
+    put_retention(&mut old, &[("b", &keeping(Some(9_000)))], Some(&[]));
+    new.edit(|draft| draft.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() }));
+    assert_eq!(report_of(&old, &new).former, []);
 }
 
 #[test]

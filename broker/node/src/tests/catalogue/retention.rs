@@ -284,6 +284,46 @@ async fn a_longer_retention_survives_a_move_of_the_ordering_group() {
     }
 }
 
+/// The only group with a longer retention copies the new history while nobody takes its report, as
+/// under an ordering leader of release 0.3.0. It then restarts, and becomes the ordering group.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_longer_retention_survives_a_restart_between_two_moves() {
+    let mut groups = Groups::start(LEVEL, true).await;
+    store_layout(&groups).await;
+    groups.keep_days(None, 30).await;
+    keep(&groups, DAY_MS).await;
+    groups.await_rest().await;
+    groups.down("c").await;
+    groups.down("d").await;
+    groups.keep_days(None, 90).await;
+    keep(&groups, 60 * DAY_MS).await;
+    groups.down("b").await;
+    groups.up("c").await;
+    groups.up("d").await;
+    eventually("the move succeeds", async || groups.cluster.admin.move_acl_ordering("d").await.is_ok()).await;
+    let has_moved = |groups: &Groups, name| {
+        groups.replica(name).tables().catalogue_head().is_some_and(|head| head.is_whole && head.ordering_group == "d")
+    };
+    await_that("the other group has the new history", || has_moved(&groups, "c")).await;
+    groups.down("d").await;
+    groups.up("b").await;
+    await_that("the witness has the new history", || has_moved(&groups, "b")).await;
+    groups.down("b").await;
+    groups.up("b").await;
+    await_that("the witness names its pause", || reports(&groups, "b", "has not taken the retentions")).await;
+    assert_eq!(groups.days("b"), 90);
+    assert!(!may_delete(&groups, "b") && !may_delete(&groups, "c"));
+
+    eventually("the move succeeds", async || groups.cluster.admin.move_acl_ordering("b").await.is_ok()).await;
+    groups.up("d").await;
+    for name in ["b", "c", "d"] {
+        await_that("the group may delete", || may_delete(&groups, name)).await;
+        assert_eq!((groups.days(name), kept_ms(&groups, name)), (90, 60 * DAY_MS), "{name}");
+    }
+    groups.await_warnings(&[]).await;
+    groups.stop().await;
+}
+
 /// A change of the retention must not create a topic anew while all its groups are down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retention_is_refused_while_no_copy_is_within_reach() {

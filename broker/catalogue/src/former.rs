@@ -1,0 +1,98 @@
+//! The retentions that a Raft group saves from its copy of the catalogue, before another history
+//! replaces that copy. `acl move` drops the changes that the new ordering group has not copied, and
+//! a dropped retention would cost messages.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::entry::{Entry, Value};
+use crate::item::Item;
+use crate::retention::RetentionOrder;
+
+/// What a replaced history says about the retention of one item. A topic with many Raft groups
+/// takes several of these.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Former(pub(crate) Item, pub(crate) Entry);
+
+impl Former {
+    /// Prefix of the keys of the notes that hold such retentions.
+    pub const PREFIX: &str = "former/";
+
+    /// Returns the retentions in an item's `entry` that `group` must save. Each one's key has at
+    /// most `key_len_max` bytes, if that is 1,024 or more.
+    pub fn split(item: &Item, entry: &Entry, group: &str, key_len_max: usize) -> Vec<Self> {
+        if item.is_retention_setting() {
+            return vec![Self(item.clone(), setting_for(group, entry))];
+        }
+        let empty = Self(item.clone(), Entry::default());
+        let (mut parts, mut room) = (Vec::new(), 0);
+        for (group, order) in choices_in(entry) {
+            let order_len = json(&(&group, &order)).len();
+            if order_len > room {
+                parts.push(empty.clone());
+                room = key_len_max.saturating_sub(empty.key().len() + r#","retentionOrders":{}"#.len());
+            }
+            room = room.saturating_sub(order_len);
+            parts.last_mut().expect("the first order has added a part").1.retention_orders.insert(group, order);
+        }
+        parts
+    }
+
+    /// Returns the item.
+    pub fn item(&self) -> &Item {
+        &self.0
+    }
+
+    /// Returns the key of the note that holds this retention. The key holds all of it, because a
+    /// note of level 3 has only numbers.
+    pub fn key(&self) -> String {
+        format!("{}{}", Self::PREFIX, json(self))
+    }
+
+    /// Returns the retention in the note with this key, or `None` for any other note.
+    pub fn of_key(key: &str) -> Option<Self> {
+        serde_json::from_str(key.strip_prefix(Self::PREFIX)?).ok()
+    }
+}
+
+/// Returns a setting's entry without the differences of other groups.
+fn setting_for(group: &str, entry: &Entry) -> Entry {
+    let short = |value: &Option<Value>| match value {
+        Some(Value::Setting(text)) => Some(Value::Setting(without_padding(text))),
+        _ => None,
+    };
+    let (ordered_ms, last_order_ms) = (entry.ordered_ms, entry.last_order_ms);
+    let mut saved = Entry { common: short(&entry.common), ordered_ms, last_order_ms, ..Entry::default() };
+    if let Some(own) = entry.variant_of(group) {
+        saved.set(group, short(&own.value), own.is_asked);
+    }
+    saved
+}
+
+/// Returns the last choice of a topic's retention for each group. Release 0.3.0 records no choice,
+/// so a copy's retention stands in for it.
+fn choices_in(entry: &Entry) -> BTreeMap<String, RetentionOrder> {
+    let of_copies = entry.topics().into_iter().map(|(group, it)| (group, RetentionOrder::of(&it, entry.last_order_ms)));
+    let mut choices: BTreeMap<_, _> = of_copies.filter(|(_, order)| order.value.is_some()).collect();
+    choices.extend(entry.retention_orders.clone());
+    for order in choices.values_mut() {
+        order.value = order.value.as_deref().map(without_padding);
+    }
+    choices
+}
+
+/// Returns a value as it fits into a key. A valid number can have a thousand leading zeros.
+fn without_padding(text: &str) -> String {
+    const DIGITS_MAX: usize = 20;
+    match text.parse::<u64>() {
+        _ if text.len() <= DIGITS_MAX => text.to_owned(),
+        Ok(number) => number.to_string(),
+        // Before retentions existed, a topic could store any text under their name.
+        Err(_) => "invalid".to_owned(),
+    }
+}
+
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("an entry has only text keys")
+}
