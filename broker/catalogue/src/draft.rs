@@ -176,7 +176,7 @@ impl<'a> Draft<'a> {
     /// file, and stands in for the groups that have not reported theirs.
     pub fn report(&mut self, report: &Report, file_retention_ms: u64) {
         if !report.former.is_empty() {
-            return report.former.iter().for_each(|former| _ = self.inherit(former, report, file_retention_ms));
+            return report.former.iter().for_each(|former| _ = self.inherit(former, report));
         }
         let (group, before) = (&report.group, self.group_row(&report.group));
         let heard_index = before.as_ref().map_or(0, |row| row.heard_from(&report.row.id));

@@ -70,11 +70,14 @@ fn setting_for(group: &str, entry: &Entry) -> Entry {
     saved
 }
 
-/// Returns the last choice of a topic's retention for each group. Release 0.3.0 records no choice,
-/// so a copy's retention stands in for it.
+/// Returns the last choice of a topic's retention for each group. A copy stands in for a choice that
+/// is not recorded: release 0.3.0 records none, and a deletion of the topic drops them.
 fn choices_in(entry: &Entry) -> BTreeMap<String, RetentionOrder> {
-    let of_copies = entry.topics().into_iter().map(|(group, it)| (group, RetentionOrder::of(&it, entry.last_order_ms)));
-    let mut choices: BTreeMap<_, _> = of_copies.filter(|(_, order)| order.value.is_some()).collect();
+    let deleted_ms = entry.deletions.values().max().copied();
+    let made_ms = entry.last_order_ms.max(deleted_ms.unwrap_or(0));
+    let of_copies = entry.topics().into_iter().map(|(group, copy)| (group, RetentionOrder::of(&copy, made_ms)));
+    // A topic that is created again without a retention must not get that of the deleted one.
+    let mut choices = BTreeMap::from_iter(of_copies.filter(|(_, it)| it.value.is_some() || deleted_ms.is_some()));
     choices.extend(entry.retention_orders.clone());
     for order in choices.values_mut() {
         order.value = order.value.as_deref().map(without_padding);

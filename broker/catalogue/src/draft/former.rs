@@ -11,9 +11,10 @@ impl Draft<'_> {
     /// one stays dropped, because operators have relied on the present one since. Returns whether
     /// that has changed the item.
     ///
-    /// `report` says who has saved `former`, and `file_ms` is as in [`Draft::report`]. The settings
-    /// must come first, because a topic without a retention has that of its group.
-    pub fn inherit(&mut self, Former(item, former): &Former, report: &Report, file_ms: u64) -> bool {
+    /// `report` says who has saved `former`. The result depends on nothing else, so that group can
+    /// foresee it. The settings must come first, because a topic without a retention has that of
+    /// its group.
+    pub fn inherit(&mut self, Former(item, former): &Former, report: &Report) -> bool {
         let before = self.entry(item);
         let mut entry = before.clone();
         match item {
@@ -21,7 +22,10 @@ impl Draft<'_> {
                 let Some(in_file) = report.file_settings.get(key) else { return false };
                 inherit_setting(&mut entry, former, &report.group, in_file);
             }
-            _ => self.inherit_topic(&mut entry, former, file_ms),
+            _ => {
+                let file_ms = report.file_settings.get("retention_ms").and_then(|text| text.parse().ok());
+                self.inherit_topic(&mut entry, former, file_ms.unwrap_or(0));
+            }
         }
         if entry == before {
             return false;
@@ -58,14 +62,17 @@ fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, in_file: &str
         return;
     }
     let keeps_more = |a: Option<&Value>, b: Option<&Value>| limit_of(a, in_file) > limit_of(b, in_file);
+    let before = entry.clone();
     if former.ordered_ms > entry.ordered_ms && keeps_more(former.common.as_ref(), entry.common.as_ref()) {
-        if former.last_order_ms > entry.last_order_ms {
-            // An order ends all differences. A longer one may be younger than the order, and stays.
-            entry.variants.retain(|variant| !keeps_more(former.common.as_ref(), variant.value.as_ref()));
-            entry.last_order_ms = former.last_order_ms;
-        }
         entry.set_common(former.common.clone());
         entry.ordered_ms = former.ordered_ms;
+    }
+    if former.last_order_ms > entry.last_order_ms {
+        // An order ends all differences. A longer one may be younger than the order, and stays.
+        entry.variants.retain(|variant| !keeps_more(former.common.as_ref(), variant.value.as_ref()));
+        if *entry != before {
+            entry.last_order_ms = former.last_order_ms;
+        }
     }
     if keeps_more(former.value_in(group), entry.value_in(group)) {
         let is_asked = former.variant_of(group).is_some_and(|variant| variant.is_asked);

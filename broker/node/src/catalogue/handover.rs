@@ -34,14 +34,14 @@ impl Handover {
         if saved.peek().is_none() {
             return handover;
         }
-        let (rows, file_ms) = (StoredRows(replica.tables()), replica.config().file_retention().ms);
+        let rows = StoredRows(replica.tables());
         // The draft shows what the ordering leader would take, and is never committed.
         let mut draft = Draft::new(&rows, BTreeSet::new(), 0);
         let (mut report, mut bytes) = (empty_report(replica), 0);
         // The keys of the settings sort first, as the ordering leader needs them.
         for (key, former) in saved {
             handover.items.insert(former.item().clone());
-            if !draft.inherit(&former, &report, file_ms) {
+            if !draft.inherit(&former, &report) {
                 handover.settled.push(key.to_string());
             } else if bytes < REPORT_BYTES_MAX {
                 bytes += key.len();

@@ -28,7 +28,7 @@ fn report_of(old: &Stored, new: &Stored) -> Report {
     let file_settings = in_file.map(|(key, text)| (key.to_owned(), text.to_owned())).into();
     let report = Report { group: "a".to_owned(), file_settings, ..Report::default() };
     let (mut draft, mut former) = (Draft::new(new, BTreeSet::new(), 0), saved(old));
-    former.retain(|former| draft.inherit(former, &report, GROUP_RETENTION_MS));
+    former.retain(|former| draft.inherit(former, &report));
     Report { former, ..report }
 }
 
@@ -184,6 +184,42 @@ fn a_dropped_order_ends_only_the_shorter_differences() {
     order_ms(&mut old, "9000");
     set_own_ms(&mut new, "c", "20000");
     assert_eq!(hand_over(&old, &mut new), [9_000, 9_000, 20_000]);
+}
+
+#[test]
+fn a_dropped_order_ends_a_shorter_difference_although_it_keeps_no_more_than_the_cluster() {
+    for (dropped, expected) in [("9000", [9_000; 3]), ("8000", [9_000; 3]), ("5", [9_000, 9_000, 10])] {
+        let mut old = Stored::default();
+        order_ms(&mut old, "9000");
+        set_own_ms(&mut old, "c", "10");
+        let mut new = old.clone();
+        order_ms(&mut old, dropped);
+        assert_eq!(hand_over(&old, &mut new), expected, "{dropped}");
+    }
+}
+
+#[test]
+fn a_topic_that_was_created_again_does_not_get_the_retention_of_the_deleted_one() {
+    let mut old = Stored::default();
+    put_retention(&mut old, &[("a", &keeping(Some(1_000)))], Some(&[]));
+    let mut new = old.clone();
+    old.edit(|draft| draft.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() }));
+    put_retention(&mut old, &[("a", &keeping(None))], None);
+    hand_over(&old, &mut new);
+    assert_eq!(new.entry(&Item::Topic("T".to_owned())).topics()["a"], keeping(None));
+}
+
+/// The group and the ordering leader must agree on what is longer, or the handover never ends.
+#[test]
+fn the_ordering_leaders_config_file_does_not_matter() {
+    let mut old = Stored::default();
+    put_retention(&mut old, &[("a", &keeping(None))], Some(&[]));
+    let mut new = old.clone();
+    put_retention(&mut old, &[("a", &keeping(Some(7_000)))], Some(&[]));
+    let report = report_of(&old, &new);
+    assert_eq!(report.former.len(), 1);
+    new.edit(|draft| draft.report(&report, 30_000));
+    assert_eq!(report_of(&old, &new).former, []);
 }
 
 #[test]
