@@ -70,8 +70,8 @@ fn setting_for(group: &str, entry: &Entry) -> Entry {
     saved
 }
 
-/// Returns the last choice of a topic's retention for each group. A copy stands in for a choice that
-/// is not recorded: release 0.3.0 records none, and a deletion of the topic drops them.
+/// Returns the last choice of a topic's retention for each group. A copy stands in for a choice
+/// that is not recorded: release 0.3.0 records none, and a deletion of the topic drops them.
 fn choices_in(entry: &Entry) -> BTreeMap<String, RetentionOrder> {
     let deleted_ms = entry.deletions.values().max().copied();
     let made_ms = entry.last_order_ms.max(deleted_ms.unwrap_or(0));
