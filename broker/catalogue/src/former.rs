@@ -10,8 +10,8 @@ use crate::entry::{Entry, Value};
 use crate::item::Item;
 use crate::retention::RetentionOrder;
 
-/// What a replaced history says about the retention of one item. A topic with many Raft groups
-/// takes several of these.
+/// The saved retention of one setting or topic, from a replaced history. A topic with many Raft
+/// groups is saved in several parts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Former(pub(crate) Item, pub(crate) Entry);
 

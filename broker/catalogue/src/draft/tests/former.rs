@@ -15,7 +15,7 @@ fn set_own_ms(stored: &mut Stored, group: &str, text: &str) {
 
 const KEY_LEN_MAX: usize = 1_024;
 
-/// Returns what group a saves of a history, as it reads that from its notes.
+/// Returns the retentions that group `a` saves from `old`, decoded from the keys of its notes.
 fn saved(old: &Stored) -> Vec<Former> {
     let items = old.rows.keys().filter_map(|key| Item::of_key(key));
     let parts = items.flat_map(|item| Former::split(&item, &old.entry(&item), "a", KEY_LEN_MAX));
