@@ -185,8 +185,7 @@ impl<'a> Draft<'a> {
         }
         self.groups.insert(group.clone());
         let was_imported = before.as_ref().is_some_and(|row| row.is_imported);
-        let is_other =
-            |row: &GroupRow| row.id != report.row.id || row.file_retention_ms != report.row.file_retention_ms;
+        let is_other = |row: &GroupRow| row.id != report.row.id || row.file_settings != report.row.file_settings;
         let mut has_news = before.as_ref().is_none_or(is_other) || (report.row.is_imported && !was_imported);
         // The settings come first, because a topic without a retention has that of its group.
         let (settings, others): (Vec<_>, Vec<_>) =
@@ -247,9 +246,7 @@ impl<'a> Draft<'a> {
     /// `had_retention` says whether the reporting group's earlier copy had a retention.
     fn merge_retention(&self, entry: &mut Entry, report: &Report, change: &Change, had_retention: bool, file_ms: u64) {
         let group = &report.group;
-        // The reporting group's row is stored only after its changes.
-        let own_ms = || self.retention_ms_in(group, report.row.file_retention_ms.unwrap_or(file_ms));
-        let group_ms = |name: &String| if name == group { own_ms() } else { self.reported_retention_ms(name, file_ms) };
+        let group_ms = |name: &String| self.reported_retention_ms(name, report, file_ms);
         let (made_ms, set_ms, for_all) = match change {
             Change::Asked { asked_ms, retention: Some(it), .. } => (*asked_ms, it.set_ms, it.for_all.as_ref()),
             // Any change in release 0.3.0 may have been a choice of the retention.
@@ -276,8 +273,15 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns a Raft group's `retention_ms`, by the config file that the group has reported.
-    fn reported_retention_ms(&self, group: &str, file_ms: u64) -> u64 {
-        self.retention_ms_in(group, self.group_row(group).and_then(|row| row.file_retention_ms).unwrap_or(file_ms))
+    /// `file_ms` stands in for a file that is not reported.
+    fn reported_retention_ms(&self, group: &str, report: &Report, file_ms: u64) -> u64 {
+        let in_file = self.latest_row(group, report).and_then(|row| row.file_retention_ms());
+        self.retention_ms_in(group, in_file.unwrap_or(file_ms))
+    }
+
+    /// Returns a Raft group's row. The row in `report` is newer than the stored one.
+    fn latest_row(&self, group: &str, report: &Report) -> Option<GroupRow> {
+        if group == report.group { Some(report.row.clone()) } else { self.group_row(group) }
     }
 
     /// Removes a retired Raft group from all rows.

@@ -125,6 +125,11 @@ impl Entry {
         self.deletions.get(group).copied()
     }
 
+    /// Returns the time, in ms since 1970, of the last deletion that a group has yet to confirm.
+    pub(crate) fn last_deletion_ms(&self) -> Option<u64> {
+        self.deletions.values().max().copied()
+    }
+
     /// Returns a topic's settings in one Raft group.
     pub(crate) fn topic_in(&self, group: &str) -> Option<&TopicConfig> {
         match self.value_in(group) {
@@ -167,6 +172,11 @@ impl Entry {
         self.variants.iter().find(|variant| variant.groups.contains(group))
     }
 
+    /// Whether an operator has asked for the value in which a group differs from the cluster.
+    pub(crate) fn is_asked_in(&self, group: &str) -> bool {
+        self.variant_of(group).is_some_and(|variant| variant.is_asked)
+    }
+
     /// Marks the copies of a topic that lack what `new` changes in the copy of `group`. A new copy
     /// counts as a change of the type alone. An ordered retention has a rule of its own.
     pub(crate) fn mark_missed(&mut self, group: &str, new: &TopicConfig, is_retention_ordered: bool) {
@@ -198,15 +208,22 @@ impl Entry {
     pub(crate) fn restore_retention(&mut self, group: &str, made_ms: u64, group_ms: u64) {
         let (Some(order), Some(copy)) = (self.retention_orders.get(group), self.topic_in(group)) else { return };
         match order.apply_unless_shorter(copy, group_ms) {
-            Some(changed) if changed != *copy => {
-                let is_asked = self.variant_of(group).is_some_and(|variant| variant.is_asked);
-                self.set(group, Some(Value::Topic(changed)), is_asked);
-            }
-            None if made_ms < order.ordered_ms => {
-                self.missed.entry(group.to_owned()).or_default().insert(Part::retention());
-            }
+            Some(changed) if changed != *copy => self.set(group, Some(Value::Topic(changed)), self.is_asked_in(group)),
+            None if made_ms < order.ordered_ms => self.mark_missed_retention(group),
             _ => {}
         }
+    }
+
+    /// Marks a group's copy of a topic as one that lacks a shorter retention.
+    pub(crate) fn mark_missed_retention(&mut self, group: &str) {
+        self.missed.entry(group.to_owned()).or_default().insert(Part::retention());
+    }
+
+    /// Returns a group's copy of a topic, if it keeps more than was last chosen for it. `group_ms`
+    /// is the group's `retention_ms`.
+    pub(crate) fn copy_that_missed_shortening(&self, group: &str, group_ms: u64) -> Option<&TopicConfig> {
+        let order = self.retention_orders.get(group)?;
+        self.topic_in(group).filter(|copy| order.apply_unless_shorter(copy, group_ms).is_none())
     }
 
     /// Resets a topic's entry to the `copy` of a group that has refused a change. Marks the parts
@@ -215,7 +232,7 @@ impl Entry {
         let mut others = self.topics();
         let refused = others.remove(group);
         self.retention_orders.remove(group);
-        let is_asked = copy.is_some() && self.variant_of(group).is_some_and(|variant| variant.is_asked);
+        let is_asked = copy.is_some() && self.is_asked_in(group);
         self.set(group, copy.cloned().map(Value::Topic), is_asked);
         let (Some(refused), Some(copy)) = (refused, copy) else { return };
         let is_missed = |part: &Part| others.values().any(|other| !part.differs(other, &refused));

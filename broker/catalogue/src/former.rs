@@ -19,19 +19,22 @@ impl Former {
     /// Prefix of the keys of the notes that hold such retentions.
     pub const PREFIX: &str = "former/";
 
-    /// Returns the retentions in an item's `entry` that `group` must save. Each one's key has at
-    /// most `key_len_max` bytes, if that is 1,024 or more.
-    pub fn split(item: &Item, entry: &Entry, group: &str, key_len_max: usize) -> Vec<Self> {
+    /// Maximum number of bytes in the key of such a note.
+    pub const KEY_LEN_MAX: usize = 1_024;
+
+    /// Returns the retentions in an item's `entry` that `group` must save. `group_ms` returns the
+    /// `retention_ms` of a Raft group.
+    pub(crate) fn split(item: &Item, entry: &Entry, group: &str, group_ms: impl Fn(&str) -> u64) -> Vec<Self> {
         if item.is_retention_setting() {
             return vec![Self(item.clone(), setting_for(group, entry))];
         }
         let empty = Self(item.clone(), Entry::default());
         let (mut parts, mut room) = (Vec::new(), 0);
-        for (group, order) in choices_in(entry) {
+        for (group, order) in choices_in(entry, group_ms) {
             let order_len = json(&(&group, &order)).len();
             if order_len > room {
                 parts.push(empty.clone());
-                room = key_len_max.saturating_sub(empty.key().len() + r#","retentionOrders":{}"#.len());
+                room = Self::KEY_LEN_MAX.saturating_sub(empty.key().len() + r#","retentionOrders":{}"#.len());
             }
             room = room.saturating_sub(order_len);
             parts.last_mut().expect("the first order has added a part").1.retention_orders.insert(group, order);
@@ -72,14 +75,18 @@ fn setting_for(group: &str, entry: &Entry) -> Entry {
 
 /// Returns the last choice of a topic's retention for each group. A copy stands in for a choice
 /// that is not recorded: release 0.3.0 records none, and a deletion of the topic drops them.
-fn choices_in(entry: &Entry) -> BTreeMap<String, RetentionOrder> {
-    let deleted_ms = entry.deletions.values().max().copied();
+fn choices_in(entry: &Entry, group_ms: impl Fn(&str) -> u64) -> BTreeMap<String, RetentionOrder> {
+    let deleted_ms = entry.last_deletion_ms();
     let made_ms = entry.last_order_ms.max(deleted_ms.unwrap_or(0));
     let of_copies = entry.topics().into_iter().map(|(group, copy)| (group, RetentionOrder::of(&copy, made_ms)));
     // A topic that is created again without a retention must not get that of the deleted one.
     let mut choices = BTreeMap::from_iter(of_copies.filter(|(_, it)| it.value.is_some() || deleted_ms.is_some()));
     choices.extend(entry.retention_orders.clone());
-    for order in choices.values_mut() {
+    for (group, order) in &mut choices {
+        // A copy that has missed a shorter retention has outlived that order, and is what counts.
+        if let Some(copy) = entry.copy_that_missed_shortening(group, group_ms(group)) {
+            *order = RetentionOrder::of(copy, order.ordered_ms.saturating_add(1));
+        }
         order.value = order.value.as_deref().map(without_padding);
     }
     choices

@@ -25,9 +25,6 @@ pub struct Report {
     /// leaves the group's row as it is. Release 0.3.0 ignores the retentions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<Former>,
-    /// With `former`: the retention settings in the config file of the group's leader, by key.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub file_settings: BTreeMap<String, String>,
 }
 
 /// What has happened to one item in a Raft group.
@@ -64,9 +61,10 @@ pub struct GroupRow {
     pub heard_index: u64,
     /// Whether the catalogue has all values that the group had before the upgrade.
     pub is_imported: bool,
-    /// The `retention_ms` in the config file of the group's leader. Release 0.3.0 reports none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub file_retention_ms: Option<u64>,
+    /// The retention settings in the config file of the group's leader, by key. Release 0.3.0
+    /// reports none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_settings: BTreeMap<String, String>,
 }
 
 impl GroupRow {
@@ -81,6 +79,11 @@ impl GroupRow {
     /// Reads a row.
     pub fn decode(row: &[u8]) -> Option<Self> {
         serde_json::from_slice(row).ok()
+    }
+
+    /// Returns the `retention_ms` in the config file of the group's leader.
+    pub(crate) fn file_retention_ms(&self) -> Option<u64> {
+        self.file_settings.get("retention_ms")?.parse().ok()
     }
 
     /// Returns [`Self::heard_index`] for the group with the UUID `id`.

@@ -7,9 +7,18 @@ use crate::item::Item;
 use crate::report::Report;
 
 impl Draft<'_> {
+    /// Returns the retentions that the group of `report` must save, before another history replaces
+    /// these rows.
+    pub fn retentions_to_save(&self, report: &Report) -> Vec<Former> {
+        let file_ms = report.row.file_retention_ms().unwrap_or(0);
+        let group_ms = |group: &str| self.reported_retention_ms(group, report, file_ms);
+        let items = self.keys_under("").into_iter().filter_map(|key| Item::of_key(&key));
+        items.flat_map(|item| Former::split(&item, &self.entry(&item), &report.group, group_ms)).collect()
+    }
+
     /// Takes each longer retention of `former`, unless this history has a later order. A shorter
-    /// one stays dropped, because operators have relied on the present one since. Returns whether
-    /// that has changed the item.
+    /// one stays dropped, because operators have relied on the present one since. So no Raft group
+    /// keeps less than before. Returns whether the item has changed.
     ///
     /// `report` says who has saved `former`. The result depends on nothing else, so that group can
     /// foresee it. The settings must come first, because a topic without a retention has that of
@@ -19,13 +28,11 @@ impl Draft<'_> {
         let mut entry = before.clone();
         match item {
             Item::Setting(key) => {
-                let Some(in_file) = report.file_settings.get(key) else { return false };
+                let Some(in_file) = report.row.file_settings.get(key) else { return false };
                 inherit_setting(&mut entry, former, &report.group, in_file);
+                self.undo_shortenings(key, &mut entry, &before, report);
             }
-            _ => {
-                let file_ms = report.file_settings.get("retention_ms").and_then(|text| text.parse().ok());
-                self.inherit_topic(&mut entry, former, file_ms.unwrap_or(0));
-            }
+            _ => self.inherit_topic(&mut entry, former, report),
         }
         if entry == before {
             return false;
@@ -36,11 +43,26 @@ impl Draft<'_> {
         true
     }
 
-    fn inherit_topic(&self, entry: &mut Entry, former: &Entry, file_ms: u64) {
-        let deleted_ms = entry.deletions.values().max().copied().filter(|_| entry.variants.is_empty());
+    /// Leaves each Raft group its value from `before`, if `entry` would let the group keep less.
+    /// The config files may differ, so a value that is longer for one group can shorten another.
+    fn undo_shortenings(&self, key: &str, entry: &mut Entry, before: &Entry, report: &Report) {
+        for group in &self.groups {
+            let row = self.latest_row(group, report).unwrap_or_default();
+            let Some(in_file) = row.file_settings.get(key) else { continue };
+            if limit_of(entry.value_in(group), in_file) < limit_of(before.value_in(group), in_file) {
+                entry.set(group, before.value_in(group).cloned(), before.is_asked_in(group));
+            }
+        }
+    }
+
+    fn inherit_topic(&self, entry: &mut Entry, former: &Entry, report: &Report) {
+        let file_ms = report.row.file_retention_ms().unwrap_or(0);
+        let deleted_ms = entry.last_deletion_ms().filter(|_| entry.variants.is_empty());
         for (group, order) in &former.retention_orders {
-            let group_ms = self.reported_retention_ms(group, file_ms);
-            let chosen_ms = entry.retention_orders.get(group).map(|last| last.ordered_ms);
+            let group_ms = self.reported_retention_ms(group, report, file_ms);
+            // No operator has seen what a missed order would delete, so that order does not count.
+            let is_missed = entry.copy_that_missed_shortening(group, group_ms).is_some();
+            let chosen_ms = entry.retention_orders.get(group).filter(|_| !is_missed).map(|last| last.ordered_ms);
             let is_latest = Some(order.ordered_ms) > chosen_ms.max(deleted_ms).max(entry.deletion_in(group));
             // A group without a known copy may have one that keeps less.
             let keeps_more = entry
@@ -49,6 +71,10 @@ impl Draft<'_> {
             if is_latest && keeps_more {
                 entry.retention_orders.insert(group.clone(), order.clone());
                 entry.restore_retention(group, 0, group_ms);
+                if is_missed {
+                    // `admin health` must still ask the operator to repeat that order.
+                    entry.mark_missed_retention(group);
+                }
             }
         }
     }
@@ -75,17 +101,15 @@ fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, in_file: &str
         }
     }
     if keeps_more(former.value_in(group), entry.value_in(group)) {
-        let is_asked = former.variant_of(group).is_some_and(|variant| variant.is_asked);
-        entry.set(group, former.value_in(group).cloned(), is_asked);
+        entry.set(group, former.value_in(group).cloned(), former.is_asked_in(group));
     }
 }
 
 /// Returns a number that grows with what a retention setting keeps.
 fn limit_of(value: Option<&Value>, in_file: &str) -> u64 {
     let text = if let Some(Value::Setting(text)) = value { text } else { in_file };
-    match text {
-        // These turn a limit, or forced deletion, off.
-        "0" | "false" => u64::MAX,
-        _ => text.parse().unwrap_or(0),
-    }
+    let limit = text.parse();
+    // These turn a limit, or forced deletion, off.
+    let is_off = limit == Ok(0) || text == "false";
+    if is_off { u64::MAX } else { limit.unwrap_or(0) }
 }

@@ -1,5 +1,6 @@
 //! Orders and reports, on rows in memory.
 
+mod dropped;
 mod former;
 mod retention;
 
@@ -40,7 +41,8 @@ impl Stored {
     }
 
     fn report(&mut self, group: &str, heard_index: u64, item: &Item, change: Change) {
-        let row = GroupRow { id: "id".to_owned(), heard_index, is_imported: true, file_retention_ms: self.file_ms };
+        let file_settings = self.file_ms.map(file_with).unwrap_or_default();
+        let row = GroupRow { id: "id".to_owned(), heard_index, is_imported: true, file_settings };
         let changes = vec![(item.clone(), change)];
         let report = Report { group: group.to_owned(), row, is_import: true, changes, ..Report::default() };
         self.edit(|draft| draft.report(&report, GROUP_RETENTION_MS));
@@ -52,6 +54,13 @@ impl Stored {
         let text = |group| if let Some(Value::Setting(text)) = entry.value_in(group) { text.as_str() } else { "-" };
         ["a", "b", "c", "new"].map(text).concat()
     }
+}
+
+/// Returns the retention settings of a config file with this `retention_ms`.
+fn file_with(retention_ms: u64) -> BTreeMap<String, String> {
+    let retention_ms = retention_ms.to_string();
+    let settings = [("retention_ms", retention_ms.as_str()), ("retention_bytes", "100"), ("retention_forced", "true")];
+    settings.map(|(key, text)| (key.to_owned(), text.to_owned())).into()
 }
 
 fn setting() -> Item {

@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
-use ledgermq_catalogue::{Draft, Former, GroupRow, Item, Report, Rows};
+use ledgermq_catalogue::{Draft, Former, GroupRow, Item, Report};
 use ledgermq_state::command::{ItemNote, ROW_KEY_LEN_MAX};
-use ledgermq_state::retention::Retention;
 
-use super::plan::REPORT_BYTES_MAX;
+use super::plan::{REPORT_BYTES_MAX, file_settings};
+
+const _: () = assert!(Former::KEY_LEN_MAX <= ROW_KEY_LEN_MAX);
 
 /// What the saved retentions ask of a leader.
 #[derive(Debug, Default)]
@@ -57,22 +58,16 @@ impl Handover {
 pub(super) async fn notes_for(replica: &Arc<Replica>) -> Vec<String> {
     let replica = Arc::clone(replica);
     let read = move || {
-        let (rows, own) = (StoredRows(replica.tables()), &replica.identity().broker_name);
-        let items = rows.keys_under("").into_iter().filter_map(|key| Item::of_key(&key));
-        let saved = items.flat_map(|item| Former::split(&item, &rows.entry(&item), own, ROW_KEY_LEN_MAX));
-        saved.map(|former| former.key()).collect()
+        let rows = StoredRows(replica.tables());
+        let saved = Draft::new(&rows, BTreeSet::new(), 0).retentions_to_save(&empty_report(&replica));
+        saved.iter().map(Former::key).collect()
     };
     tokio::task::spawn_blocking(read).await.expect("reading the rows does not panic")
 }
 
 fn empty_report(replica: &Replica) -> Report {
     // An ordering leader of release 0.3.0 reads only the row, and needs the right id in it.
-    let row = GroupRow { id: replica.log.handle.group().to_string(), ..GroupRow::default() };
-    let Retention { ms, bytes, forced } = replica.config().file_retention();
-    let file_settings = BTreeMap::from([
-        ("retention_ms".to_owned(), ms.to_string()),
-        ("retention_bytes".to_owned(), bytes.to_string()),
-        ("retention_forced".to_owned(), forced.to_string()),
-    ]);
-    Report { group: replica.identity().broker_name.clone(), row, file_settings, ..Report::default() }
+    let id = replica.log.handle.group().to_string();
+    let row = GroupRow { id, file_settings: file_settings(replica), ..GroupRow::default() };
+    Report { group: replica.identity().broker_name.clone(), row, ..Report::default() }
 }

@@ -41,6 +41,9 @@ const FIRST_LOOK_MAX: Duration = Duration::from_secs(3);
 /// Time without the current catalogue after which `admin health` warns. An election takes less.
 const LAG_WARNING: Duration = Duration::from_secs(10);
 
+/// Minimum time between two reports whose only news is the config file.
+const FILE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Maximum number of items that one kind of warning names.
 const PROBLEMS_MAX: usize = 16;
 
@@ -56,6 +59,8 @@ pub(super) struct Leader<'a> {
     last_current: Instant,
     /// Whether the last plan has found saved retentions of a replaced history.
     is_handing_over: bool,
+    /// When the next report of the config file may be sent.
+    next_file_report: Instant,
     /// The version of the layout that the gate knows.
     layout_version: Option<RowVersion>,
 }
@@ -69,6 +74,8 @@ struct Followed {
     report: Option<Report>,
     /// The saved retentions that the catalogue lacks.
     handover: Option<Report>,
+    /// The config file's retention, if that is all that the catalogue lacks.
+    file_report: Option<Report>,
 }
 
 impl<'a> Leader<'a> {
@@ -83,6 +90,7 @@ impl<'a> Leader<'a> {
             began,
             last_current: began,
             is_handing_over: false,
+            next_file_report: began,
             layout_version: None,
         }
     }
@@ -100,13 +108,16 @@ impl<'a> Leader<'a> {
         // A retired group runs on for a moment, and a report would bring its row back.
         let (is_retired, mut has_reported) = (self.gate.retired().contains(&replica.identity().broker_name), false);
         for plans in 1..=PLANS_MAX {
-            let Followed { has_changed, report, handover } = self.follow().await;
+            let Followed { has_changed, report, handover, file_report } = self.follow().await;
             // The handover is older than the group's changes, and comes first. It gets only one
             // report of a pass, because an ordering leader of release 0.3.0 never takes it.
             let report = handover.filter(|_| !has_reported).or(report).filter(|_| !is_retired);
             if !has_changed || plans == PLANS_MAX {
                 self.admit_requests(comparison).await;
                 self.inform_gate(comparison, !has_changed && report.is_none());
+                if let Some(file_report) = file_report.filter(|_| !is_retired) {
+                    self.report_file(&file_report).await;
+                }
                 match report.filter(|_| self.copier.reaches_owner) {
                     Some(report) if self.report(&report).await => has_reported = true,
                     _ => break,
@@ -119,6 +130,15 @@ impl<'a> Leader<'a> {
             replica.wait_for_listing().await;
         }
         has_reported
+    }
+
+    /// Reports the config file, at most once in [`FILE_REPORT_INTERVAL`]. Nothing waits for the
+    /// result, because an ordering leader of release 0.3.0 confirms such a report and drops it.
+    async fn report_file(&mut self, report: &Report) {
+        if self.copier.reaches_owner && Instant::now() >= self.next_file_report {
+            self.next_file_report = Instant::now() + FILE_REPORT_INTERVAL;
+            self.report(report).await;
+        }
     }
 
     /// Brings the group's copy up to date. The retentions of a replaced history become notes first.
@@ -145,7 +165,7 @@ impl<'a> Leader<'a> {
         let planning = tokio::task::spawn_blocking(move || (agenda.plan(&replica, &planned), agenda));
         let Ok((plan, agenda)) = planning.await else { return Followed::default() };
         self.agenda = agenda;
-        let Plan { index, settings, steps, settled, mut refused, report, handover } = plan;
+        let Plan { index, settings, steps, settled, mut refused, report, file_report, handover } = plan;
         let replica = self.replica;
         self.is_handing_over = !handover.items.is_empty();
         if self.is_handing_over {
@@ -164,7 +184,7 @@ impl<'a> Leader<'a> {
         if !has_changed {
             *replica.catalogue.followed.lock() = (head.epoch, head.number);
         }
-        Followed { has_changed, report, handover: handover.report }
+        Followed { has_changed, report, handover: handover.report, file_report }
     }
 
     /// Deletes the notes of saved retentions that the copy with this `head` has. Returns whether it

@@ -19,12 +19,23 @@ use ledgermq_broker::replica::catalogue::StoredRows;
 use ledgermq_catalogue::{Change, GroupRow, Item, Report, RetentionNote, RetentionOrder, RetentionReport, Rows, Value};
 use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, Command, GroupSettings, ItemNote, NotedChange};
 use ledgermq_state::plant::{self, Bug};
+use ledgermq_state::retention::Retention;
 
 use super::deletion::deletion_step;
 use super::handover::Handover;
 
 /// A report is full once its changes have about this many bytes.
 pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
+
+/// Returns the retention settings in this node's config file, by key.
+pub(super) fn file_settings(replica: &Replica) -> BTreeMap<String, String> {
+    let Retention { ms, bytes, forced } = replica.config().file_retention();
+    BTreeMap::from([
+        ("retention_ms".to_owned(), ms.to_string()),
+        ("retention_bytes".to_owned(), bytes.to_string()),
+        ("retention_forced".to_owned(), forced.to_string()),
+    ])
+}
 
 /// The items that may differ from the catalogue. After a leader's first plan, only changed items
 /// are looked at, so a plan costs nothing for the others.
@@ -51,6 +62,8 @@ pub(super) struct Plan {
     /// Why an item cannot be followed, by its key.
     pub(super) refused: BTreeMap<String, String>,
     pub(super) report: Option<Report>,
+    /// A report whose only news is the config file.
+    pub(super) file_report: Option<Report>,
     pub(super) handover: Handover,
 }
 
@@ -102,14 +115,16 @@ impl Agenda {
                 || self.decide(replica, item, notes.get(item), is_import, &mut plan, &mut changes)
         });
         (self.open, plan.handover) = (open, handover);
-        let file_ms = replica.config().file_retention().ms;
-        let is_current =
-            |row: GroupRow| row.id == id && row.is_imported && row.file_retention_ms.is_none_or(|ms| ms == file_ms);
-        if !changes.list.is_empty() || !row.is_some_and(is_current) {
-            let is_imported = !is_import || !changes.is_full();
-            let row = GroupRow { id, heard_index: reported_index, is_imported, file_retention_ms: Some(file_ms) };
-            plan.report =
-                Some(Report { group: own.clone(), row, is_import, changes: changes.list, ..Report::default() });
+        let file_settings = file_settings(replica);
+        let has_news = !changes.list.is_empty() || !row.as_ref().is_some_and(|row| row.id == id && row.is_imported);
+        let has_other_file = row.is_some_and(|row| row.file_settings != file_settings);
+        let is_imported = !is_import || !changes.is_full();
+        let row = GroupRow { id, heard_index: reported_index, is_imported, file_settings };
+        let report = Report { group: own.clone(), row, is_import, changes: changes.list, ..Report::default() };
+        if has_news {
+            plan.report = Some(report);
+        } else if has_other_file {
+            plan.file_report = Some(report);
         }
         plan
     }

@@ -4,7 +4,7 @@ use super::retention::keeping;
 use super::*;
 use crate::former::Former;
 
-fn order_ms(stored: &mut Stored, text: &str) {
+pub(super) fn order_ms(stored: &mut Stored, text: &str) {
     let values = [("retention_ms".to_owned(), text.to_owned())].into();
     stored.edit(|draft| draft.order(&Order::Settings { values }));
 }
@@ -13,20 +13,21 @@ fn set_own_ms(stored: &mut Stored, group: &str, text: &str) {
     stored.report(group, 5, &Item::Setting("retention_ms".to_owned()), asked(text, 5, stored.number + 1, false));
 }
 
-const KEY_LEN_MAX: usize = 1_024;
+/// Returns a report of group a that has only its config file.
+fn empty_report() -> Report {
+    let row = GroupRow { file_settings: file_with(GROUP_RETENTION_MS), ..GroupRow::default() };
+    Report { group: "a".to_owned(), row, ..Report::default() }
+}
 
 /// Returns the retentions that group `a` saves from `old`, decoded from the keys of its notes.
 fn saved(old: &Stored) -> Vec<Former> {
-    let items = old.rows.keys().filter_map(|key| Item::of_key(key));
-    let parts = items.flat_map(|item| Former::split(&item, &old.entry(&item), "a", KEY_LEN_MAX));
-    parts.map(|former| Former::of_key(&former.key()).unwrap()).collect()
+    let parts = Draft::new(old, BTreeSet::new(), 0).retentions_to_save(&empty_report());
+    parts.iter().map(|former| Former::of_key(&former.key()).unwrap()).collect()
 }
 
 /// Returns group a's report of the `old` retentions that the `new` history lacks.
-fn report_of(old: &Stored, new: &Stored) -> Report {
-    let in_file = [("retention_ms", "5000"), ("retention_bytes", "100"), ("retention_forced", "true")];
-    let file_settings = in_file.map(|(key, text)| (key.to_owned(), text.to_owned())).into();
-    let report = Report { group: "a".to_owned(), file_settings, ..Report::default() };
+pub(super) fn report_of(old: &Stored, new: &Stored) -> Report {
+    let report = empty_report();
     let (mut draft, mut former) = (Draft::new(new, BTreeSet::new(), 0), saved(old));
     former.retain(|former| draft.inherit(former, &report));
     Report { former, ..report }
@@ -60,8 +61,8 @@ fn the_choices_for_many_groups_fit_into_notes() {
     for name_len in [1, 8, 127] {
         let retention_orders = (0..100).map(|n| (format!("{n:0name_len$}"), order.clone())).collect();
         let entry = Entry { retention_orders, ..Entry::default() };
-        let parts = Former::split(&Item::Topic("t".repeat(127)), &entry, "a", KEY_LEN_MAX);
-        assert!(parts.iter().all(|part| part.key().len() <= KEY_LEN_MAX));
+        let parts = Former::split(&Item::Topic("t".repeat(127)), &entry, "a", |_| GROUP_RETENTION_MS);
+        assert!(parts.iter().all(|part| part.key().len() <= Former::KEY_LEN_MAX));
         let joined: BTreeMap<_, _> = parts.into_iter().flat_map(|part| part.1.retention_orders).collect();
         assert_eq!(joined, entry.retention_orders);
     }
@@ -72,7 +73,7 @@ fn a_padded_number_fits_into_a_note() {
     let (mut old, padded) = (Stored::default(), format!("{:01000}", 9_000));
     order_ms(&mut old, &padded);
     put_retention(&mut old, &[("b", &with_attribute(&keeping(None), RETENTION_MS, &padded))], Some(&[]));
-    assert!(saved(&old).iter().all(|former| former.key().len() <= KEY_LEN_MAX));
+    assert!(saved(&old).iter().all(|former| former.key().len() <= Former::KEY_LEN_MAX));
     assert_eq!(hand_over(&old, &mut Stored::default()), [9_000; 3]);
 }
 
@@ -123,7 +124,9 @@ fn a_later_deletion_ends_a_dropped_retention() {
 
 #[test]
 fn a_dropped_order_reaches_the_other_groups_unless_it_is_shorter() {
-    for (dropped, expected) in [("9000", [9_000; 3]), ("0", [0; 3]), ("", [5_000; 3]), ("10", [1_000; 3])] {
+    for (dropped, expected) in
+        [("9000", [9_000; 3]), ("0", [0; 3]), ("00", [0; 3]), ("", [5_000; 3]), ("10", [1_000; 3])]
+    {
         let mut old = Stored::default();
         order_ms(&mut old, "1000");
         let mut new = old.clone();

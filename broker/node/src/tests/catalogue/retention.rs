@@ -1,5 +1,6 @@
 //! A Raft group that may have missed a longer retention must delete nothing by its own.
 
+use ledgermq_catalogue::GroupRow;
 use ledgermq_state::retention::LOOK_INTERVAL;
 
 use super::*;
@@ -321,6 +322,46 @@ async fn a_longer_retention_survives_a_restart_between_two_moves() {
         assert_eq!((groups.days(name), kept_ms(&groups, name)), (90, 60 * DAY_MS), "{name}");
     }
     groups.await_warnings(&[]).await;
+    groups.stop().await;
+}
+
+/// A dropped order lengthens the retention of two groups, and would shorten that of the third. The
+/// catalogue must learn that group's config file, which release 0.3.0 has not recorded.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_order_does_not_shorten_a_group_whose_config_file_keeps_more() {
+    let mut groups = Groups::start(LEVEL, true).await;
+    store_layout(&groups).await;
+    for (name, days) in [("b", 5), ("c", 5), ("d", 90)] {
+        groups.down(name).await;
+        groups.configs.get_mut(name).unwrap().retention_ms = days * DAY_MS;
+        groups.up(name).await;
+    }
+    let row_of_d = |groups: &Groups| StoredRows(groups.replica("d").tables()).group_row("d").unwrap();
+    let is_known =
+        |groups: &Groups| row_of_d(groups).file_settings.get("retention_ms") == Some(&(90 * DAY_MS).to_string());
+    await_that("the changed file is reported", || is_known(&groups)).await;
+
+    let of_release = GroupRow { file_settings: BTreeMap::new(), ..row_of_d(&groups) };
+    let rows = vec![(GroupRow::key("d"), Some(serde_json::to_vec(&of_release).unwrap().into()))];
+    groups.nodes["b"].host().keeper().edit_catalogue(&groups.replica("b"), |_| Ok(rows)).await.unwrap();
+    let is_reported = || StoredRows(groups.replica("b").tables()).group_row("d").is_some_and(|row| row != of_release);
+    await_that("the file is reported again", is_reported).await;
+    groups.await_rest().await;
+    assert!(is_known(&groups));
+
+    groups.down("d").await;
+    groups.keep_days(None, 30).await;
+    groups.await_rest().await;
+    groups.down("b").await;
+    groups.down("c").await;
+    groups.up("d").await;
+    eventually("the move succeeds", async || groups.cluster.admin.move_acl_ordering("d").await.is_ok()).await;
+    groups.up("b").await;
+    groups.up("c").await;
+    await_that("all groups may delete", || ["b", "c", "d"].iter().all(|name| may_delete(&groups, name))).await;
+    groups.await_rest().await;
+    assert_eq!(["b", "c", "d"].map(|name| groups.days(name)), [30, 30, 90]);
+    await_that("the difference is reported", || reports(&groups, "d", "differs from other Raft groups")).await;
     groups.stop().await;
 }
 
