@@ -204,7 +204,7 @@ impl<'a> Draft<'a> {
                         entry.set(group, value.clone(), false);
                     }
                 }
-                Change::Asked { value, index, for_all_ms, retention, .. } if *index > heard_index => {
+                Change::Asked { value, index, for_all_ms, asked_ms, retention } if *index > heard_index => {
                     entry.deletions.remove(group);
                     if matches!(item, Item::Topic(_)) {
                         let is_ordered = retention.as_ref().is_some_and(|it| it.for_all.is_some());
@@ -219,6 +219,9 @@ impl<'a> Draft<'a> {
                         entry.ordered_ms = *for_all_ms;
                     }
                     entry.set(group, value.clone(), true);
+                    if item.is_retention_setting() {
+                        entry.own_orders_ms.insert(group.clone(), *asked_ms);
+                    }
                 }
                 Change::Found(value) if entry.takes_found(group, report.is_import && !was_imported) => {
                     entry.set(group, value.clone(), false);
@@ -292,6 +295,7 @@ impl<'a> Draft<'a> {
             let mut entry = before.clone();
             entry.deletions.remove(group);
             entry.retention_orders.remove(group);
+            entry.own_orders_ms.remove(group);
             entry.set(group, entry.common.clone(), false);
             // The remaining groups may agree now, and a new group must get their value.
             holders.remove(group);

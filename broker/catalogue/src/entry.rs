@@ -52,6 +52,10 @@ pub struct Entry {
     /// The last choice of a topic's retention for each group, also for a group without a copy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) retention_orders: BTreeMap<String, RetentionOrder>,
+    /// When an operator last changed a retention setting in each group alone, in ms since 1970.
+    /// Release 0.3.0 records no such time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) own_orders_ms: BTreeMap<String, u64>,
 }
 
 /// A setting of a topic that a group can miss the change of.

@@ -80,9 +80,8 @@ impl Draft<'_> {
     }
 }
 
-/// Takes the cluster's value and the value of the reporting `group`, where they keep more. The
-/// differences of the other groups have no time, so each group reports its own. `in_file` is the
-/// setting's value in the config file.
+/// Takes the cluster's value and the value of the reporting `group`, where they keep more. Each
+/// other group reports its own difference. `in_file` is the setting's value in the config file.
 fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, in_file: &str) {
     if former.ordered_ms < entry.ordered_ms {
         return;
@@ -94,8 +93,13 @@ fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, in_file: &str
         entry.ordered_ms = former.ordered_ms;
     }
     if former.last_order_ms > entry.last_order_ms {
-        // An order ends all differences. A longer one may be younger than the order, and stays.
-        entry.variants.retain(|variant| !keeps_more(former.common.as_ref(), variant.value.as_ref()));
+        // An order ends the older differences. A longer one stays, because operators rely on it.
+        for other in before.variants.iter().flat_map(|variant| &variant.groups) {
+            let is_older = before.own_orders_ms.get(other).is_none_or(|own_ms| *own_ms <= former.last_order_ms);
+            if is_older && keeps_more(former.common.as_ref(), before.value_in(other)) {
+                entry.set(other, entry.common.clone(), false);
+            }
+        }
         if *entry != before {
             entry.last_order_ms = former.last_order_ms;
         }

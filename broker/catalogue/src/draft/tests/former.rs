@@ -190,6 +190,15 @@ fn a_dropped_order_ends_only_the_shorter_differences() {
 }
 
 #[test]
+fn a_groups_later_change_wins_over_a_dropped_order() {
+    let mut old = Stored::default();
+    order_ms(&mut old, "9000");
+    let mut new = Stored { number: old.number, ..Stored::default() };
+    set_own_ms(&mut new, "c", "10");
+    assert_eq!(hand_over(&old, &mut new), [9_000, 9_000, 10]);
+}
+
+#[test]
 fn a_dropped_order_ends_a_shorter_difference_although_it_keeps_no_more_than_the_cluster() {
     for (dropped, expected) in [("9000", [9_000; 3]), ("8000", [9_000; 3]), ("5", [9_000, 9_000, 10])] {
         let mut old = Stored::default();
