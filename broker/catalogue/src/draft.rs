@@ -94,9 +94,10 @@ impl<'a> Draft<'a> {
         match order {
             Order::Settings { values } => {
                 for (key, value) in values {
+                    let item = Item::Setting(key.clone());
+                    let ordered_ms = self.order_time_ms(&item);
                     let common = (!value.is_empty()).then(|| Value::Setting(value.clone()));
-                    let entry = Entry { common, ordered_ms, last_order_ms: ordered_ms, ..Entry::default() };
-                    self.store(&Item::Setting(key.clone()), entry);
+                    self.store(&item, Entry { common, ordered_ms, last_order_ms: ordered_ms, ..Entry::default() });
                 }
             }
             Order::PutConsumerGroup { group, change } => self.put_consumer_group(group, change),
@@ -124,14 +125,24 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Returns the time of a new order for an item. It follows each change that the entry knows,
+    /// even if that change has its time from a clock that is ahead.
+    fn order_time_ms(&self, item: &Item) -> u64 {
+        let entry = self.entry(item);
+        let own_ms = entry.own_orders_ms.values().copied().max().unwrap_or(0);
+        let known_ms = own_ms.max(entry.ordered_ms).max(entry.last_order_ms());
+        self.now_ms.max(known_ms.saturating_add(1))
+    }
+
     fn named_or_all(&self, named: &[String]) -> Vec<String> {
         if named.is_empty() { Vec::from_iter(self.groups.clone()) } else { named.to_vec() }
     }
 
     fn put_topic(&mut self, topic: &str, copies: &BTreeMap<String, TopicConfig>, retention_for: Option<&[String]>) {
-        let ordered_ms = self.now_ms;
+        let item = Item::Topic(topic.to_owned());
+        let ordered_ms = self.order_time_ms(&item);
         let retention_for = retention_for.map(|named| self.named_or_all(named)).unwrap_or_default();
-        self.edit(&Item::Topic(topic.to_owned()), |entry| {
+        self.edit(&item, |entry| {
             for (group, config) in copies {
                 // An order that only repeats a copy's difference has not asked for it.
                 let is_repeated =

@@ -199,6 +199,20 @@ fn a_groups_later_change_wins_over_a_dropped_order() {
 }
 
 #[test]
+fn a_dropped_order_ends_an_earlier_change_whose_clock_was_ahead() {
+    let ahead_ms = 60_000;
+    let mut old = Stored { number: ahead_ms, ..Stored::default() };
+    set_own_ms(&mut old, "c", "10");
+    put_retention(&mut old, &[("b", &keeping(Some(10)))], Some(&[]));
+    old.number -= ahead_ms;
+    let mut new = old.clone();
+    order_ms(&mut old, "9000");
+    put_retention(&mut old, &[("b", &keeping(Some(20_000)))], Some(&[]));
+    assert_eq!(hand_over(&old, &mut new), [9_000; 3]);
+    assert_eq!(new.entry(&Item::Topic("T".to_owned())).topics()["b"], keeping(Some(20_000)));
+}
+
+#[test]
 fn a_dropped_order_ends_a_shorter_difference_although_it_keeps_no_more_than_the_cluster() {
     for (dropped, expected) in [("9000", [9_000; 3]), ("8000", [9_000; 3]), ("5", [9_000, 9_000, 10])] {
         let mut old = Stored::default();
