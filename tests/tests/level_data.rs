@@ -36,8 +36,8 @@ fn archived_levels(first: u32) -> impl Iterator<Item = u32> {
 /// Starts the archived cluster in `folder` and checks that all stored data is there.
 fn open(folder: &Path, bug: Option<&str>) -> Result<Revived> {
     let mut cluster = Revived::unpack(folder, bug)?;
-    cluster.start_all(When::AtOnce)?;
     cluster.check_stored_digests()?;
+    cluster.start_all(When::AtOnce)?;
     cluster.check_answers(When::AtOnce)?;
     ensure!(cluster.is_at(cluster.head().level)?, "the format level changed without `upgrade finish`");
     Ok(cluster)
@@ -160,8 +160,9 @@ fn the_log_of_every_older_level_alone_gives_its_stored_digest() {
         for node in cluster.nodes() {
             std::fs::remove_dir_all(cluster.data_dir(node).join(writer::WHOLE).join("gen-0")).unwrap();
         }
-        cluster.start_all(When::AtOnce).unwrap();
         cluster.check_stored_digests().unwrap();
+        cluster.start_all(When::AtOnce).unwrap();
+        cluster.check_replicas().unwrap();
     }
 }
 

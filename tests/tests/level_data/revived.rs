@@ -4,7 +4,7 @@
 //! A network namespace ensures that the addresses are free. The nodes start without `ledgermq dev`,
 //! which would rewrite their stored configs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -243,8 +243,8 @@ impl Revived {
     }
 
     /// Waits until all replicas of a group have applied the stored log and are at the same index.
-    /// Returns their common digest.
-    fn await_digest(&self, group: &str) -> Result<String> {
+    /// Checks that their digests are equal.
+    fn check_digests(&self, group: &str) -> Result<()> {
         let stored = self.head().states[group].applied;
         let states = self.retry(|| {
             let states = self.head().nodes.values().map(|node| State::at(&node[group])).collect::<Result<Vec<_>>>()?;
@@ -253,16 +253,42 @@ impl Revived {
             Ok(states)
         })?;
         ensure!(states.iter().all(|it| *it == states[0]), "{BROKEN_PROMISE}: {group}: digests differ: {states:?}");
-        Ok(states[0].digest.clone())
+        Ok(())
     }
 
-    /// Checks that every replica has the digest that the writing program reported.
-    pub(super) fn check_stored_digests(&self) -> Result<()> {
-        for (group, State { digest, .. }) in &self.head().states {
-            let found = self.await_digest(group)?;
-            ensure!(found == *digest, "{BROKEN_PROMISE}: {group} was written with digest {digest}, and has {found}");
+    /// Checks that each replica with the whole log has the digest that the writing program reported.
+    /// Each node runs alone, because a leader may add entries as soon as it is elected.
+    pub(super) fn check_stored_digests(&mut self) -> Result<()> {
+        self.set_clock(When::AtOnce)?;
+        let mut unchecked = BTreeSet::from_iter(self.groups());
+        for node in self.nodes() {
+            self.running.clear();
+            self.start(node)?;
+            for (group, State { applied, digest }) in &self.head().states {
+                let found = self.await_replay(&self.head().nodes[&node][group], group)?;
+                // The node that was killed lacks the last entries.
+                if found.applied >= *applied {
+                    let case = format!("{group} was written with digest {digest}, and node {node} has {found:?}");
+                    ensure!(found.digest == *digest, "{BROKEN_PROMISE}: {case}");
+                    unchecked.remove(group);
+                }
+            }
         }
+        self.running.clear();
+        ensure!(unchecked.is_empty(), "{BROKEN_PROMISE}: no node has the whole log of {unchecked:?}");
         Ok(())
+    }
+
+    /// Waits until a replica has applied each entry that it knows as committed. Returns its state.
+    fn await_replay(&self, address: &str, group: &str) -> Result<State> {
+        self.retry(|| {
+            let status = ask(address, LEDGER_RAFT_STATUS)?;
+            let replica = status["groups"].as_array().into_iter().flatten().find(|it| it["brokerName"] == group);
+            let commit = replica.and_then(|it| it["commit"].as_u64()).context("the replica has no status")?;
+            let state = State::at(address)?;
+            ensure!(state.applied >= commit, "{group} does not reach {commit}: {state:?}");
+            Ok(state)
+        })
     }
 
     /// Sends the leaders the stored requests for the time `when` (at once, or ten days later), and
@@ -278,7 +304,7 @@ impl Revived {
 
     /// Checks that all replicas of each group have the same state.
     pub(super) fn check_replicas(&self) -> Result<()> {
-        self.groups().iter().try_for_each(|group| self.await_digest(group).map(drop))
+        self.groups().iter().try_for_each(|group| self.check_digests(group))
     }
 }
 
