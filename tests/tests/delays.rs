@@ -278,6 +278,7 @@ fn what_fails_while_the_leader_dies_ends_as_a_dead_letter_all_the_same() {
     // The Go client treats any response to a send-back as success, so a restarted node must not
     // respond until it knows the leader.
     stage.cluster.fail_over().unwrap();
+    let failed_over_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     for (library, group, peer) in peers {
         let sent = Notes::of(&peer.history().unwrap()).unwrap().sent;
         assert_eq!(sent.len(), 150);
@@ -288,8 +289,11 @@ fn what_fails_while_the_leader_dies_ends_as_a_dead_letter_all_the_same() {
         let notes = Notes::of(&History::read(&[peer.stop().unwrap()]).unwrap()).unwrap();
         for (id, count) in &dead {
             let (got, ordered) = (&notes.got[id], &notes.ordered[id]);
-            let last_tries = got.iter().filter(|(tries, _)| *tries >= 2).count();
-            assert!(got.len() >= 3 && *count <= last_tries, "{id} is a dead letter {count} times: {got:?}");
+            let last_tries = Vec::from_iter(got.iter().filter(|(tries, _)| *tries >= 2));
+            // A dying leader may store a send-back and not answer. Java then resends the message.
+            let resends_max = last_tries.iter().filter(|(_, tried_ms)| *tried_ms <= failed_over_ms).count();
+            let count_max = last_tries.len() + resends_max;
+            assert!(got.len() >= 3 && *count <= count_max, "{id} is a dead letter {count} times: {got:?}");
             assert!(ordered.len() >= 3, "{id} became a dead letter of the orderly group too early: {ordered:?}");
         }
         let more = notes.got.values().filter(|got| got.len() > 3).count();
