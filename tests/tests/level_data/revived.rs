@@ -256,7 +256,7 @@ impl Revived {
         Ok(())
     }
 
-    /// Checks that each replica with the whole log has the digest that the writing program reported.
+    /// Checks that each replica with the whole log has the digest that its writer reported.
     /// Each node runs alone, because a leader may add entries as soon as it is elected.
     pub(super) fn check_stored_digests(&mut self) -> Result<()> {
         self.set_clock(When::AtOnce)?;
