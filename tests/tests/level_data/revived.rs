@@ -206,9 +206,7 @@ impl Revived {
         self.retry(|| {
             for node in self.running.keys() {
                 let address = &self.head().nodes[node][group];
-                let status = ask(address, LEDGER_RAFT_STATUS)?;
-                let mut replicas = status["groups"].as_array().into_iter().flatten();
-                if replicas.any(|it| it["brokerName"] == group && it["role"] == "leader") {
+                if replica_status(address, group)?["role"] == "leader" {
                     return Ok(address.clone());
                 }
             }
@@ -282,9 +280,7 @@ impl Revived {
     /// Waits until a replica has applied each entry that it knows as committed. Returns its state.
     fn await_replay(&self, address: &str, group: &str) -> Result<State> {
         self.retry(|| {
-            let status = ask(address, LEDGER_RAFT_STATUS)?;
-            let replica = status["groups"].as_array().into_iter().flatten().find(|it| it["brokerName"] == group);
-            let commit = replica.and_then(|it| it["commit"].as_u64()).context("the replica has no status")?;
+            let commit = replica_status(address, group)?["commit"].as_u64().context("the replica has no status")?;
             let state = State::at(address)?;
             ensure!(state.applied >= commit, "{group} does not reach {commit}: {state:?}");
             Ok(state)
@@ -310,6 +306,13 @@ impl Revived {
 
 fn ask(address: &str, code: i32) -> Result<Value> {
     Ok(Request::of_body(code, "").call(&mut Connection::open(address)?, &[])?["json"].take())
+}
+
+/// Returns the Raft status of a group's replica, or null if the node at `address` reports none.
+fn replica_status(address: &str, group: &str) -> Result<Value> {
+    let status = ask(address, LEDGER_RAFT_STATUS)?;
+    let mut replicas = status["groups"].as_array().into_iter().flatten();
+    Ok(replicas.find(|it| it["brokerName"] == group).cloned().unwrap_or_default())
 }
 
 fn enter_own_network() -> Result<()> {
