@@ -93,7 +93,8 @@ fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, in_file: &str
         entry.ordered_ms = former.ordered_ms;
     }
     if former.last_order_ms > entry.last_order_ms {
-        // An order ends the older differences. A longer one stays, because operators rely on it.
+        // An order ends the older differences. A difference that keeps more than the order stays,
+        // because operators rely on that retention.
         for other in before.variants.iter().flat_map(|variant| &variant.groups) {
             let is_older = before.own_orders_ms.get(other).is_none_or(|own_ms| *own_ms <= former.last_order_ms);
             if is_older && keeps_more(former.common.as_ref(), before.value_in(other)) {
