@@ -36,9 +36,26 @@ pub trait Rows {
 
     /// Returns a Raft group's `retention_ms`. `file_ms` is the value of the config file.
     fn retention_ms_in(&self, group: &str, file_ms: u64) -> u64 {
-        match self.entry(&Item::Setting("retention_ms".to_owned())).value_in(group) {
+        let mut entry = self.entry(&Item::Setting("retention_ms".to_owned()));
+        entry.choose_setting(group, &file_ms.to_string());
+        match entry.value_in(group) {
             Some(Value::Setting(text)) => text.parse().unwrap_or(file_ms),
             _ => file_ms,
+        }
+    }
+
+    /// Gives a Raft group its longest retention in an item's `entry`, by the config file in the
+    /// group's `row`.
+    fn choose(&self, item: &Item, entry: &mut Entry, group: &str, row: &GroupRow) {
+        if !entry.awaits_choice(group) {
+            return;
+        }
+        if let Item::Setting(key) = item {
+            if let Some(in_file) = row.file_settings.get(key) {
+                entry.choose_setting(group, in_file);
+            }
+        } else if let Some(file_ms) = row.file_retention_ms() {
+            entry.choose_topic(group, self.retention_ms_in(group, file_ms));
         }
     }
 
@@ -117,7 +134,7 @@ impl<'a> Draft<'a> {
                 self.edit(&Item::Topic(topic.clone()), |entry| {
                     for group in groups {
                         entry.set(&group, None, true);
-                        entry.retention_orders.remove(&group);
+                        entry.forget_retentions(&group);
                         entry.deletions.insert(group, ordered_ms);
                     }
                 });
@@ -152,13 +169,14 @@ impl<'a> Draft<'a> {
                 let last_chosen = entry.retention_orders.get(group).map(|order| order.value.as_ref());
                 let expected = entry.topic_in(group).map(retention_of).or(last_chosen);
                 if expected.is_some_and(|expected| expected != retention_of(config)) {
-                    entry.retention_orders.insert(group.clone(), RetentionOrder::of(config, ordered_ms));
+                    entry.order_retention(group, RetentionOrder::of(config, ordered_ms));
                 }
                 entry.set(group, Some(Value::Topic(config.clone())), is_asked);
             }
             if let Some(copy) = copies.values().next() {
-                let order = RetentionOrder::of(copy, ordered_ms);
-                entry.retention_orders.extend(retention_for.into_iter().map(|group| (group, order.clone())));
+                for group in &retention_for {
+                    entry.order_retention(group, RetentionOrder::of(copy, ordered_ms));
+                }
             }
             entry.last_order_ms = ordered_ms;
         });
@@ -198,6 +216,9 @@ impl<'a> Draft<'a> {
         let was_imported = before.as_ref().is_some_and(|row| row.is_imported);
         let is_other = |row: &GroupRow| row.id != report.row.id || row.file_settings != report.row.file_settings;
         let mut has_news = before.as_ref().is_none_or(is_other) || (report.row.is_imported && !was_imported);
+        for item in &report.choices {
+            self.take_choice(item, report);
+        }
         // The settings come first, because a topic without a retention has that of its group.
         let (settings, others): (Vec<_>, Vec<_>) =
             report.changes.iter().partition(|(item, _)| matches!(item, Item::Setting(_)));
@@ -217,6 +238,7 @@ impl<'a> Draft<'a> {
                 }
                 Change::Asked { value, index, for_all_ms, asked_ms, retention } if *index > heard_index => {
                     entry.deletions.remove(group);
+                    entry.earlier.remove(group);
                     if matches!(item, Item::Topic(_)) {
                         let is_ordered = retention.as_ref().is_some_and(|it| it.for_all.is_some());
                         match value {
@@ -226,8 +248,7 @@ impl<'a> Draft<'a> {
                     } else if *for_all_ms > entry.ordered_ms
                         && (entry.variant_of(group).is_none() || matches!(item, Item::Setting(_)))
                     {
-                        entry.set_common(value.clone());
-                        entry.ordered_ms = *for_all_ms;
+                        entry.order_common(value.clone(), *for_all_ms);
                     }
                     entry.set(group, value.clone(), true);
                     if item.is_retention_setting() {
@@ -253,6 +274,14 @@ impl<'a> Draft<'a> {
             let row = GroupRow { is_imported: was_imported || report.row.is_imported, ..report.row.clone() };
             let row = serde_json::to_vec(&row).expect("a row has only text and numbers");
             self.changed.insert(GroupRow::key(group), Some(row.into()));
+        }
+    }
+
+    fn take_choice(&mut self, item: &Item, report: &Report) {
+        let mut entry = self.entry(item);
+        if entry.awaits_choice(&report.group) {
+            self.choose(item, &mut entry, &report.group, &report.row);
+            self.store(item, entry);
         }
     }
 
@@ -289,13 +318,10 @@ impl<'a> Draft<'a> {
     /// Returns a Raft group's `retention_ms`, by the config file that the group has reported.
     /// `file_ms` stands in for a file that is not reported.
     fn reported_retention_ms(&self, group: &str, report: &Report, file_ms: u64) -> u64 {
-        let in_file = self.latest_row(group, report).and_then(|row| row.file_retention_ms());
+        // The row in `report` is newer than the stored one.
+        let row = if group == report.group { Some(report.row.clone()) } else { self.group_row(group) };
+        let in_file = row.and_then(|row| row.file_retention_ms());
         self.retention_ms_in(group, in_file.unwrap_or(file_ms))
-    }
-
-    /// Returns a Raft group's row. The row in `report` is newer than the stored one.
-    fn latest_row(&self, group: &str, report: &Report) -> Option<GroupRow> {
-        if group == report.group { Some(report.row.clone()) } else { self.group_row(group) }
     }
 
     /// Removes a retired Raft group from all rows.
@@ -305,7 +331,7 @@ impl<'a> Draft<'a> {
             let (before, mut holders) = (self.entry(&item), self.holders(&item));
             let mut entry = before.clone();
             entry.deletions.remove(group);
-            entry.retention_orders.remove(group);
+            entry.forget_retentions(group);
             entry.own_orders_ms.remove(group);
             entry.set(group, entry.common.clone(), false);
             // The remaining groups may agree now, and a new group must get their value.

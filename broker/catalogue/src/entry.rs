@@ -56,6 +56,10 @@ pub struct Entry {
     /// Release 0.3.0 records no such time.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) own_orders_ms: BTreeMap<String, u64>,
+    /// The retentions that a group had before it got one unasked, until it has chosen the longest.
+    /// `None` stands for the default.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) earlier: BTreeMap<String, BTreeSet<Option<String>>>,
 }
 
 /// A setting of a topic that a group can miss the change of.
@@ -197,6 +201,12 @@ impl Entry {
         }
     }
 
+    /// Records a retention that an operator has confirmed for a group's copy of a topic.
+    pub(crate) fn order_retention(&mut self, group: &str, order: RetentionOrder) {
+        self.retention_orders.insert(group.to_owned(), order);
+        self.earlier.remove(group);
+    }
+
     /// Records a choice of a topic's retention for a group. Returns false if a later one exists.
     pub(crate) fn choose_retention(&mut self, group: &str, order: RetentionOrder) -> bool {
         let is_latest = self.retention_orders.get(group).is_none_or(|last| last.ordered_ms <= order.ordered_ms);
@@ -212,7 +222,11 @@ impl Entry {
     pub(crate) fn restore_retention(&mut self, group: &str, made_ms: u64, group_ms: u64) {
         let (Some(order), Some(copy)) = (self.retention_orders.get(group), self.topic_in(group)) else { return };
         match order.apply_unless_shorter(copy, group_ms) {
-            Some(changed) if changed != *copy => self.set(group, Some(Value::Topic(changed)), self.is_asked_in(group)),
+            Some(changed) if changed != *copy => {
+                let earlier = copy.attributes.get(RETENTION_MS).cloned();
+                self.earlier.entry(group.to_owned()).or_default().insert(earlier);
+                self.set(group, Some(Value::Topic(changed)), self.is_asked_in(group));
+            }
             None if made_ms < order.ordered_ms => self.mark_missed_retention(group),
             _ => {}
         }
@@ -235,7 +249,7 @@ impl Entry {
     pub(crate) fn withdraw(&mut self, group: &str, copy: Option<&TopicConfig>) {
         let mut others = self.topics();
         let refused = others.remove(group);
-        self.retention_orders.remove(group);
+        self.forget_retentions(group);
         let is_asked = copy.is_some() && self.is_asked_in(group);
         self.set(group, copy.cloned().map(Value::Topic), is_asked);
         let (Some(refused), Some(copy)) = (refused, copy) else { return };
@@ -244,6 +258,12 @@ impl Entry {
             .entry(group.to_owned())
             .or_default()
             .extend(Part::changed(copy, &refused).into_iter().filter(is_missed));
+    }
+
+    /// Drops the last choice of a retention for a group, and the group's earlier retentions.
+    pub(crate) fn forget_retentions(&mut self, group: &str) {
+        self.retention_orders.remove(group);
+        self.earlier.remove(group);
     }
 
     /// Clears the marks of the parts in which all copies are alike, as after a change is undone.
@@ -278,6 +298,14 @@ impl Entry {
     pub(crate) fn set_common(&mut self, value: Option<Value>) {
         self.variants.retain(|variant| variant.value != value);
         self.common = value;
+    }
+
+    /// Sets the cluster's value by an operator's order. The groups that take it have no choice.
+    pub(crate) fn order_common(&mut self, value: Option<Value>, ordered_ms: u64) {
+        self.set_common(value);
+        self.ordered_ms = ordered_ms;
+        let differs = |group: &String| self.variants.iter().any(|variant| variant.groups.contains(group));
+        self.earlier.retain(|group, _| differs(group));
     }
 
     /// Makes a value the cluster's once all `groups` have it. Until an operator has chosen one, the

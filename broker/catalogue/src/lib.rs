@@ -11,6 +11,7 @@
 //! draft             changes rows by an order or a report, at the leader of the ordering group
 //! order, report     what an operator asks of all groups; what one group has changed
 //! former            the retentions that a group saves from a replaced history
+//! earlier           lets each group choose between its earlier retention and an unasked one
 //! entry             the value of one item in each Raft group
 //! item, retention   what a row describes, and its key; the choices of a topic's retention
 //! ```
@@ -18,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod draft;
+mod earlier;
 mod entry;
 mod former;
 mod item;

@@ -25,6 +25,10 @@ pub struct Report {
     /// leaves the group's row as it is. Release 0.3.0 ignores the retentions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<Former>,
+    /// The items whose entries wait for the group's choice of a retention. The config file in `row`
+    /// decides. Release 0.3.0 ignores them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<Item>,
 }
 
 /// What has happened to one item in a Raft group.

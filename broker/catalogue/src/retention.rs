@@ -28,15 +28,25 @@ impl RetentionOrder {
     /// shorter than the copy's, because no operator has seen which messages would go. `group_ms` is
     /// the `retention_ms` of the Raft group.
     pub(crate) fn apply_unless_shorter(&self, copy: &TopicConfig, group_ms: u64) -> Option<TopicConfig> {
-        let mut changed = copy.clone();
-        match &self.value {
-            Some(value) => changed.attributes.insert(RETENTION_MS.to_owned(), value.clone()),
-            None => changed.attributes.remove(RETENTION_MS),
-        };
-        let default_ms = if group_ms == 0 { FOREVER_MS } else { group_ms };
-        let kept_ms = |copy: &TopicConfig| topic_retention_ms(&copy.attributes).unwrap_or(default_ms);
-        (kept_ms(&changed) >= kept_ms(copy)).then_some(changed)
+        let changed = with_retention(copy, self.value.clone());
+        (kept_ms(&changed, group_ms) >= kept_ms(copy, group_ms)).then_some(changed)
     }
+}
+
+/// Returns `copy` with this value of `retention.ms`.
+pub(crate) fn with_retention(copy: &TopicConfig, value: Option<String>) -> TopicConfig {
+    let mut changed = copy.clone();
+    match value {
+        Some(value) => changed.attributes.insert(RETENTION_MS.to_owned(), value),
+        None => changed.attributes.remove(RETENTION_MS),
+    };
+    changed
+}
+
+/// Returns how long `copy` keeps messages in a Raft group whose `retention_ms` is `group_ms`.
+pub(crate) fn kept_ms(copy: &TopicConfig, group_ms: u64) -> u64 {
+    let default_ms = if group_ms == 0 { FOREVER_MS } else { group_ms };
+    topic_retention_ms(&copy.attributes).unwrap_or(default_ms)
 }
 
 /// What operators have done to a topic's retention in one Raft group, since its last report.

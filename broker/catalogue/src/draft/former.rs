@@ -1,6 +1,7 @@
 //! Takes the longer retentions of a replaced history into the catalogue.
 
 use super::{Draft, Rows};
+use crate::earlier::limit_of;
 use crate::entry::{Entry, Value};
 use crate::former::Former;
 use crate::item::Item;
@@ -13,12 +14,17 @@ impl Draft<'_> {
         let file_ms = report.row.file_retention_ms().unwrap_or(0);
         let group_ms = |group: &str| self.reported_retention_ms(group, report, file_ms);
         let items = self.keys_under("").into_iter().filter_map(|key| Item::of_key(&key));
-        items.flat_map(|item| Former::split(&item, &self.entry(&item), &report.group, group_ms)).collect()
+        let save = |item: Item| {
+            let mut entry = self.entry(&item);
+            self.choose(&item, &mut entry, &report.group, &report.row);
+            Former::split(&item, &entry, &report.group, group_ms)
+        };
+        items.flat_map(save).collect()
     }
 
     /// Takes each longer retention of `former`, unless this history has a later order. A shorter
-    /// one stays dropped, because operators have relied on the present one since. So no Raft group
-    /// keeps less than before. Returns whether the item has changed.
+    /// one stays dropped, because operators have relied on the present one since. Each Raft group
+    /// may still choose its earlier retention. Returns whether the item has changed.
     ///
     /// `report` says who has saved `former`. The result depends on nothing else, so that group can
     /// foresee it. The settings must come first, because a topic without a retention has that of
@@ -30,7 +36,7 @@ impl Draft<'_> {
             Item::Setting(key) => {
                 let Some(in_file) = report.row.file_settings.get(key) else { return false };
                 inherit_setting(&mut entry, former, &report.group, in_file);
-                self.undo_shortenings(key, &mut entry, &before, report);
+                entry.note_earlier_settings(&before, &self.groups);
             }
             _ => self.inherit_topic(&mut entry, former, report),
         }
@@ -41,18 +47,6 @@ impl Draft<'_> {
         // `store` would drop the choices for an unknown topic, which a group may still report.
         self.changed.insert(item.key(), entry.encode());
         true
-    }
-
-    /// Leaves each Raft group its value from `before`, if `entry` would let the group keep less.
-    /// The config files may differ, so a value that is longer for one group can shorten another.
-    fn undo_shortenings(&self, key: &str, entry: &mut Entry, before: &Entry, report: &Report) {
-        for group in &self.groups {
-            let row = self.latest_row(group, report).unwrap_or_default();
-            let Some(in_file) = row.file_settings.get(key) else { continue };
-            if limit_of(entry.value_in(group), in_file) < limit_of(before.value_in(group), in_file) {
-                entry.set(group, before.value_in(group).cloned(), before.is_asked_in(group));
-            }
-        }
     }
 
     fn inherit_topic(&self, entry: &mut Entry, former: &Entry, report: &Report) {
@@ -108,13 +102,4 @@ fn inherit_setting(entry: &mut Entry, former: &Entry, group: &str, in_file: &str
     if keeps_more(former.value_in(group), entry.value_in(group)) {
         entry.set(group, former.value_in(group).cloned(), former.is_asked_in(group));
     }
-}
-
-/// Returns a number that grows with what a retention setting keeps.
-fn limit_of(value: Option<&Value>, in_file: &str) -> u64 {
-    let text = if let Some(Value::Setting(text)) = value { text } else { in_file };
-    let limit = text.parse();
-    // These turn a limit, or forced deletion, off.
-    let is_off = limit == Ok(0) || text == "false";
-    if is_off { u64::MAX } else { limit.unwrap_or(0) }
 }

@@ -6,6 +6,7 @@
 //! | is a setting with a retention that the group hands over | the group keeps it |
 //! | has a deletion for this group | the group deletes it once, and reports that |
 //! | has been used since that deletion was ordered | the group keeps it, and reports the same |
+//! | has got a retention unasked | the group takes the longer one, and reports its config file |
 //! | has a value that the catalogue lacks | the group reports it |
 //! | has another value in the catalogue | the group takes that value |
 
@@ -26,6 +27,9 @@ use super::handover::Handover;
 
 /// A report is full once its changes have about this many bytes.
 pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum number of choices of a retention in one report.
+const CHOICES_MAX: usize = 1_024;
 
 /// Returns the retention settings in this node's config file, by key.
 pub(super) fn file_settings(replica: &Replica) -> BTreeMap<String, String> {
@@ -62,7 +66,7 @@ pub(super) struct Plan {
     /// Why an item cannot be followed, by its key.
     pub(super) refused: BTreeMap<String, String>,
     pub(super) report: Option<Report>,
-    /// A report whose only news is the config file.
+    /// A report whose only news is the config file, and the choices that follow from that.
     pub(super) file_report: Option<Report>,
     pub(super) handover: Handover,
 }
@@ -72,6 +76,8 @@ pub(super) struct Plan {
 struct Changes {
     list: Vec<(Item, Change)>,
     bytes: usize,
+    /// The items in which the group has chosen between retentions.
+    choices: Vec<Item>,
 }
 
 impl Changes {
@@ -114,16 +120,19 @@ impl Agenda {
                 || is_held(item)
                 || self.decide(replica, item, notes.get(item), is_import, &mut plan, &mut changes)
         });
+        open.extend(changes.choices.iter().cloned());
         (self.open, plan.handover) = (open, handover);
         let file_settings = file_settings(replica);
         let has_news = !changes.list.is_empty() || !row.as_ref().is_some_and(|row| row.id == id && row.is_imported);
         let has_other_file = row.is_some_and(|row| row.file_settings != file_settings);
         let is_imported = !is_import || !changes.is_full();
         let row = GroupRow { id, heard_index: reported_index, is_imported, file_settings };
-        let report = Report { group: own.clone(), row, is_import, changes: changes.list, ..Report::default() };
+        let Changes { list: changes, mut choices, .. } = changes;
+        choices.truncate(CHOICES_MAX);
+        let report = Report { group: own.clone(), row, is_import, changes, choices, ..Report::default() };
         if has_news {
             plan.report = Some(report);
-        } else if has_other_file {
+        } else if has_other_file || !report.choices.is_empty() {
             plan.file_report = Some(report);
         }
         plan
@@ -163,7 +172,14 @@ impl Agenda {
         plan: &mut Plan,
         changes: &mut Changes,
     ) -> bool {
-        let (entry, own) = (StoredRows(replica.tables()).entry(item), &replica.identity().broker_name);
+        let own = &replica.identity().broker_name;
+        let rows = StoredRows(replica.tables());
+        let mut entry = rows.entry(item);
+        if entry.awaits_choice(own) {
+            let row = GroupRow { file_settings: file_settings(replica), ..GroupRow::default() };
+            rows.choose(item, &mut entry, own, &row);
+            changes.choices.push(item.clone());
+        }
         let planned_index = Some(plan.index);
         let step =
             |command: Command| NotedChange { command: command.encode(), planned_index, ..NotedChange::default() };

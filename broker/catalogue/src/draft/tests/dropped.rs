@@ -1,6 +1,6 @@
 //! Tries every short history of retention changes, and lets a new history drop its end.
 
-use super::former::{order_ms, report_of};
+use super::former::{choose, order_ms, report_of};
 use super::retention::keeping;
 use super::*;
 use crate::retention::RetentionReport;
@@ -62,6 +62,9 @@ fn after(stored: &Stored, steps: &[Step]) -> Stored {
                 report(&mut stored, "b", &Item::Topic("T".to_owned()), change);
             }
         }
+        for (group, file_ms) in FILES {
+            choose(&mut stored, group, file_ms);
+        }
         // No two steps share a millisecond, nor follow each other within one.
         stored.number += 10;
     }
@@ -76,7 +79,10 @@ struct Kept {
 }
 
 impl Kept {
+    /// Returns what a group keeps once it has chosen by a config file with `file_ms`.
     fn in_group(stored: &Stored, (group, file_ms): (&str, u64)) -> Self {
+        let mut stored = stored.clone();
+        choose(&mut stored, group, file_ms);
         let by_default_ms = stored.retention_ms_in(group, file_ms);
         let own_ms = retention_of(&stored.entry(&Item::Topic("T".to_owned())).topics()[group]).map(|it| it.parse());
         Self { by_default_ms, of_topic_ms: own_ms.map_or(by_default_ms, Result::unwrap) }
@@ -102,8 +108,9 @@ fn first_history() -> Stored {
     stored
 }
 
-/// Lets group a hand `old` over to `new`. No group may keep less than `new` has said, and group a
-/// may not keep less than `old` has said. Returns the rows afterwards.
+/// Lets group a hand `old` over to `new`. No group may keep less than `new` has said, whichever
+/// config file its leader has by now. Group a may not keep less than `old` has said either. Returns
+/// the rows afterwards.
 #[track_caller]
 fn check_handover(old: &Stored, new: &Stored, case: std::fmt::Arguments<'_>) -> Stored {
     let handover = report_of(old, new);
@@ -112,9 +119,11 @@ fn check_handover(old: &Stored, new: &Stored, case: std::fmt::Arguments<'_>) -> 
         merged.edit(|draft| draft.report(&handover, GROUP_RETENTION_MS));
     }
     assert_eq!(report_of(old, &merged).former, [], "one report ends the handover: {case}");
-    for group in FILES {
-        let kept = Kept::in_group(&merged, group);
-        assert!(kept.covers(Kept::in_group(new, group)), "{group:?} falls to {kept:?}: {case}");
+    if !handover.former.is_empty() {
+        for group in FILES.iter().flat_map(|(name, _)| FILES.map(|(_, file_ms)| (*name, file_ms))) {
+            let kept = Kept::in_group(&merged, group);
+            assert!(kept.covers(Kept::in_group(new, group)), "{group:?} falls to {kept:?}: {case}");
+        }
     }
     let kept = Kept::in_group(&merged, FILES[0]);
     assert!(kept.covers(Kept::in_group(old, FILES[0])), "a falls to {kept:?}: {case}");

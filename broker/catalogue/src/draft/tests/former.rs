@@ -33,6 +33,19 @@ pub(super) fn report_of(old: &Stored, new: &Stored) -> Report {
     Report { former, ..report }
 }
 
+/// Lets a group report its choices of a retention, by a config file with `file_ms`.
+pub(super) fn choose(stored: &mut Stored, group: &str, file_ms: u64) {
+    let items = [Item::Setting("retention_ms".to_owned()), Item::Topic("T".to_owned())];
+    let choices = Vec::from_iter(items.into_iter().filter(|item| stored.entry(item).awaits_choice(group)));
+    if choices.is_empty() {
+        return;
+    }
+    let row = GroupRow { file_settings: file_with(file_ms), ..stored.group_row(group).unwrap_or_default() };
+    let report = Report { group: group.to_owned(), row, choices, ..Report::default() };
+    stored.edit(|draft| draft.report(&report, GROUP_RETENTION_MS));
+    assert!(report.choices.iter().all(|item| !stored.entry(item).awaits_choice(group)));
+}
+
 /// Lets group a hand over what the `old` history says, and returns the retentions of a, b and c.
 fn hand_over(old: &Stored, new: &mut Stored) -> [u64; 3] {
     let report = report_of(old, new);
@@ -154,8 +167,33 @@ fn a_dropped_size_limit_or_forced_deletion_is_taken_only_if_it_keeps_more() {
         old.edit(|draft| draft.order(&order(dropped)));
         let expected = if is_taken { old.entry(&item) } else { new.entry(&item) };
         hand_over(&old, &mut new);
-        assert_eq!(new.entry(&item), expected, "{key}: {before:?}, then {dropped:?}");
+        let entry = Entry { earlier: BTreeMap::new(), ..new.entry(&item) };
+        assert_eq!(entry, expected, "{key}: {before:?}, then {dropped:?}");
     }
+}
+
+/// Release 0.3.0 reports no config file, and a group's new leader may have another one.
+#[test]
+fn a_group_stays_with_a_longer_config_file_that_the_catalogue_does_not_know() {
+    let (setting, topic) = (Item::Setting("retention_ms".to_owned()), Item::Topic("T".to_owned()));
+    let mut old = Stored::default();
+    put_retention(&mut old, &[("a", &keeping(None)), ("b", &keeping(None))], None);
+    let mut new = old.clone();
+    order_ms(&mut old, "9000");
+    put_retention(&mut old, &[("a", &keeping(Some(10_000))), ("b", &keeping(Some(10_000)))], Some(&[]));
+    hand_over(&old, &mut new);
+    assert_eq!(new.retention_ms_in("b", 20_000), 20_000, "the choice holds before it is reported");
+
+    let mut confirmed = new.clone();
+    choose(&mut new, "b", 20_000);
+    assert_eq!(new.retention_ms_in("b", 20_000), 20_000);
+    assert_eq!(new.entry(&topic).topics()["b"], keeping(None));
+    assert!(new.entry(&setting).differs_unasked("b") && new.entry(&topic).differs_unasked("b"));
+    assert_eq!(report_of(&old, &new).former, [], "the handover does not undo the choice");
+
+    order_ms(&mut confirmed, "9000");
+    put_retention(&mut confirmed, &[("b", &keeping(Some(10_000)))], Some(&[]));
+    assert!(!confirmed.entry(&setting).awaits_choice("b") && !confirmed.entry(&topic).awaits_choice("b"));
 }
 
 /// The groups of a restore end at different times, so the reporting group's copy may be the older.

@@ -365,6 +365,48 @@ async fn a_dropped_order_does_not_shorten_a_group_whose_config_file_keeps_more()
     groups.stop().await;
 }
 
+/// The handover ends while the group with the longer config file is down, and has not reported it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_order_does_not_shorten_a_group_whose_config_file_is_unknown() {
+    let mut groups = Groups::start(LEVEL, true).await;
+    store_layout(&groups).await;
+    groups.order(put_topic("T", 2, &["b", "c", "d"])).await;
+    for name in ["b", "c", "d"] {
+        groups.down(name).await;
+        groups.configs.get_mut(name).unwrap().retention_ms = 5 * DAY_MS;
+        groups.up(name).await;
+    }
+    let is_known = |name: &&str| {
+        let row = StoredRows(groups.replica("d").tables()).group_row(name).unwrap();
+        row.file_settings["retention_ms"] == (5 * DAY_MS).to_string()
+    };
+    await_that("the files are reported", || ["b", "c", "d"].iter().all(is_known)).await;
+    groups.await_rest().await;
+    groups.down("c").await;
+    groups.down("d").await;
+    groups.keep_days(None, 30).await;
+    keep(&groups, 30 * DAY_MS).await;
+    groups.down("b").await;
+    groups.up("d").await;
+    eventually("the move succeeds", async || groups.cluster.admin.move_acl_ordering("d").await.is_ok()).await;
+    groups.up("b").await;
+    let has_own_retention = |groups: &Groups, name| {
+        groups.replica(name).tables().topic("T").unwrap().settings().attributes.contains_key("retention.ms")
+    };
+    await_that("the order is handed over", || groups.days("d") == 30 && has_own_retention(&groups, "d")).await;
+
+    groups.configs.get_mut("c").unwrap().retention_ms = 90 * DAY_MS;
+    groups.up("c").await;
+    let has_chosen = |item: &Item| !StoredRows(groups.replica("c").tables()).entry(item).awaits_choice("c");
+    let items = [Item::Setting("retention_ms".to_owned()), Item::Topic("T".to_owned())];
+    await_that("the differences are reported", || reports(&groups, "c", "in topic T")).await;
+    await_that("the catalogue has the choices", || items.iter().all(has_chosen)).await;
+    groups.await_rest().await;
+    assert_eq!((groups.days("c"), has_own_retention(&groups, "c")), (90, false));
+    assert!(reports(&groups, "c", "in the setting retention_ms"));
+    groups.stop().await;
+}
+
 /// A change of the retention must not create a topic anew while all its groups are down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retention_is_refused_while_no_copy_is_within_reach() {
