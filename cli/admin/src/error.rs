@@ -63,6 +63,8 @@ pub enum Error {
     NewNodeUnknown { address: String, source: Box<Error> },
     #[error("replica {0} has voted: empty its data folder, and join again")]
     HasVoted(u64),
+    #[error("another change of the members of {0} is under way")]
+    MembersChanging(String),
     #[error("the change may still take effect, so check `ledgermq admin raft status`: {}", .0.with_sources())]
     MembersUnconfirmed(Box<Error>),
     #[error("the new replicas have not caught up after {} s: {why}", waited.as_secs())]

@@ -10,6 +10,7 @@ use ledgermq_client::Admin;
 use ledgermq_protocol::membership::{MembershipChange, Newcomer};
 use ledgermq_protocol::raft_status::{Member, RaftStatus};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::member_name::MemberName;
@@ -179,18 +180,60 @@ pub async fn replace_member(admin: &Admin, group: &str, old: u64, new: &str, tim
     change(admin, group, &asked, done).await
 }
 
-/// Makes learner `new` a voter once it has caught up. The same membership change removes the
-/// members `old`.
-pub async fn seat(admin: &impl Asker, group: &str, new: u64, old: &[u64], timeout: Duration) -> Result<RaftStatus> {
-    let (_, now) = leader(admin, group).await?;
-    let promote = Vec::from_iter((!is_voter(&now, new)).then_some(new));
-    if !promote.is_empty() {
-        wait_until_caught_up(admin, group, &promote, timeout).await?;
+/// The place that a joining replica takes in its group.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Seat {
+    /// The Raft ids of the members that leave.
+    pub replaces: Vec<u64>,
+    /// The number of voters beyond which the replica must not enlarge the group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voters_max: Option<usize>,
+}
+
+impl Seat {
+    /// Whether the group has all its voters without the replica, and none of them is to leave. The
+    /// balancer or an operator has then replaced the lost voter first.
+    fn is_taken(&self, now: &RaftStatus) -> bool {
+        let has_all_voters = self.voters_max.is_some_and(|max| now.voters.len() >= max);
+        !now.joint && has_all_voters && !self.replaces.iter().any(|id| is_voter(now, *id))
     }
-    let remove = old.iter().copied().filter(|id| is_member(&now, *id)).collect();
-    let done = |now: &RaftStatus| is_voter(now, new) && !old.iter().any(|id| is_member(now, *id));
-    change(admin, group, &MembershipChange { promote, remove, two_voters: true, ..MembershipChange::default() }, done)
-        .await
+
+    /// Whether a replica that is no member yet has nothing to do in the group.
+    pub fn is_needless(&self, now: &RaftStatus) -> bool {
+        self.is_taken(now) && !self.replaces.iter().any(|id| is_member(now, *id))
+    }
+
+    /// Makes learner `new` a voter once it has caught up, or removes it if its seat is taken. The
+    /// same membership change removes the replaced members.
+    pub async fn take(&self, admin: &impl Asker, group: &str, new: u64, timeout: Duration) -> Result<RaftStatus> {
+        let (_, before) = leader(admin, group).await?;
+        let has_withdrawn = self.is_taken(&before) && !is_member(&before, new);
+        // The wait also lets the balancer see the learner, so its node will delete it if it leaves.
+        if !is_voter(&before, new) && !has_withdrawn {
+            wait_until_caught_up(admin, group, &[new], timeout).await?;
+        }
+        let (_, now) = leader(admin, group).await?;
+        if now.joint {
+            return Err(Error::MembersChanging(group.to_owned()));
+        }
+        // The leader refuses the whole change if a replaced member has left meanwhile.
+        let asked = self.change_for(new, &now);
+        let is_done = |now: &RaftStatus| {
+            asked.promote.iter().all(|id| is_voter(now, *id)) && !asked.remove.iter().any(|id| is_member(now, *id))
+        };
+        change(admin, group, &asked, is_done).await
+    }
+
+    /// Returns the membership change that ends the join of the replica `new`.
+    fn change_for(&self, new: u64, now: &RaftStatus) -> MembershipChange {
+        let mut promote = Vec::new();
+        let mut remove = self.replaces.clone();
+        if !is_voter(now, new) {
+            if self.is_taken(now) { remove.push(new) } else { promote.push(new) }
+        }
+        remove.retain(|id| is_member(now, *id));
+        MembershipChange { promote, remove, two_voters: true, ..MembershipChange::default() }
+    }
 }
 
 fn is_voter(status: &RaftStatus, id: u64) -> bool {
@@ -308,6 +351,35 @@ mod tests {
         async fn change_membership(&self, _: &str, _: &MembershipChange) -> Result<NewMembership, CallError> {
             Err(self.0.take().unwrap())
         }
+    }
+
+    fn group_of(voters: &[u64], learners: &[u64]) -> RaftStatus {
+        let mut status = RaftStatus::default();
+        (status.voters, status.learners) = (voters.to_vec(), learners.to_vec());
+        status
+    }
+
+    /// Replica 9 was planned in the place of member 1, in a group of three voters.
+    #[test]
+    fn a_replacement_never_enlarges_a_group() {
+        let seat = Seat { replaces: vec![1], voters_max: Some(3) };
+        let cases: [(&str, RaftStatus, &[u64], &[u64]); 6] = [
+            ("as planned", group_of(&[1, 2, 3], &[9]), &[9], &[1]),
+            ("the balancer was first", group_of(&[2, 3, 4], &[9]), &[], &[9]),
+            ("an operator has removed the member", group_of(&[2, 3], &[9]), &[9], &[]),
+            ("an operator has added a voter", group_of(&[1, 2, 3, 4], &[9]), &[9], &[1]),
+            ("repeated after the promotion", group_of(&[2, 3, 9], &[]), &[], &[]),
+            ("repeated after the withdrawal", group_of(&[2, 3, 4], &[]), &[], &[]),
+        ];
+        for (case, now, promote, remove) in cases {
+            let change = seat.change_for(9, &now);
+            assert_eq!((&change.promote[..], &change.remove[..]), (promote, remove), "{case}");
+        }
+        assert!(seat.is_needless(&group_of(&[2, 3, 4], &[])));
+        assert!(!seat.is_needless(&group_of(&[2, 3], &[])));
+        assert!(!Seat::default().is_needless(&group_of(&[2, 3, 4], &[])), "a further member is always wanted");
+        let repeated = Seat { replaces: vec![1, 5], ..seat };
+        assert!(!repeated.is_needless(&group_of(&[2, 3, 4], &[5])), "nobody else removes that learner");
     }
 
     /// A later error must not hide that an earlier attempt may have changed the members.

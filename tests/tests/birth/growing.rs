@@ -8,7 +8,7 @@ use ledgermq_tests::cluster::{PATIENCE, await_that};
 use ledgermq_tests::site::{Service, Site, raft_address};
 use serde_json::{Value, json};
 
-use super::empty;
+use super::{ONE_GROUP, empty};
 
 /// The highest number of a machine.
 const MACHINES_MAX: u8 = 12;
@@ -102,6 +102,43 @@ fn a_spare_node_takes_the_place_of_a_silent_one() -> Result<()> {
     site.run(&["admin", "balance", "resume"])?;
     await_placed(&site, 3, |machine, count| count == if [1, 3, 5].contains(&machine) { 3 } else { 0 })?;
     site.kill_node(3)?;
+    site.await_stored(&["acknowledged"])
+}
+
+/// Starts a node whose Raft address no leader reaches, so that its new replicas stay learners.
+fn start_unreachable(site: &Site, machine: u8) -> Result<()> {
+    start(site, machine, &format!("raft_advertise = '{}'\nraft_listen = '0.0.0.0:10913'", raft_address(machine)))
+}
+
+/// The test has one group, because the balancer begins only two moves to a node at a time.
+#[test]
+fn a_replacement_withdraws_if_the_balancer_was_faster() -> Result<()> {
+    let site = found(empty()?, ONE_GROUP)?;
+    site.send("acknowledged")?;
+    site.run(&["admin", "balance", "pause"])?;
+    join(&site, 5)?;
+    site.kill_node(5)?;
+    start_unreachable(&site, 5)?;
+    site.lose_disk(2)?;
+    site.run(&["admin", "balance", "set", "--replace-after", "10s"])?;
+    site.run(&["admin", "balance", "resume"])?;
+    site.await_leaders("learners", json!([[4]]))?;
+    site.run(&["admin", "balance", "set", "--replace-after", "10m"])?;
+    start_unreachable(&site, 2)?;
+    site.await_waiting(2, "admin join replace")?;
+    assert!(site.fail_on(2, &["admin", "join", "replace", "--timeout", "0"])?.contains("goes on joining"));
+    site.await_leaders("learners", json!([[4, 5]]))?;
+
+    site.kill_node(5)?;
+    start(&site, 5, "")?;
+    site.await_leaders("voters", json!([[1, 3, 4]]))?;
+    site.kill_node(2)?;
+    start(&site, 2, "")?;
+    let joined = site.run_on(2, &["admin", "join", "replace"])?;
+    assert!(!joined.contains("votes in"), "{joined}");
+    assert_eq!(machines(&site)?["broker-a"], [1, 3, 5]);
+    let balance = site.run(&["admin", "balance"])?;
+    assert!(!balance.contains("paused"), "{balance}");
     site.await_stored(&["acknowledged"])
 }
 

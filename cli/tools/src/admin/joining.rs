@@ -10,13 +10,16 @@
 //! After a crash the node repeats the steps from 2 or from 4. A replica is created only before the
 //! identity file exists, so it has never voted. A further node of a cluster that balances has a
 //! plan without replicas.
+//!
+//! A replacement never enlarges a group. If the balancer has replaced the lost member first, step 2
+//! skips the group, or step 4 removes the learner again.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_admin::members;
+use ledgermq_admin::members::{self, Seat};
 use ledgermq_admin::nodes::leader;
 use ledgermq_bootstrap::Blueprint;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupIdentity, History, NodeIdentity, SeededConfig};
@@ -33,6 +36,9 @@ use super::order::{read_if_there, remove_if_there};
 
 /// Name of the plan's file in the data folder.
 pub(crate) const FILE: &str = "joining.toml";
+
+/// The file that lists the replicas that have left their groups in step 4, one id in each line.
+const WITHDRAWN_FILE: &str = "join-withdrawn";
 
 /// Time after which the node logs why a learner has not caught up, and goes on waiting.
 const CATCH_UP_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -63,8 +69,8 @@ pub(crate) struct PlannedReplica {
     pub(crate) group: String,
     pub(crate) slot: usize,
     pub(crate) replica: Uuid,
-    /// The Raft ids of the members that leave.
-    pub(crate) replaces: Vec<u64>,
+    #[serde(flatten)]
+    pub(crate) seat: Seat,
     /// The client addresses of the group's members.
     pub(crate) contacts: Vec<String>,
 }
@@ -94,12 +100,13 @@ impl Plan {
         whole_file::replace(&path, text, Readers::Anybody).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Makes each planned replica a learner, and creates its folder. May be repeated.
+    /// Makes each planned replica a learner, and creates its folder, unless the group no longer
+    /// needs it. May be repeated.
     pub async fn create_replicas(&self, seeded: &SeededConfig, dialer: &Dialer) -> Result<NodeIdentity> {
         let mut groups = Vec::new();
         for planned in &self.replicas {
             let created = self.create_replica(planned, seeded, dialer).await;
-            groups.push(created.with_context(|| format!("cannot become a learner of {}", planned.group))?);
+            groups.extend(created.with_context(|| format!("cannot become a learner of {}", planned.group))?);
         }
         Ok(NodeIdentity {
             cluster: seeded.shared.cluster.clone(),
@@ -117,23 +124,28 @@ impl Plan {
         planned: &PlannedReplica,
         seeded: &SeededConfig,
         dialer: &Dialer,
-    ) -> Result<GroupIdentity> {
-        let PlannedReplica { group: name, slot, replica, .. } = planned;
+    ) -> Result<Option<GroupIdentity>> {
+        let PlannedReplica { group: name, slot, replica, seat, .. } = planned;
         let client = NodeClient::new(dialer, planned.contacts.clone());
-        let invitation_of = |status| Invitation::of(&status).context("the leader is not serving");
-        let before = invitation_of(leader(&client, name).await?.1)?;
-        ensure!(before.cluster().0 == self.cluster_id, "its address leads to another cluster");
+        let invitation_of = |status| Invitation::of(status).context("the leader is not serving");
+        let (_, before) = leader(&client, name).await?;
+        ensure!(invitation_of(&before)?.cluster().0 == self.cluster_id, "its address leads to another cluster");
+        let is_member = before.members.iter().any(|member| member.replica == replica.to_string());
+        if !is_member && seat.is_needless(&before) {
+            tracing::info!(group = name, "another node has replaced the lost member, so this node does not");
+            return Ok(None);
+        }
         let advertised = seeded.client_address(&self.raft, *slot);
         let (raft_id, status) =
             members::add_new_learner(&client, name, &replica.to_string(), &self.raft, &advertised).await?;
-        let blueprint = invitation_of(status)?.blueprint(raft_id, *replica);
+        let blueprint = invitation_of(&status)?.blueprint(raft_id, *replica);
         match blueprint.create_or_keep(&seeded.shared.data_dir) {
             Err(MetaError::Exists(path)) => {
                 bail!("{} belongs to another replica: empty the data folder, and join again", path.display())
             }
             created => created?,
         }
-        Ok(blueprint.entry(*slot))
+        Ok(Some(blueprint.entry(*slot)))
     }
 }
 
@@ -175,11 +187,14 @@ impl Joining {
         !self.learners.is_empty()
     }
 
-    /// Makes each learner a voter, however long that takes. Then deletes the plan.
+    /// Makes each learner a voter or withdraws it, however long that takes. Then deletes the plan.
     pub async fn finish(self) {
-        let has_replicas = self.has_replicas();
         let seats = self.learners.into_iter().map(|(planned, raft_id, client)| seat(planned, raft_id, client));
-        JoinSet::from_iter(seats).join_all().await;
+        let outcomes = JoinSet::from_iter(seats).join_all().await;
+        let withdrawn = Vec::from_iter(outcomes.iter().filter_map(Seated::withdrawn_replica));
+        if let Err(error) = note_withdrawn(&self.data_dir, &withdrawn) {
+            tracing::warn!("`admin join` may name a group that this node has left: {error:#}");
+        }
         if let Some(namesrv) = self.only_namesrv {
             tracing::warn!(
                 "new clients find this cluster only while the name server {namesrv} runs: run a name server on three \
@@ -187,22 +202,61 @@ impl Joining {
             );
         }
         match remove_if_there(&self.data_dir.join(FILE)) {
-            Ok(()) if has_replicas => tracing::info!("this node has joined, and votes in all its groups"),
+            Ok(()) if outcomes.contains(&Seated::Voter) => {
+                tracing::info!("this node has joined, and votes in all its groups")
+            }
             Ok(()) => tracing::info!("this node has joined, and gets its replicas from the balancer"),
             Err(error) => tracing::warn!("this node has joined, but {error:#}"),
         }
     }
 }
 
-async fn seat(planned: PlannedReplica, raft_id: u64, client: NodeClient) {
+/// How the join of one replica has ended.
+#[derive(Debug, PartialEq, Eq)]
+enum Seated {
+    Voter,
+    /// The replica has left its group, because another one has taken its seat.
+    Withdrawn(Uuid),
+}
+
+impl Seated {
+    fn withdrawn_replica(&self) -> Option<String> {
+        match self {
+            Seated::Voter => None,
+            Seated::Withdrawn(replica) => Some(replica.to_string()),
+        }
+    }
+}
+
+fn note_withdrawn(data_dir: &Path, replicas: &[String]) -> Result<()> {
+    if replicas.is_empty() {
+        return Ok(());
+    }
+    let path = data_dir.join(WITHDRAWN_FILE);
+    whole_file::replace(&path, replicas.join("\n"), Readers::Anybody)
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Returns the replicas that the last join has withdrawn. The node deletes them only later.
+pub(super) fn withdrawn_replicas(data_dir: &Path) -> Result<Vec<Uuid>> {
+    let text = read_if_there(&data_dir.join(WITHDRAWN_FILE))?.unwrap_or_default();
+    Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
+}
+
+async fn seat(planned: PlannedReplica, raft_id: u64, client: NodeClient) -> Seated {
     let (group, mut logged) = (&planned.group, String::new());
     loop {
-        let seated = members::seat(&client, group, raft_id, &planned.replaces, CATCH_UP_REPORT_INTERVAL).await;
+        let seated = planned.seat.take(&client, group, raft_id, CATCH_UP_REPORT_INTERVAL).await;
         match seated.map_err(|error| error.with_sources()) {
-            Ok(status) if status.voters.len() == 2 => {
-                return tracing::warn!(group, "the group has two voters, and stops if either fails: add a third node");
+            Ok(status) if !status.voters.contains(&raft_id) => {
+                tracing::info!(group, "another node has replaced the lost member, so this node leaves the group");
+                return Seated::Withdrawn(planned.replica);
             }
-            Ok(_) => return,
+            Ok(status) if status.voters.len() == 2 => {
+                tracing::warn!(group, "the group has two voters, and stops if either fails: add a third node");
+                return Seated::Voter;
+            }
+            Ok(_) => return Seated::Voter,
             Err(reason) if reason != logged => {
                 tracing::warn!(group, raft_id, reason, "this node's replica does not vote yet");
                 logged = reason;

@@ -99,7 +99,8 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
         args.timeout
     );
     let identity = NodeIdentity::read(dir)?.context("the node has not joined: read its log")?;
-    let groups = identity.groups.iter();
+    let withdrawn = joining::withdrawn_replicas(dir)?;
+    let groups = identity.groups.iter().filter(|group| group.replica().is_none_or(|it| !withdrawn.contains(&it)));
     // The balancer's replicas may not vote yet.
     let is_balanced = groups.clone().filter_map(GroupIdentity::replica).all(ledgermq_placement::is_ordered);
     if as_json {

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_admin::members::Seat;
 use ledgermq_admin::nodes::Asker;
 use ledgermq_bootstrap::config::{GROUPS_MAX, JoinWord, SeededConfig, canonical, slots_of};
 use ledgermq_placement::GroupState::Retired;
-use ledgermq_placement::{Balancing, LAYOUT_LEVEL, Layout};
+use ledgermq_placement::{Balancing, LAYOUT_LEVEL, Layout, is_ordered};
 use uuid::Uuid;
 
 use super::as_node::{NodeClient, without_timing};
@@ -216,21 +217,38 @@ impl Survey {
         layout.balancing != Balancing::On || self.groups.values().any(is_operators)
     }
 
+    /// Returns the place of a new replica in `group`. The members at the node `lost` leave, and so
+    /// do those at this node's own address.
+    fn seat_in(&self, group: &Invitation, lost: Option<&String>) -> Seat {
+        let votes = |member: &ReportedMember| !group.learners.contains(&member.raft_id);
+        let leaves = |member: &&ReportedMember| {
+            let node = canonical(&member.peer);
+            // The balancer removes its own learners, and pauses if another hand does.
+            let is_balancers = !votes(member) && is_ordered(member.replica);
+            (node == self.own || Some(&node) == lost) && !is_balancers
+        };
+        let leavers = Vec::from_iter(group.members.iter().filter(leaves));
+        let voters = group.members.iter().filter(|member| votes(member)).count();
+        let voters_max = match &self.layout {
+            Some(layout) => Some(voters.max(layout.settings.voters)),
+            None if leavers.iter().any(|member| votes(member)) => Some(voters),
+            // Without a balancer, a further node is a further voter.
+            None => None,
+        };
+        Seat { replaces: leavers.iter().map(|member| member.raft_id).collect(), voters_max }
+    }
+
     /// Draws new replicas for `order`: one for each group of the lost node. A further node gets one
     /// for each group, or none if the cluster balances.
     /// Members at this node's own address leave in any case. `is_command` is false for the config
     /// key `join`.
     pub fn plan(&self, order: &Order, is_command: bool, founded_by_seeds: bool) -> Result<Plan> {
         let lost = self.lost_node(order, is_command)?;
-        let is_lost = |member: &&ReportedMember| {
-            let node = canonical(&member.peer);
-            node == self.own || Some(node) == lost
-        };
         // A group with few voters must not wait for a paused balancer.
         let is_wanted = |group: &Invitation| {
             self.layout.as_ref().is_none_or(|it| self.pauses(it) && group.members.len() < it.settings.voters)
         };
-        let replaces_in = |group: &Invitation| group.members.iter().any(|it| is_lost(&it));
+        let replaces_in = |group: &Invitation| !self.seat_in(group, lost.as_ref()).replaces.is_empty();
         let groups = self.groups.values().filter(|group| replaces_in(group) || (lost.is_none() && is_wanted(group)));
         let groups: Vec<&Invitation> = groups.collect();
         groups.iter().filter(|group| !replaces_in(group)).try_for_each(|group| group.check_room())?;
@@ -248,7 +266,7 @@ impl Survey {
                 group: group.broker_name.clone(),
                 slot,
                 replica: Uuid::new_v4(),
-                replaces: group.members.iter().filter(is_lost).map(|member| member.raft_id).collect(),
+                seat: self.seat_in(group, lost.as_ref()),
                 contacts: members.iter().map(contact).collect(),
             }
         });
@@ -287,7 +305,8 @@ mod tests {
     }
 
     fn replaced(survey: &Survey, order: Order) -> Result<Vec<u64>, String> {
-        survey.plan(&order, true, true).map(|plan| plan.replicas[0].replaces.clone()).map_err(|error| error.to_string())
+        let plan = survey.plan(&order, true, true).map_err(|error| error.to_string())?;
+        Ok(plan.replicas[0].seat.replaces.clone())
     }
 
     /// A `join` that is left in a config must not replace a member whose disk is only late.
@@ -319,6 +338,33 @@ mod tests {
         wiped.own = canonical("c");
         wiped.groups.get_mut("broker-a").unwrap().members[3].peer = canonical("c");
         assert!(wiped.advice().contains(&wiped.token("c:10912").to_string()), "a token must stay available");
+    }
+
+    #[test]
+    fn only_a_further_node_without_a_balancer_may_enlarge_a_group() {
+        let mut new = survey("d", Uuid::from_u128(3 << 100));
+        let voters_max = |survey: &Survey, order| survey.plan(&order, true, true).unwrap().replicas[0].seat.voters_max;
+        assert_eq!(voters_max(&new, Order::Word(JoinWord::Add)), None);
+        assert_eq!(voters_max(&new, Order::ReplaceAt("c:10912".to_owned())), Some(3));
+
+        let group = new.groups.get_mut("broker-a").unwrap();
+        let replica = uuid::Builder::from_custom_bytes([4; 16]).into_uuid();
+        group.members.push(ReportedMember { raft_id: 4, replica, peer: canonical("d"), ..group.members[0].clone() });
+        group.learners = vec![4];
+        new.layout = Some(Layout { balancing: Balancing::On, ..Layout::default() });
+        let plan = new.plan(&Order::ReplaceSelf, true, true).unwrap();
+        assert!(plan.replicas.is_empty(), "the target of a move has had no vote");
+    }
+
+    /// Release 0.3.0 writes no limit of voters.
+    #[test]
+    fn a_stored_plan_is_read_with_and_without_its_limit() {
+        let plan = survey("c", Uuid::from_u128(3 << 100)).plan(&Order::ReplaceSelf, true, true).unwrap();
+        let text = toml::to_string(&plan).unwrap();
+        for (text, voters_max) in [(text.replace("voters_max = 3\n", ""), None), (text, Some(3))] {
+            let seat = toml::from_str::<Plan>(&text).unwrap().replicas.remove(0).seat;
+            assert_eq!((seat.replaces, seat.voters_max), (vec![3], voters_max));
+        }
     }
 
     /// A tenth member was once admitted, and then could not start.
