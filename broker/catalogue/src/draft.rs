@@ -233,6 +233,7 @@ impl<'a> Draft<'a> {
                 {
                     if !matches!(item, Item::Setting(_)) {
                         entry.deletions.remove(group);
+                        entry.earlier.remove(group);
                         entry.set(group, value.clone(), false);
                     }
                 }

@@ -161,7 +161,7 @@ impl Entry {
     /// `is_import` says that the group is older than the catalogue, and reports for the first time.
     /// Such a group has kept no notes of its own changes, so each may be newer than an order.
     pub fn takes_found(&self, group: &str, is_import: bool) -> bool {
-        let is_ordered = self.variant_of(group).map_or(self.ordered_ms > 0, |variant| variant.is_asked);
+        let is_ordered = self.ordered_ms > 0 || self.is_asked_in(group);
         is_import || (self.deletion_in(group).is_none() && !is_ordered && self.value_in(group).is_none())
     }
 

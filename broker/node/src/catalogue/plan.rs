@@ -111,6 +111,10 @@ impl Agenda {
         let handover = Handover::plan(replica, &all_notes);
         // The group keeps such a setting, because the gate does not hold forced deletion back.
         let is_held = |item: &Item| item.is_retention_setting() && handover.items.contains(item);
+        // A topic's choice depends on the group's retention, which the copy must have first.
+        let group_retention = Item::Setting("retention_ms".to_owned());
+        let is_choice_early = is_unheard(&group_retention) || is_held(&group_retention);
+        let must_wait = |item: &Item| is_choice_early && StoredRows(tables).entry(item).awaits_choice(own);
 
         let mut changes = Changes::default();
         let reported_index = report_asked(replica, &notes, &retentions, heard_index, plan.index, &mut changes);
@@ -118,6 +122,7 @@ impl Agenda {
         open.retain(|item| {
             is_unheard(item)
                 || is_held(item)
+                || must_wait(item)
                 || self.decide(replica, item, notes.get(item), is_import, &mut plan, &mut changes)
         });
         open.extend(changes.choices.iter().cloned());

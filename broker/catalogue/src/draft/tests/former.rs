@@ -190,6 +190,14 @@ fn a_group_stays_with_a_longer_config_file_that_the_catalogue_does_not_know() {
     assert_eq!(new.entry(&topic).topics()["b"], keeping(None));
     assert!(new.entry(&setting).differs_unasked("b") && new.entry(&topic).differs_unasked("b"));
     assert_eq!(report_of(&old, &new).former, [], "the handover does not undo the choice");
+    assert!(!new.entry(&setting).takes_found("b", false), "nor does a value that the group has from before");
+
+    let mut changed = confirmed.clone();
+    put_retention(&mut changed, &[("a", &keeping(Some(10_000)))], None);
+    let value = Some(Value::Topic(keeping(Some(500))));
+    changed.report("b", 9, &topic, Change::Asked { value, index: 9, for_all_ms: 0, asked_ms: 1, retention: None });
+    choose(&mut changed, "b", 20_000);
+    assert_ne!(changed.entry(&topic).topics()["b"], keeping(None), "a late report of a change ends the choice");
 
     order_ms(&mut confirmed, "9000");
     put_retention(&mut confirmed, &[("b", &keeping(Some(10_000)))], Some(&[]));

@@ -407,6 +407,29 @@ async fn a_dropped_order_does_not_shorten_a_group_whose_config_file_is_unknown()
     groups.stop().await;
 }
 
+/// The catalogue compares the topic's retention with the cluster's, but the group keeps more.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missed_order_does_not_shorten_a_topic_under_an_unreported_setting() {
+    let mut groups = Groups::start(LEVEL, false).await;
+    store_layout(&groups).await;
+    groups.keep_days(None, 10).await;
+    groups.order(put_topic("T", 2, &["b", "c", "d"])).await;
+    groups.await_rest().await;
+    groups.down("b").await;
+    groups.keep_days(Some("d"), 30).await;
+    groups.down("d").await;
+    keep(&groups, 10 * DAY_MS).await;
+    groups.up("b").await;
+    let topic = Item::Topic("T".to_owned());
+    let awaits_choice = |groups: &Groups| StoredRows(groups.replica("b").tables()).entry(&topic).awaits_choice("d");
+    await_that("the catalogue has given the retention", || awaits_choice(&groups)).await;
+    groups.up("d").await;
+    await_that("the group has chosen", || !awaits_choice(&groups)).await;
+    groups.await_rest().await;
+    assert_eq!(groups.replica("d").tables().topic("T").unwrap().settings().attributes.get("retention.ms"), None);
+    groups.stop().await;
+}
+
 /// A change of the retention must not create a topic anew while all its groups are down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retention_is_refused_while_no_copy_is_within_reach() {
