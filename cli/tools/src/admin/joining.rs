@@ -131,6 +131,8 @@ impl Plan {
         let (_, before) = leader(&client, name).await?;
         ensure!(invitation_of(&before)?.cluster().0 == self.cluster_id, "its address leads to another cluster");
         let is_member = before.members.iter().any(|member| member.replica == replica.to_string());
+        // The change may be the balancer's replacement of the lost member.
+        ensure!(is_member || !before.joint, "its members are changing");
         if !is_member && seat.is_needless(&before) {
             tracing::info!(group = name, "another node has replaced the lost member, so this node does not");
             return Ok(None);

@@ -106,6 +106,8 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
     if as_json {
         let groups: Vec<_> = groups.map(|group| json!({ "group": group.name, "raftId": group.raft_id })).collect();
         say(json!({ "node": identity.name, "groups": groups }));
+    } else if is_balanced && seeded.fixed_replicas {
+        say(format_args!("{} votes in no group, because other nodes have replaced the lost one first", identity.name));
     } else if is_balanced {
         say(format_args!("{} has joined. `ledgermq admin balance` shows the replicas that move to it", identity.name));
     } else {

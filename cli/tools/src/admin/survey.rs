@@ -230,7 +230,9 @@ impl Survey {
         let leavers = Vec::from_iter(group.members.iter().filter(leaves));
         let voters = group.members.iter().filter(|member| votes(member)).count();
         let voters_max = match &self.layout {
-            Some(layout) => Some(voters.max(layout.settings.voters)),
+            Some(layout) if self.pauses(layout) => Some(voters.max(layout.settings.voters)),
+            // The balancer removes a surplus voter, and prefers the lost one.
+            Some(layout) => Some(layout.settings.voters),
             None if leavers.iter().any(|member| votes(member)) => Some(voters),
             // Without a balancer, a further node is a further voter.
             None => None,
@@ -354,6 +356,11 @@ mod tests {
         new.layout = Some(Layout { balancing: Balancing::On, ..Layout::default() });
         let plan = new.plan(&Order::ReplaceSelf, true, true).unwrap();
         assert!(plan.replicas.is_empty(), "the target of a move has had no vote");
+
+        new.groups.get_mut("broker-a").unwrap().learners.clear();
+        assert_eq!(voters_max(&new, Order::ReplaceSelf), Some(3), "the balancer shrinks a group of four");
+        new.layout = Some(Layout { balancing: Balancing::Paused(String::new()), ..Layout::default() });
+        assert_eq!(voters_max(&new, Order::ReplaceSelf), Some(4));
     }
 
     /// Release 0.3.0 writes no limit of voters.
