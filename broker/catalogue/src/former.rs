@@ -79,8 +79,11 @@ fn choices_in(entry: &Entry, group_ms: impl Fn(&str) -> u64) -> BTreeMap<String,
     let deleted_ms = entry.last_deletion_ms();
     let made_ms = entry.last_order_ms.max(deleted_ms.unwrap_or(0));
     let of_copies = entry.topics().into_iter().map(|(group, copy)| (group, RetentionOrder::of(&copy, made_ms)));
-    // A topic that is created again without a retention must not get that of the deleted one.
-    let mut choices = BTreeMap::from_iter(of_copies.filter(|(_, it)| it.value.is_some() || deleted_ms.is_some()));
+    // A copy without a retention counts too, unless no operator has touched it. An operator may
+    // have reset its retention, or may have deleted the topic and created it again.
+    let is_chosen =
+        |(group, order): &(String, RetentionOrder)| order.value.is_some() || made_ms > 0 || entry.is_asked_in(group);
+    let mut choices = BTreeMap::from_iter(of_copies.filter(is_chosen));
     choices.extend(entry.retention_orders.clone());
     for (group, order) in &mut choices {
         // A copy that has missed a shorter retention has outlived that order, and is what counts.

@@ -108,6 +108,27 @@ fn a_retention_without_a_recorded_choice_is_handed_over_only_if_it_is_longer() {
 }
 
 #[test]
+fn a_reset_without_a_recorded_choice_is_handed_over() {
+    let topic = Item::Topic("T".to_owned());
+    let put_as_release = |stored: &mut Stored, retention_ms| {
+        put_retention(stored, &[("a", &keeping(retention_ms)), ("b", &keeping(retention_ms))], None);
+        let entry = Entry { retention_orders: BTreeMap::new(), ..stored.entry(&topic) };
+        stored.rows.insert(topic.key(), entry.encode().unwrap());
+    };
+    let mut old = Stored::default();
+    put_as_release(&mut old, Some(1_000));
+    let mut new = old.clone();
+    put_as_release(&mut old, None);
+    assert_eq!(report_of(&old, &old).former, []);
+
+    let mut later = Stored { number: old.number, ..new.clone() };
+    put_retention(&mut later, &[("a", &keeping(Some(500))), ("b", &keeping(Some(500)))], Some(&[]));
+    assert_eq!(report_of(&old, &later).former, [], "a later order wins");
+    hand_over(&old, &mut new);
+    assert_eq!(Vec::from_iter(new.entry(&topic).topics().into_values()), [keeping(None), keeping(None)]);
+}
+
+#[test]
 fn a_topic_follows_a_dropped_retention_of_its_group() {
     let mut old = Stored::default();
     put_retention(&mut old, &[("a", &keeping(Some(7_000)))], Some(&["a"]));
