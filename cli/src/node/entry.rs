@@ -272,6 +272,9 @@ impl Entry<'_> {
         if ordered.is_some() {
             order::answer(data_dir, plan.as_ref().and_then(|plan| plan.as_ref().err()))?;
         }
+        if let (Ok(survey), Some(Ok(plan))) = (&survey, &plan) {
+            tokio::time::sleep(survey.time_to_silence(plan)).await;
+        }
         Ok(match (survey, plan) {
             (_, Some(Ok(plan))) => format!("this node joins {plan}"),
             (Err(error), _) => format!("{reason}. This node cannot join yet: {error:#}"),

@@ -15,7 +15,7 @@ use ledgermq_admin::nodes::Asker;
 use ledgermq_bootstrap::config::BrokerConfig;
 use ledgermq_client::{CallError, Cause, RequestError};
 use ledgermq_net::link::Connection;
-use ledgermq_placement::{Layout, Overview};
+use ledgermq_placement::Overview;
 use ledgermq_protocol::acl::UserInfo;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
@@ -155,10 +155,9 @@ impl NodeClient {
         Vec::new()
     }
 
-    /// Reads the cluster's layout through the member at `address`.
-    pub(super) async fn layout(&self, address: &str) -> Result<Layout, CallError> {
-        let request = RemotingCommand::request(code::LEDGER_PLACEMENT, 1);
-        self.ask(address, request, STATUS_TIMEOUT).await.map(|overview: Overview| overview.layout)
+    /// Reads the balancer's layout and reports through the member at `address`.
+    pub(super) async fn overview(&self, address: &str) -> Result<Overview, CallError> {
+        self.ask(address, RemotingCommand::request(code::LEDGER_PLACEMENT, 1), STATUS_TIMEOUT).await
     }
 
     async fn ask<T: DeserializeOwned>(

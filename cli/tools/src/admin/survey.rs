@@ -11,7 +11,7 @@ use ledgermq_admin::members::Seat;
 use ledgermq_admin::nodes::Asker;
 use ledgermq_bootstrap::config::{GROUPS_MAX, JoinWord, SeededConfig, canonical, slots_of};
 use ledgermq_placement::GroupState::Retired;
-use ledgermq_placement::{Balancing, LAYOUT_LEVEL, Layout, is_ordered};
+use ledgermq_placement::{Balancing, LAYOUT_LEVEL, Layout, Overview, Reports, SILENT_AFTER_MS, is_ordered};
 use uuid::Uuid;
 
 use super::as_node::{NodeClient, without_timing};
@@ -35,6 +35,8 @@ pub struct Survey {
     answered: BTreeMap<Uuid, String>,
     /// The cluster's layout, if the balancer is to give this node its replicas.
     layout: Option<Layout>,
+    /// What the balancer has heard.
+    reports: Reports,
 }
 
 /// Returns the fingerprint of a node's replicas, which does not depend on their order.
@@ -53,7 +55,7 @@ impl Survey {
             first = Survey::of_members(client, listed, cluster_id, &own).await.or(first);
         }
         let mut survey = first?;
-        let Some(layout) = survey.read_layout(client).await? else { return Ok(survey) };
+        let Some(Overview { layout, reports, .. }) = survey.read_overview(client).await? else { return Ok(survey) };
         // Some groups may share no node with those that were found.
         let lacking =
             layout.groups.iter().filter(|(name, it)| !survey.groups.contains_key(*name) && it.state != Retired);
@@ -64,17 +66,17 @@ impl Survey {
         }
         survey.groups.retain(|name, _| layout.groups.get(name).is_none_or(|group| group.state != Retired));
         let is_balanced = layout.balancing != Balancing::Off && !seeded.fixed_replicas;
-        Ok(Survey { layout: is_balanced.then_some(layout), ..survey })
+        Ok(Survey { layout: is_balanced.then_some(layout), reports, ..survey })
     }
 
-    /// Returns the cluster's layout, or `None` if its format level has none.
-    async fn read_layout(&self, client: &NodeClient) -> Result<Option<Layout>> {
+    /// Returns what the balancer knows, or `None` if the cluster's format level has no balancer.
+    async fn read_overview(&self, client: &NodeClient) -> Result<Option<Overview>> {
         let is_too_old = self.groups.values().any(|group| group.level() < LAYOUT_LEVEL);
         let Some(address) = self.answered.values().next().filter(|_| !is_too_old) else { return Ok(None) };
         let until = Instant::now() + LAYOUT_WAIT_MAX;
         loop {
-            match client.layout(address).await {
-                Ok(layout) => return Ok(Some(layout)),
+            match client.overview(address).await {
+                Ok(overview) => return Ok(Some(overview)),
                 Err(error) if Instant::now() >= until => {
                     bail!("the balancer does not answer: {}", without_timing(error))
                 }
@@ -85,7 +87,7 @@ impl Survey {
 
     async fn of_members(client: &NodeClient, contacts: Vec<String>, cluster_id: Uuid, own: &str) -> Result<Survey> {
         let (own, groups, answered) = (canonical(own), BTreeMap::new(), BTreeMap::new());
-        let mut survey = Survey { own, groups, answered, layout: None };
+        let mut survey = Survey { own, groups, answered, layout: None, reports: Reports::default() };
         let (mut names, mut nodes) = (BTreeSet::new(), BTreeSet::from([survey.own.clone()]));
         let (mut addresses, mut failure) = (contacts, None);
         for n in 0..ASKED_MAX {
@@ -217,6 +219,14 @@ impl Survey {
         layout.balancing != Balancing::On || self.groups.values().any(is_operators)
     }
 
+    /// Returns the time until the balancer counts the node that `plan` replaces as silent. Before
+    /// that, the balancer would take the replacement for an operator's change, and would pause.
+    pub fn time_to_silence(&self, plan: &Plan) -> Duration {
+        let has_died = |node: &&String| **node != self.own && !self.running().contains(*node);
+        let heard = plan.replaces.as_ref().filter(has_died).and_then(|node| self.reports.nodes.get(node));
+        Duration::from_millis(heard.map_or(0, |heard| SILENT_AFTER_MS.saturating_sub(heard.age_ms)))
+    }
+
     /// Returns the place of a new replica in `group`. The members at the node `lost` leave, and so
     /// do those at this node's own address.
     fn seat_in(&self, group: &Invitation, lost: Option<&String>) -> Seat {
@@ -286,7 +296,7 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
-    use ledgermq_placement::Group;
+    use ledgermq_placement::{Group, Heard};
     use serde_json::{Value, json};
 
     use super::*;
@@ -303,7 +313,7 @@ mod tests {
         });
         let groups = [("broker-a".to_owned(), Invitation::of(&serde_json::from_value(group).unwrap()).unwrap())].into();
         let answered = [(replicas[0], "a:1".to_owned()), (replicas[1], "moved:1".to_owned())].into();
-        Survey { own: canonical(own), groups, answered, layout: None }
+        Survey { own: canonical(own), groups, answered, layout: None, reports: Reports::default() }
     }
 
     fn replaced(survey: &Survey, order: Order) -> Result<Vec<u64>, String> {
@@ -361,6 +371,17 @@ mod tests {
         assert_eq!(voters_max(&new, Order::ReplaceSelf), Some(3), "the balancer shrinks a group of four");
         new.layout = Some(Layout { balancing: Balancing::Paused(String::new()), ..Layout::default() });
         assert_eq!(voters_max(&new, Order::ReplaceSelf), Some(4));
+    }
+
+    #[test]
+    fn a_replacement_waits_until_the_balancer_misses_the_dead_node() {
+        let mut new = survey("d", Uuid::from_u128(3 << 100));
+        let heard = Heard { age_ms: 3_000, ..Heard::default() };
+        new.reports.nodes = ["a", "c"].map(|host| (canonical(host), heard.clone())).into();
+        for (lost, wait_s) in [("c", 7), ("a", 0)] {
+            let plan = new.plan(&Order::ReplaceAt(canonical(lost)), true, true).unwrap();
+            assert_eq!(new.time_to_silence(&plan), Duration::from_secs(wait_s), "{lost}");
+        }
     }
 
     /// Release 0.3.0 writes no limit of voters.
