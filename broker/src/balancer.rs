@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ledgermq_net::beat;
-use ledgermq_placement::{LAYOUT_LEVEL, Layout, Overview, Reports, Request, decide, first_layout, plan};
+use ledgermq_placement::{LAYOUT_LEVEL, Layout, OrderingGroup, Overview, Reports, Request, decide, first_layout, plan};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Tables;
@@ -136,8 +136,9 @@ pub(crate) async fn serve(keeper: &Keeper, replica: &Replica, request: &Request)
         let (stored, before, reports) = inputs(replica)?;
         let before = before.ok_or_else(|| again("the balancer still waits for the nodes' first reports"))?;
         let Some(order) = &request.order else { return Ok(Overview { ordering_group, layout: before, reports }) };
+        let own = OrderingGroup { name: &ordering_group, level: replica.tables().level() };
         let mut ids = StdRng::seed_from_u64(seed_of(request));
-        let layout = decide(&before, &reports, &ordering_group, order, &mut || ids.random()).map_err(|refusal| {
+        let layout = decide(&before, &reports, own, order, &mut || ids.random()).map_err(|refusal| {
             let is_brief = matches!(refusal, ledgermq_placement::Refusal::StillListening);
             let code = if is_brief { ResponseCode::SERVICE_NOT_AVAILABLE } else { ResponseCode::ILLEGAL_OPERATION };
             Refusal::new(code, refusal.to_string())

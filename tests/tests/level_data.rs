@@ -133,7 +133,6 @@ fn a_seeded_cluster_of_every_level_reads_its_history_and_grows() {
         carry_out(&cluster, &VERIFY).unwrap();
         assert_eq!(add_group(&cluster, "before").unwrap(), u64::from(level));
         raise_level(&cluster).unwrap();
-        cluster.await_reported_level(LEVEL).unwrap();
         assert_eq!(add_group(&cluster, "after").unwrap(), u64::from(LEVEL));
         outlive_kills(&mut cluster).unwrap();
     }

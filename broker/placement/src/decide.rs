@@ -15,6 +15,15 @@ use crate::refusal::{COPY_BYTES_PER_SECOND_MIN, Refusal, VOTERS_MAX};
 use crate::report::{Reports, SILENT_AFTER_MS};
 use crate::stable;
 
+/// The Raft group whose leader is the balancer.
+#[derive(Debug, Clone, Copy)]
+pub struct OrderingGroup<'a> {
+    /// The group's broker name.
+    pub name: &'a str,
+    /// The group's format level at this moment. Its last report may show an older one.
+    pub level: u32,
+}
+
 /// Returns the layout after `order`. The balancer decides one order after the other, so each check
 /// sees the earlier orders. `new_id` supplies random numbers, and the same ones for a repeated
 /// order.
@@ -24,7 +33,7 @@ use crate::stable;
 pub fn decide(
     layout: &Layout,
     reports: &Reports,
-    ordering_group: &str,
+    ordering_group: OrderingGroup<'_>,
     order: &Order,
     new_id: &mut impl FnMut() -> u128,
 ) -> Result<Layout, Refusal> {
@@ -53,7 +62,7 @@ pub fn decide(
             settings.copy_bytes_per_second = copy_bytes_per_second.unwrap_or(settings.copy_bytes_per_second);
         }
         Order::AddGroups(names) => add_groups(&mut layout, reports, ordering_group, names, new_id)?,
-        Order::RetireGroup { group, .. } if group == ordering_group => {
+        Order::RetireGroup { group, .. } if group == ordering_group.name => {
             return Err(Refusal::OrderingGroup(group.clone()));
         }
         Order::RetireGroup { group, drains } => retire_group(&mut layout, reports, group, *drains)?,
@@ -155,7 +164,7 @@ fn remove_node(layout: &mut Layout, reports: &Reports, node: &str) -> Result<(),
 fn add_groups(
     layout: &mut Layout,
     reports: &Reports,
-    ordering_group: &str,
+    ordering_group: OrderingGroup<'_>,
     names: &[String],
     new_id: &mut impl FnMut() -> u128,
 ) -> Result<(), Refusal> {
@@ -175,7 +184,7 @@ fn add_groups(
         }
     }
     let pattern =
-        layout.groups.get(ordering_group).filter(|_| reports.covers(layout)).ok_or(Refusal::StillListening)?;
+        layout.groups.get(ordering_group.name).filter(|_| reports.covers(layout)).ok_or(Refusal::StillListening)?;
     let empty = Group { segment_bytes: pattern.segment_bytes, ..Group::default() };
     let voters = layout.settings.voters.min(staying_nodes(layout)).max(1);
 
@@ -197,7 +206,7 @@ fn add_groups(
             founders.push(founder);
             model.apply(Shift { group, from: None, to: Some(target), reason: Reason::TooFewVoters });
         }
-        let founding_level = founding_level(layout, reports, ordering_group, &founders);
+        let founding_level = founding_level(reports, ordering_group.level, &founders);
         let state = GroupState::Founding(founders);
         founded.push((name.clone(), Group { id, state, founding_level, ..empty.clone() }));
     }
@@ -209,9 +218,9 @@ fn add_groups(
 /// Returns the [`Group::founding_level`] of a new group: the level of the ordering group, if each
 /// founder's program supports it. A higher level would prevent a return to the old release. A lower
 /// level would make a finished upgrade unfinished again.
-fn founding_level(layout: &Layout, reports: &Reports, ordering_group: &str, founders: &[Newcomer]) -> Option<u32> {
+fn founding_level(reports: &Reports, ordering_level: u32, founders: &[Newcomer]) -> Option<u32> {
     // Below this level, a leader of release 0.3.0 could drop the field between two founders' reads.
-    let mut level = reports.views(layout).get(ordering_group)?.level;
+    let mut level = ordering_level;
     // `upgrade finish` does not check a node without replicas, which may run an older program.
     for founder in founders {
         level = level.min(reports.fresh(&founder.node)?.program_level?);

@@ -47,7 +47,7 @@ mod zones;
 
 pub use self::address::{Entrance, StableAddress, StableAddresses, StableHosts, StableSetting, StableState};
 pub use self::cancel::TARGET_PATIENCE_MS;
-pub use self::decide::{decide, find_node};
+pub use self::decide::{OrderingGroup, decide, find_node};
 pub use self::duties::{Duty, duties};
 pub use self::findings::{Finding, FindingKind, findings};
 pub use self::forecast::{Transfer, forecast};

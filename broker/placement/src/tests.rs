@@ -226,7 +226,7 @@ fn only_a_repeated_order_may_add_the_same_group() {
             id += 1;
             id
         };
-        decide(layout, &world.reports, "broker-a", &order, &mut next_id)
+        decide(layout, &world.reports, OrderingGroup { name: "broker-a", level: LAYOUT_LEVEL }, &order, &mut next_id)
     };
     let added = add(&world.layout(), 100).unwrap();
     assert_eq!(add(&added, 100).as_ref(), Ok(&added));
@@ -241,15 +241,11 @@ fn a_new_group_gets_the_level_of_the_cluster_if_its_founders_support_it() {
         let mut reports = world.reports.clone();
         for (heard, program_level) in reports.nodes.values_mut().zip(program_levels) {
             heard.report.program_level = program_level;
-            for replica in &mut heard.report.replicas {
-                // An interrupted `upgrade finish` may have raised only the other group.
-                let level = if replica.group == "broker-a" { ordering_level } else { 4 };
-                replica.leads.iter_mut().for_each(|view| view.level = level);
-            }
         }
         let order = Order::AddGroups(vec!["new".to_owned()]);
         let mut ids = 1..;
-        let layout = decide(&world.layout(), &reports, "broker-a", &order, &mut || ids.next().unwrap()).unwrap();
+        let ordering = OrderingGroup { name: "broker-a", level: ordering_level };
+        let layout = decide(&world.layout(), &reports, ordering, &order, &mut || ids.next().unwrap()).unwrap();
         layout.groups["new"].founding_level
     };
     assert_eq!(founding_level(4, [Some(4); 3]), Some(4));

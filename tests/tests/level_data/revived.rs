@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::time::{Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_protocol::extension::code::{LEDGER_PLACEMENT, LEDGER_RAFT_STATUS};
+use ledgermq_protocol::extension::code::LEDGER_RAFT_STATUS;
 use ledgermq_tests::alone::{self, Alone};
 use ledgermq_tests::checker::BROKEN_PROMISE;
 use ledgermq_tests::cluster::{PATIENCE, POLL, alive, await_that, signal};
@@ -226,18 +226,6 @@ impl Revived {
             })?;
         }
         program::output(Command::new(program::ledgermq()?).args(["admin", "--yes", "--namesrv", namesrv]).args(words))
-    }
-
-    /// Waits until a leader has reported this data format level to the balancer. Nodes report once
-    /// a second.
-    pub(super) fn await_reported_level(&self, level: u32) -> Result<()> {
-        self.retry(|| {
-            let overview = ask(&self.await_leader(&self.groups()[0])?, LEDGER_PLACEMENT)?;
-            let nodes = overview["reports"]["nodes"].as_object().into_iter().flat_map(|nodes| nodes.values());
-            let mut replicas = nodes.filter_map(|node| node["report"]["replicas"].as_array()).flatten();
-            ensure!(replicas.any(|it| it["leads"]["level"] == level), "no leader reports level {level}: {overview}");
-            Ok(())
-        })
     }
 
     /// Waits until all replicas of a group have applied the stored log and are at the same index.

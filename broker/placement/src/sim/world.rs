@@ -221,7 +221,8 @@ impl World {
     /// Passes an operator's order to the balancer.
     pub(crate) fn order(&mut self, order: &Order) -> Result<(), Refusal> {
         self.balancer.ok_or(Refusal::StillListening)?;
-        let decided = decide(&self.layout(), &self.reports, ORDERING_GROUP, order, &mut || self.random.random());
+        let ordering = crate::OrderingGroup { name: ORDERING_GROUP, level: crate::LAYOUT_LEVEL };
+        let decided = decide(&self.layout(), &self.reports, ordering, order, &mut || self.random.random());
         let event = if decided.is_ok() { "order" } else { "order refused" };
         self.note(event, &format!("{order:?} {:?}", decided.as_ref().err()));
         self.commit(decided?);
