@@ -103,17 +103,16 @@ fn keys_and_metrics_that_the_manual_names_exist() {
     known.extend(metrics::literals(&client).map(str::to_owned));
     known.extend(birth_plan.lines().filter_map(|line| Some(line.split_once(" = ")?.0.to_owned())));
 
-    // The pages for users are the README and the pages directly under docs/ that it links to.
-    let readme = read(&in_repository("README.md"));
-    let links = readme.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
-    let mut pages: BTreeSet<&str> = links.filter(|link| Path::new(link).parent() == Some(Path::new("docs"))).collect();
+    // The pages for users are the README and the pages directly under docs/.
+    let files = in_repository("docs").read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+    let mut pages: BTreeSet<String> = files.map(|file| format!("docs/{}", file.to_string_lossy())).collect();
     pages.retain(|page| page.ends_with(".md"));
-    assert!(pages.contains("docs/metrics.md"), "the README's table of pages was not found");
-    pages.insert("README.md");
+    assert!(pages.contains("docs/metrics.md"), "the manual's pages were not found");
+    pages.insert("README.md".to_owned());
 
     let mut unknown = Vec::new();
     for page in pages {
-        let text = read(&in_repository(page));
+        let text = read(&in_repository(&page));
         let by_hand = split(&text).map_or_else(|| text.clone(), |(before, _, after)| [before, after].concat());
         let names = names_in(&by_hand).into_iter();
         unknown.extend(names.filter(|name| !known.contains(*name)).map(|name| format!("{page}: {name}")));

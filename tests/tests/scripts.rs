@@ -26,16 +26,16 @@ fn quickstart(ledgermq: &Path, options: &[&str]) -> (bool, String) {
     run("quickstart.sh", ledgermq, &[&place, options].concat())
 }
 
-/// The README's first command must work and lose nothing while leaders, and then all nodes, are
-/// killed under load.
+/// The quickstart must work and lose nothing while leaders, and then all nodes, are killed under
+/// load.
 #[test]
 fn the_quickstart_loses_nothing() {
     let (is_green, words) = quickstart(&program::ledgermq().unwrap(), &["--messages", "6000"]);
     assert!(is_green, "{words}");
 }
 
-/// The README's quickstart must also work and lose nothing with users, rights and TLS on every
-/// port. Its script also checks that new leaders refuse what the old ones refused.
+/// The quickstart must also work and lose nothing with users, rights and TLS on every port.
+/// Its script also checks that new leaders refuse what the old ones refused.
 #[test]
 fn the_secure_quickstart_loses_nothing() {
     let (is_green, words) = quickstart(&program::ledgermq().unwrap(), &["--secure", "--messages", "3000"]);

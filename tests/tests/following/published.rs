@@ -6,8 +6,8 @@ use ledgermq_tests::gauge::Gauge;
 use ledgermq_tests::machines::Setup;
 use ledgermq_tests::peer::Library;
 
+use super::Fault;
 use super::applications::ROLES;
-use super::{Fault, LIBRARIES};
 use crate::repository::in_repository;
 
 const MANUAL: &str = "docs/failover.md";
@@ -42,6 +42,11 @@ impl Published {
             (Fault::Terminate | Fault::HandOver, Setup::Haproxy) => "| SIGTERM or a hand-over | HAProxy |",
             _ => return None,
         };
+        Published::in_row(row, library, role)
+    }
+
+    /// Returns the figures of one program in the table row that starts with `row`.
+    fn in_row(row: &str, library: Library, role: &str) -> Option<Published> {
         let client = match library {
             Library::Java5 => "Java 5.5",
             Library::Java4 => "Java 4.9.8",
@@ -71,10 +76,15 @@ fn cells(page: &str, start: &str) -> Vec<String> {
     rest.split_terminator('|').map(|cell| cell.trim().to_owned()).collect()
 }
 
-/// Parses a cell such as `0.7, 1.3` or `0.7 s, 1.2 s`.
+/// Parses a time such as `0.7` or `0.7 s`.
+fn time(text: &str) -> Duration {
+    Duration::from_secs_f64(text.trim_end_matches(" s").parse().unwrap())
+}
+
+/// Parses a cell such as `0.7, 1.3`.
 fn two_times(cell: &str) -> [Duration; 2] {
     let times: [&str; 2] = cell.split_once(", ").unwrap_or_else(|| panic!("{cell:?} is not two times")).into();
-    times.map(|seconds| Duration::from_secs_f64(seconds.trim_end_matches(" s").parse().unwrap()))
+    times.map(time)
 }
 
 /// The README must repeat the manual's medians, and a drill must bound each of its short gaps.
@@ -82,18 +92,27 @@ fn two_times(cell: &str) -> [Duration; 2] {
 fn the_readme_promises_only_gaps_that_the_drills_bound() {
     const SHORT_MAX: Duration = Duration::from_secs(10);
     let gauge = Gauge::start().unwrap();
-    assert_eq!(cells(README, "| Ordered sends, push consumers |"), ["Java 5", "Java 4.9", "Go"]);
-    for (row, setup, fault) in [
-        ("| The leader's process is killed |", Setup::Direct, Fault::Kill),
-        ("| Its machine vanishes |", Setup::Direct, Fault::Vanish),
-        ("| Its machine vanishes, behind HAProxy |", Setup::Haproxy, Fault::Vanish),
+    let check = |promised: &str, setup: Setup, fault: Fault, role: &str| {
+        let published = Published::of(setup, fault, Library::Java5, role).unwrap();
+        assert_eq!(time(promised), published.median, "{setup:?} {fault:?} {role}");
+        assert_eq!(published.bound(&gauge).is_some(), time(promised) <= SHORT_MAX, "{setup:?} {fault:?} {role}");
+    };
+
+    assert_eq!(cells(README, "| With the official Java client 5 |"), ["LedgerMQ", "RocketMQ"]);
+    for (pause, fault, role, fault_in_manual) in [
+        ("ordered sends after the leader's crash", Fault::Kill, ROLES[0], "The process is killed"),
+        ("push consumers after the leader's crash", Fault::Kill, ROLES[1], "The process is killed"),
+        ("ordered sends in a planned restart", Fault::Terminate, ROLES[0], "SIGTERM"),
+        ("ordered sends after the leader's machine vanishes", Fault::Vanish, ROLES[0], "The machine vanishes"),
     ] {
-        for (library, cell) in LIBRARIES.into_iter().zip(cells(README, row)) {
-            for (role, promised) in ROLES.into_iter().zip(two_times(&cell)) {
-                let published = Published::of(setup, fault, library, role).unwrap();
-                assert_eq!(promised, published.median, "{row} {library:?} {role}");
-                assert_eq!(published.bound(&gauge).is_some(), promised <= SHORT_MAX, "{row} {library:?} {role}");
-            }
-        }
+        let promised = cells(README, &format!("| Pause of {pause} |"));
+        check(&promised[0], Setup::Direct, fault, role);
+        let apache_row = format!("| {fault_in_manual} | Apache RocketMQ |");
+        let apache = Published::in_row(&apache_row, Library::Java5, role).unwrap();
+        assert_eq!(time(&promised[1]), apache.median, "RocketMQ's pause of {pause}");
     }
+
+    // This figure ends a sentence below the table.
+    let behind_haproxy = cells(README, "Behind HAProxy, a vanished machine pauses LedgerMQ's ordered sends for");
+    check(behind_haproxy[0].trim_end_matches('.'), Setup::Haproxy, Fault::Vanish, ROLES[0]);
 }
