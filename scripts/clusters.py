@@ -1,4 +1,4 @@
-"""The clusters that compare.py, grpc-compare.py and java-failover.py measure, and the requests that steer them."""
+"""Steers running clusters, for scripts/measure.py and scripts/alerts-test.py. Their callers start the servers."""
 
 import json
 import os
@@ -12,7 +12,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, TypeVar
 
 REPO = Path(__file__).resolve().parent.parent
 PATIENCE_S = 120
@@ -20,9 +20,6 @@ QUEUES = 8
 
 # The kernel kills a process with this prefix when its parent ends.
 TIED = ["setpriv", "--pdeathsig", "KILL", "--"]
-
-# With this option, a JVM keeps its compiler threads, so that their processor time can be read.
-FIXED_JIT = "-XX:-UseDynamicNumberOfCompilerThreads"
 
 # The topic that every broker has from its start.
 DEFAULT_TOPIC = "TBW102"
@@ -104,6 +101,13 @@ def create_consumer_group(namesrv: str, broker_name: str, group: str) -> None:
     ask_leader(namesrv, broker_name, CREATE_CONSUMER_GROUP, {}, json.dumps({"groupName": group}).encode())
 
 
+def all_listen(addresses: list[str]) -> bool:
+    """Connects to each address. A closed port raises an error, which `until` takes as false."""
+    for host, port in (address.rsplit(":", 1) for address in addresses):
+        socket.create_connection((host, int(port)), timeout=3).close()
+    return True
+
+
 def kill_process(pid: int) -> None:
     # A node that is down has the pid 0, and a signal to that pid would hit this process group.
     if pid <= 0:
@@ -111,31 +115,17 @@ def kill_process(pid: int) -> None:
     os.kill(pid, signal.SIGKILL)
 
 
-def build_folder(name: str) -> Path:
-    return Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ledgermq/target")) / name
-
-
-def maven_build(project: str, name: str, *options: str) -> Path:
-    """Builds the Maven project in a folder of the repository, and returns the folder of the build."""
-    build = build_folder(name)
-    maven = ["mvn", "--batch-mode", "--quiet", "--file", f"{REPO / project}/pom.xml", f"-Dpeers.build={build}"]
-    subprocess.run([*maven, *options, "process-classes"], check=True, stdout=sys.stderr)
-    return build
-
-
 class LedgerMq:
     """Three nodes and a name server under `ledgermq dev`. The nodes are numbered from 1."""
 
     name = "LedgerMQ"
 
-    def __init__(self, program: str, groups: int, folder: Path, port: int, *options: str) -> None:
-        self.program, self.groups, self.dir, self.namesrv = program, groups, folder / "cluster", f"127.0.0.1:{port}"
-        dev = [*TIED, program, "dev", "--dir", str(self.dir), "--groups", str(groups), "--base-port", str(port)]
-        # Releases before 0.3.0 restart nothing, and lack the option.
-        if b"--no-restart" in subprocess.check_output([program, "dev", "--help"]):
-            dev.append("--no-restart")
-        with open(folder / "dev.log", "wb") as log:
-            self.dev = subprocess.Popen([*dev, *options], stdout=log, stderr=log)
+    def __init__(self, program: str, groups: int, folder: Path, namesrv: str, dev: "subprocess.Popen[bytes]") -> None:
+        self.program = program
+        self.groups = groups
+        self.dir = folder
+        self.namesrv = namesrv
+        self.dev = dev
 
     def cluster_file(self) -> Any:  # noqa: ANN401
         return until("the start of the cluster", lambda: json.loads((self.dir / "cluster.json").read_text()))
@@ -146,6 +136,16 @@ class LedgerMq:
     def pids(self) -> list[int]:
         file = self.cluster_file()
         return [*file["namesrv_pids"], *(node["pid"] for node in file["nodes"])]
+
+    def node_pids(self) -> list[int]:
+        return [node["pid"] for node in self.cluster_file()["nodes"]]
+
+    def leaders(self) -> dict[str, str]:
+        return leaders(self.namesrv, DEFAULT_TOPIC)
+
+    def is_filling_segments(self) -> bool:
+        """A new replica fills its next segment with zeros, which slows other writes down."""
+        return any(self.dir.glob("**/log/spare-*.new"))
 
     def metric(self, series: str) -> dict[int, list[int]]:
         """Returns, for each node, the values of the series whose name and labels match a regular expression."""
@@ -172,6 +172,10 @@ class LedgerMq:
             sys.exit(f"error: `ledgermq bench {line}` has failed:\n{done.stderr}")
         return json.loads(done.stdout)
 
+    def bench_window(self, *words: str) -> Any:  # noqa: ANN401
+        """Runs a bench without measuring the machine's limits, and returns the window of its last row."""
+        return self.bench(*words, "--no-limits")["rows"][-1]["windows"][0]
+
     def node_of(self, address: str) -> int:
         return next(int(node["id"]) for node in self.cluster_file()["nodes"] if address in node["groups"].values())
 
@@ -187,116 +191,18 @@ class LedgerMq:
         command = [self.program, "admin", "-n", self.namesrv, "raft", "transfer", str(node), "-g", broker_name]
 
         def leads() -> bool:
-            if self.node_of(leaders(self.namesrv, DEFAULT_TOPIC)[broker_name]) == node:
+            if self.node_of(self.leaders()[broker_name]) == node:
                 return True
             subprocess.run(command, check=False, capture_output=True)
             return False
 
         until(f"the transfer to node {node}", leads)
 
+    def spread_leaders(self) -> None:
+        """Makes the preferred leaders lead. A gRPC route lists them first."""
+        for number, name in enumerate(sorted(self.leaders())):
+            self.transfer_leadership(name, 1 + number % 3)
+
     def stop(self) -> None:
         self.dev.send_signal(signal.SIGINT)
         self.dev.wait(60)
-
-
-def write_properties(file: Path, settings: Mapping[str, object]) -> None:
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-
-
-def dledger_settings(home: Path, namesrv: str, peers: Mapping[int, str], node: int) -> dict[str, object]:
-    """Returns the config of one RocketMQ broker. `peers` has the DLedger address of each node of the group."""
-    return {
-        "brokerName": "broker-a",
-        "brokerIP1": peers[node].split(":")[0],
-        "namesrvAddr": namesrv,
-        "storePathRootDir": home / "store",
-        "storePathCommitLog": home / "store/commitlog",
-        "enableDLegerCommitLog": "true",
-        "dLegerGroup": "broker-a",
-        "dLegerPeers": ";".join(f"n{peer}-{address}" for peer, address in peers.items()),
-        "dLegerSelfId": f"n{node}",
-        # The value of RocketMQ's own example for DLedger.
-        "sendMessageThreadPoolNums": 16,
-    }
-
-
-def start_rocketmq(
-    build: Path, home: Path, host: str, heap: str, main_class: str, *options: str
-) -> "subprocess.Popen[bytes]":
-    """Starts a server from `RocketMqProxies.build`. The server listens only on `host`, and writes only into `home`."""
-    home.mkdir(exist_ok=True)
-    jvm = ["java", f"-Xms{heap}", f"-Xmx{heap}", "-XX:+UseG1GC", FIXED_JIT, "-Djava.net.preferIPv4Stack=true"]
-    jvm += [f"--add-opens=java.base/{it}=ALL-UNNAMED" for it in ("java.nio", "sun.nio.ch", "jdk.internal.ref")]
-    jvm += [f"-Duser.home={home}", f"-Djava.io.tmpdir={home}", "-XX:-UsePerfData"]
-    jvm += [f"-Drmq.logback.configurationFile={REPO / RocketMqProxies.PROJECT}/logback.xml"]
-    command = [*TIED, *jvm, "-cp", f"{build}/lib/*", f"org.apache.rocketmq.{main_class}", *options]
-    variables = {"ROCKETMQ_HOME": str(home), "LD_PRELOAD": str(build / "bind.so"), "BIND_ADDRESS": host}
-    with open(home / "output.log", "ab") as log:
-        return subprocess.Popen(command, env=os.environ | variables, stdout=log, stderr=log)
-
-
-class RocketMqProxies:
-    """Apache RocketMQ: a name server, and three proxies in local mode, each with a DLedger broker inside.
-
-    Node N has the address 127.0.0.1N and RocketMQ's usual ports. Run this class only in a network
-    namespace of its own, where those ports are free.
-    """
-
-    name = "RocketMQ"
-    namesrv = "127.0.0.1:9876"
-    PROJECT = "tests/rocketmq-proxy"
-    HOSTS: ClassVar = {node: f"127.0.0.1{node}" for node in (1, 2, 3)}
-
-    @classmethod
-    def build(cls) -> Path:
-        build = maven_build(cls.PROJECT, "rocketmq-proxy")
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", build / "bind.so", REPO / cls.PROJECT / "bind.c"], check=True)
-        return build
-
-    def __init__(self, build: Path, folder: Path) -> None:
-        self.built, self.folder = build, folder
-        self.name_server = start_rocketmq(build, folder / "namesrv", "127.0.0.1", "256m", "namesrv.NamesrvStartup")
-        self.proxies: dict[int, subprocess.Popen[bytes]] = {}
-        for node in self.HOSTS:
-            self.configure(node)
-            self.restart(node)
-
-    def configure(self, node: int) -> None:
-        home = self.folder / f"node-{node}"
-        home.mkdir()
-        peers = {peer: f"{host}:40911" for peer, host in self.HOSTS.items()}
-        write_properties(home / "broker.conf", dledger_settings(home, self.namesrv, peers, node))
-        proxy = {
-            "proxyMode": "local",
-            "namesrvAddr": self.namesrv,
-            "localServeAddr": self.HOSTS[node],
-            "brokerConfigPath": str(home / "broker.conf"),
-            # A thread dump every minute would raise the proxy's latencies.
-            "enablePrintJstack": False,
-        }
-        (home / "proxy.json").write_text(json.dumps(proxy))
-
-    def access_points(self) -> list[str]:
-        return [f"{host}:8081" for host in self.HOSTS.values()]
-
-    def pids(self) -> list[int]:
-        return [process.pid for process in (self.name_server, *self.proxies.values())]
-
-    def node_of(self, address: str) -> int:
-        return next(node for node, host in self.HOSTS.items() if address.startswith(f"{host}:"))
-
-    def kill(self, node: int) -> None:
-        self.proxies[node].kill()
-        self.proxies[node].wait()
-
-    def restart(self, node: int) -> None:
-        home = self.folder / f"node-{node}"
-        config = str(home / "proxy.json")
-        self.proxies[node] = start_rocketmq(
-            self.built, home, self.HOSTS[node], "2g", "proxy.ProxyStartup", "-pc", config
-        )
-
-    def stop(self) -> None:
-        for process in (*self.proxies.values(), self.name_server):
-            process.kill()
-            process.wait()

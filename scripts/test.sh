@@ -68,10 +68,9 @@ every_test_file_is_a_module() {
 
 # The Python clients' packages have no type information, hence --ignore-missing-imports.
 python_lints() {
-    local typed=(tests/python tests/grpc/python scripts/draw-texts.py scripts/clusters.py scripts/grpc-compare.py)
-    typed+=(scripts/alerts-test.py scripts/notices.py scripts/lib/targets.py)
-    typed+=(scripts/processes.py scripts/compare.py scripts/comparison scripts/shapes.py scripts/console-bench.py)
-    typed+=(scripts/migration-bench.py scripts/history-bench.py)
+    local typed=(tests/python tests/grpc/python scripts/{draw-texts,alerts-test,notices,lib/targets}.py)
+    typed+=(scripts/{measure,clusters}.py scripts/measuring)
+    typed+=(scripts/{compare,shapes,grpc-compare,java-failover}.py scripts/{console,migration,history}-bench.py)
     setup_python_linters &&
         "$python_linters/bin/ruff" format --no-cache --line-length 120 --check "${typed[@]}" &&
         "$python_linters/bin/ruff" check --no-cache --line-length 120 --extend-select ANN "${typed[@]}" &&

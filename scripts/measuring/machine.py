@@ -4,9 +4,9 @@ import os
 import platform
 import re
 import subprocess
-import sys
 import time
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 
 import clusters
@@ -15,7 +15,9 @@ import clusters
 STEAL_COLUMN = 7
 
 
+@cache
 def commit() -> str:
+    """Answers once for the whole run, because a recorded measurement changes the clone."""
     describe = ["git", "describe", "--always", "--abbrev=8", "--exclude=*", "--dirty= with uncommitted changes"]
     done = subprocess.run(describe, cwd=clusters.REPO, capture_output=True, text=True, check=False)
     return done.stdout.strip() or "unknown"
@@ -24,13 +26,6 @@ def commit() -> str:
 def file_system(folder: Path) -> str:
     # With several mounts on one folder, the last mount is the visible one.
     return subprocess.check_output(["findmnt", "-no", "FSTYPE", "--target", folder], text=True).split()[-1]
-
-
-def require_disk(folder: Path) -> None:
-    if not folder.is_dir():
-        sys.exit(f"error: --dir: {folder} is not a folder")
-    if file_system(folder) in ("tmpfs", "ramfs"):
-        sys.exit(f"error: {folder} is in memory, where a sync costs nothing: give --dir a folder on a disk")
 
 
 def description(folder: Path) -> str:

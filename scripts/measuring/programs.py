@@ -2,17 +2,33 @@
 
 import argparse
 import hashlib
+import json
 import os
 import shlex
 import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
+from functools import cache
 from pathlib import Path
 
 import clusters
 
 NATS_VERSION = "2.15.3"
+ROCKETMQ_PROJECT = "tests/rocketmq-proxy"
+
+
+def build_folder(name: str) -> Path:
+    return Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ledgermq/target")) / name
+
+
+def maven_build(project: str, name: str, *options: str) -> Path:
+    """Builds the Maven project in a folder of the repository, and returns the folder of the build."""
+    build = build_folder(name)
+    maven = ["mvn", "--batch-mode", "--quiet", "--file", f"{clusters.REPO / project}/pom.xml", f"-Dpeers.build={build}"]
+    subprocess.run([*maven, *options, "process-classes"], check=True, stdout=sys.stderr)
+    return build
 
 
 def shell(script: str) -> str:
@@ -28,11 +44,12 @@ def shell(script: str) -> str:
 
 def executable(text: str) -> Path:
     """Checks an option that names a program."""
-    if not (found := shutil.which(os.path.abspath(text))):
+    if not (found := shutil.which(os.path.abspath(text)) or shutil.which(text)):
         raise argparse.ArgumentTypeError(f"{text} is not an executable file")
     return Path(found)
 
 
+@cache
 def current_ledgermq() -> Path:
     build = "setup_build >&2; cargo build --locked --release -p ledgermq"
     return Path(shell(f'{build}; say "$CARGO_TARGET_DIR/release/ledgermq"'))
@@ -42,18 +59,31 @@ def released_ledgermq() -> Path:
     return Path(shell('setup_build >&2; release_program "$RELEASED_COMMIT" release'))
 
 
-def require_release_build(program: Path) -> None:
-    """Exits unless the program is optimised. A slow build of the release would flatter every ratio."""
+def release_profile() -> str:
+    """Describes the settings with which `current_ledgermq` builds."""
+    profile = tomllib.loads((clusters.REPO / "Cargo.toml").read_text()).get("profile", {}).get("release", {})
+    settings = [f"`{key} = {json.dumps(value)}`" for key, value in profile.items() if not isinstance(value, dict)]
+    if "package" in profile:
+        settings.append("other settings for some crates")
+    overrides = [name for name in os.environ if name == "RUSTFLAGS" or name.startswith("CARGO_PROFILE_RELEASE_")]
+    settings += [f"`{name}={os.environ[name]}`" for name in sorted(overrides)]
+    return ", ".join(["`release`", *settings])
+
+
+def version(program: Path) -> str:
+    return subprocess.check_output([program, "--version"], text=True).split()[1]
+
+
+def is_optimised(program: Path) -> bool:
     with tempfile.TemporaryDirectory() as empty:
         # The bench warns about its build before it finds that the folder holds no cluster.
         bench = [str(program), "bench", "produce", "--dir", empty]
         done = subprocess.run(bench, env={}, capture_output=True, text=True, check=False)
-    if "not optimised" in done.stdout + done.stderr:
-        sys.exit(f"error: {program} is not a release build: build it with `cargo build --release`")
+    return "not optimised" not in done.stdout + done.stderr
 
 
 def bare_server() -> Path:
-    program = clusters.build_folder("compare-bare")
+    program = build_folder("compare-bare")
     program.parent.mkdir(parents=True, exist_ok=True)
     shell(f"rustc --edition 2024 -O -o {shlex.quote(str(program))} tests/compare/bare.rs")
     return program
@@ -61,7 +91,7 @@ def bare_server() -> Path:
 
 def slow_syncs() -> Path:
     require_commands("cc")
-    library, source = clusters.build_folder("slow_syncs.so"), clusters.REPO / "tests/compare/slow_syncs.c"
+    library, source = build_folder("slow_syncs.so"), clusters.REPO / "tests/compare/slow_syncs.c"
     library.parent.mkdir(parents=True, exist_ok=True)
     subprocess.run(["cc", "-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, source], check=True)
     return library
@@ -76,6 +106,14 @@ def nats_server() -> Path:
     return folder / "nats-server"
 
 
+@cache
+def rocketmq() -> Path:
+    build = maven_build(ROCKETMQ_PROJECT, "rocketmq-proxy")
+    source = clusters.REPO / ROCKETMQ_PROJECT / "bind.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", build / "bind.so", source], check=True)
+    return build
+
+
 def kafka() -> Path:
     return built_once("compare-kafka", "tests/compare/kafka")
 
@@ -88,11 +126,11 @@ def built_once(name: str, project: str, *other_sources: str) -> Path:
     """Builds a Maven project unless its sources are unchanged. Even an idle Maven would delay a short run by seconds."""
     paths = (path for folder in (project, *other_sources) for path in (clusters.REPO / folder).rglob("*"))
     digest = hashlib.sha256(b"".join(path.read_bytes() for path in sorted(paths) if path.is_file())).hexdigest()
-    stamp = clusters.build_folder(name) / "stamp"
+    stamp = build_folder(name) / "stamp"
     if not stamp.exists() or stamp.read_text() != digest:
         # Maven would leave an earlier version of a library on the class path.
         shutil.rmtree(stamp.parent, ignore_errors=True)
-        clusters.maven_build(project, name)
+        maven_build(project, name)
         stamp.write_text(digest)
     return stamp.parent
 

@@ -1,7 +1,6 @@
 """Writes a run as Markdown: its figures, their ratios and the method."""
 
-import statistics
-
+from ..report import Block, Table, median_and_range, table
 from .results import BODY_BYTES, KEEP_UP_SHARE, REPLICAS, Figure, Result, Run, Turn, keeps_up, median, title
 
 PEERS = ("rocketmq", "kafka", "nats")
@@ -22,21 +21,31 @@ COLUMNS: dict[Figure, str] = {
 }
 
 
-def markdown(run: Run) -> str:
+def in_full(run: Run) -> list[Block]:
     loads = [load for load in HEADINGS if load in run["plan"]["loads"]]
-    parts = ["# Sends, side by side", *origin(run)]
+    parts = limits_of_machine(run)
     for load in loads:
         parts += [f"## {HEADINGS[load]}", load_table(run, load)]
     if loads and "ledgermq" in run["systems"]:
         parts += ratios(run, loads)
     if any(result["ladder"] for result in run["systems"].values()):
         parts += ["## Latency over rate", ladder_table(run)]
-    parts += ["## Systems", systems_table(run), "## Method", method(run)]
-    return "\n\n".join(parts) + "\n"
+    return [*parts, "## Systems", systems_table(run), "## Method", method(run)]
 
 
-def origin(run: Run) -> list[str]:
-    lines = [f"Measured on {run['date']}, in a clone at commit {run['commit']}. The machine has {run['machine']}."]
+def for_the_manual(run: Run) -> list[Block]:
+    parts = [*limits_of_machine(run), systems_table(run)]
+    for load in (load for load in HEADINGS if load in run["plan"]["loads"]):
+        parts += [f"**{HEADINGS[load]}**", load_table(run, load)]
+    return [*parts, "![The p50 and p99 of single sends over the rate, for each system](docs/latency.svg)"]
+
+
+def origin(run: Run) -> str:
+    return f"Measured on {run['date']}, in a clone at commit {run['commit']}. The machine has {run['machine']}."
+
+
+def limits_of_machine(run: Run) -> list[Block]:
+    lines: list[Block] = []
     if limits := run["limits"]:
         lines.append(
             f"A write and sync of 4 KiB took {limits['sync_4_kib_us']} µs, and a loopback round trip "
@@ -45,7 +54,7 @@ def origin(run: Run) -> list[str]:
     return lines
 
 
-def load_table(run: Run, load: str) -> str:
+def load_table(run: Run, load: str) -> Table:
     rows = []
     for result in run["systems"].values():
         turns = result["loads"][load]
@@ -55,7 +64,7 @@ def load_table(run: Run, load: str) -> str:
     return table(["System", "Acknowledges from"], [*COLUMNS.values(), "JIT %", "Failed"], rows)
 
 
-def ladder_table(run: Run) -> str:
+def ladder_table(run: Run) -> Table:
     rows = []
     for result in run["systems"].values():
         for rate, turns in result["ladder"].items():
@@ -65,7 +74,7 @@ def ladder_table(run: Run) -> str:
     return table(["System"], ["Offered/s", *COLUMNS.values(), "Failed"], rows)
 
 
-def ratios(run: Run, loads: list[str]) -> list[str]:
+def ratios(run: Run, loads: list[str]) -> list[Block]:
     """Divides LedgerMQ's medians by those of each other system, and by the disk's limit."""
     ours = run["systems"]["ledgermq"]
     others = {key: result for key, result in run["systems"].items() if key != "ledgermq"}
@@ -74,7 +83,7 @@ def ratios(run: Run, loads: list[str]) -> list[str]:
         theirs = median(other["loads"][load], figure)
         return f"{median(ours['loads'][load], figure) / theirs:#.3g}" if theirs else "-"
 
-    parts = []
+    parts: list[Block] = []
     if others:
         figures: dict[Figure, str] = {"per_second": "rate", "server_us": "server time"}
         columns = [f"{load.replace('x', ' × ')}: {name}" for load in loads for name in figures.values()]
@@ -101,7 +110,7 @@ def ratios(run: Run, loads: list[str]) -> list[str]:
     return ["## Ratios", *parts] if parts else []
 
 
-def systems_table(run: Run) -> str:
+def systems_table(run: Run) -> Table:
     rows = [
         [title(result), result["client"], result["setup"], result["acknowledgement"], f"{result['warm_up_failed']:,}"]
         for result in run["systems"].values()
@@ -138,21 +147,5 @@ def with_range(turns: list[Turn], figure: Figure) -> str:
     return median_and_range([turn[figure] for turn in turns])
 
 
-def median_and_range(values: list[float]) -> str:
-    spread = f" ({number(min(values))}–{number(max(values))})" if len(values) > 1 else ""
-    return number(statistics.median(values)) + spread
-
-
-def number(value: float) -> str:
-    """Shows at least three digits."""
-    return f"{value:,.{0 if value >= 100 else 1 if value >= 10 else 2}f}"
-
-
 def failed(turns: list[Turn]) -> str:
     return f"{sum(turn['failed'] for turn in turns):,}"
-
-
-def table(text_columns: list[str], number_columns: list[str], rows: list[list[str]]) -> str:
-    rule = "|" + "---|" * len(text_columns) + "---:|" * len(number_columns)
-    head, *body = (f"| {' | '.join(row)} |" for row in [text_columns + number_columns, *rows])
-    return "\n".join([head, rule, *body])

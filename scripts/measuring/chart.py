@@ -3,13 +3,32 @@
 import math
 from dataclasses import dataclass
 from html import escape
+from typing import Literal, TypedDict
 
-from .results import Figure, Result, Run, keeps_up, median, title
+Percentile = Literal["p50_ms", "p99_ms"]
+
+
+class Series(TypedDict):
+    """The latencies of one system, at each rate that the system has sustained."""
+
+    title: str
+    acknowledges_from: str
+    rates: list[int]
+    p50_ms: list[float]
+    p99_ms: list[float]
+
+
+# The series by the key of their pen.
+Chart = dict[str, Series]
+
 
 WIDTH, HEIGHT = 880, 440
 TOP, BOTTOM = 36, 316
 PANEL_WIDTH = 360
-PANELS: list[tuple[Figure, str, int]] = [("p50_ms", "Median latency, ms", 50), ("p99_ms", "99th percentile, ms", 495)]
+PANELS: list[tuple[Percentile, str, int]] = [
+    ("p50_ms", "Median latency, ms", 50),
+    ("p99_ms", "99th percentile, ms", 495),
+]
 
 # The image has no background, and cannot know the theme of its page. All colours are therefore of
 # middle brightness, which shows on white and on black.
@@ -50,12 +69,8 @@ class Axis:
         return round(self.start + share * (self.end - self.start), 1)
 
 
-def svg(run: Run) -> str | None:
-    """Returns the image, or None if no system has kept up with a rate of the ladder."""
-    systems = {key: result for key, result in run["systems"].items() if points(result, "p50_ms")}
-    if not systems:
-        return None
-    drawn = [point for result in systems.values() for figure, _, _ in PANELS for point in points(result, figure)]
+def svg(systems: Chart) -> str:
+    drawn = [point for series in systems.values() for figure, _, _ in PANELS for point in points(series, figure)]
     latencies = Axis([ms for _, ms in drawn], BOTTOM, TOP)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{HEIGHT}" viewBox="0 0 {WIDTH} {HEIGHT}"',
@@ -66,16 +81,15 @@ def svg(run: Run) -> str | None:
         rates = Axis([rate for rate, _ in drawn], left, left + PANEL_WIDTH)
         parts += [text(left, TOP - 16, heading, 'font-size="15" font-weight="bold"'), *grid(rates, latencies)]
         # LedgerMQ's line is drawn last, so that no other line covers it.
-        for key, result in reversed(systems.items()):
-            places = [(rates.position(rate), latencies.position(ms)) for rate, ms in points(result, figure)]
+        for key, series in reversed(systems.items()):
+            places = [(rates.position(rate), latencies.position(ms)) for rate, ms in points(series, figure)]
             parts += line(PENS[key], places, places)
     note = "Three replicas, bodies of 1 KiB. Lower is better. A line ends at the last rate that its system sustained."
     return "\n".join([*parts, *legend(systems), text(20, HEIGHT - 10, note), "</svg>"]) + "\n"
 
 
-def points(result: Result, figure: Figure) -> list[tuple[float, float]]:
-    ladder = result["ladder"].items()
-    return [(int(rate), median(turns, figure)) for rate, turns in ladder if keeps_up(turns, int(rate))]
+def points(series: Series, figure: Percentile) -> list[tuple[float, float]]:
+    return list(zip(series["rates"], series[figure], strict=True))
 
 
 def grid(rates: Axis, latencies: Axis) -> list[str]:
@@ -92,11 +106,11 @@ def grid(rates: Axis, latencies: Axis) -> list[str]:
     return [f'<path d="{rules}" fill="none" stroke="{INK}" stroke-opacity="0.25"/>', *parts]
 
 
-def legend(systems: dict[str, Result]) -> list[str]:
+def legend(systems: Chart) -> list[str]:
     parts = []
     x, y = 20, BOTTOM + 68
-    for key, result in systems.items():
-        name, remark = title(result), f"acks from {result['acknowledges_from']}"
+    for key, series in systems.items():
+        name, remark = series["title"], f"acks from {series['acknowledges_from']}"
         parts += line(PENS[key], [(x, y), (x + 28, y)], [(x + 14, y)])
         parts += [text(x + 34, y + 4, name), text(x + 34, y + 20, remark, 'font-size="11"')]
         # An image cannot measure its text. These widths per letter suit the common fonts.

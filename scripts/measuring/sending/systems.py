@@ -2,21 +2,19 @@
 
 import hashlib
 import json
-import socket
 import subprocess
-import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 
 import clusters
 
-from . import programs
+from .. import programs, rocketmq
+from ..lab import HOST, Lab, await_start, require_running
+from ..measurement import Measurement
+from ..processes import FIXED_JIT, write_properties
 from .results import QUEUES, REPLICAS, Limits, Result, title
 
-HOST = "127.0.0.1"
 NODES = range(1, REPLICAS + 1)
 
 # The topic of the generator's drivers.
@@ -51,40 +49,11 @@ class System(ABC):
         self.pids: list[int] = []
 
     @abstractmethod
-    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
-        """Starts the servers on the 100 ports from `port`, and sets the client's address. `cleanup` ends them."""
-
-    def adopt(self, server: "subprocess.Popen[bytes]", cleanup: ExitStack) -> None:
-        # SIGKILL saves the time of an orderly stop. The data is deleted anyway.
-        cleanup.callback(server.wait)
-        cleanup.callback(server.kill)
-        self.pids.append(server.pid)
-
-    def spawn(self, command: list[str], home: Path, cleanup: ExitStack) -> None:
-        with open(home / "output.log", "ab") as log:
-            self.adopt(subprocess.Popen([*clusters.TIED, *command], stdout=log, stderr=log), cleanup)
-
-    def require_running(self) -> None:
-        """Exits if a server has ended. Two replicas would go on, with figures that look too good."""
-        for pid in self.pids:
-            stat = Path(f"/proc/{pid}/stat")
-            if not stat.exists() or stat.read_text().rsplit(") ", 1)[1].startswith("Z"):
-                sys.exit(f"error: a process of {self.name} has ended")
-
-    def await_start(self, check: Callable[[], object]) -> None:
-        def has_started() -> bool:
-            self.require_running()
-            return bool(check())
-
-        clusters.until(f"the start of {self.name}", has_started)
+    def start(self, lab: Lab[Measurement], folder: Path, port: int) -> None:
+        """Starts the servers on the 100 ports from `port`, and sets the client's address."""
 
     def await_ports(self, ports: list[int]) -> None:
-        def all_listen() -> bool:
-            for port in ports:
-                socket.create_connection((HOST, port), timeout=3).close()
-            return True
-
-        self.await_start(all_listen)
+        await_start(self.name, self.pids, lambda: clusters.all_listen([f"{HOST}:{port}" for port in ports]))
 
 
 class LedgerMq(System):
@@ -93,27 +62,24 @@ class LedgerMq(System):
     SEGMENTS_KEPT = 2
 
     def __init__(self, name: str, program: Path, segment_mib: int) -> None:
-        programs.require_release_build(program)
-        self.program, self.segment_mib = str(program), segment_mib
-        version = subprocess.check_output([program, "--version"], text=True).split()[1]
+        self.program = program
+        self.segment_mib = segment_mib
         digest = hashlib.sha256(program.read_bytes()).hexdigest()[:8]
         setup = (
             f"`ledgermq dev`: {self.GROUPS} Raft groups, {QUEUES} queues in all. Each group keeps "
             f"{self.SEGMENTS_KEPT} segments of {segment_mib} MiB. The program's SHA-256 begins with {digest}"
         )
-        super().__init__(name, version, setup, "disks", "A majority has synced the message")
+        super().__init__(name, programs.version(program), setup, "disks", "A majority has synced the message")
 
-    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+    def start(self, lab: Lab[Measurement], folder: Path, port: int) -> None:
         retention_bytes = self.SEGMENTS_KEPT * self.segment_mib << 20
         options = ["--segment-mib", str(self.segment_mib), "--set", f"retention_bytes={retention_bytes}"]
-        self.cluster = clusters.LedgerMq(self.program, self.GROUPS, folder, port, *options)
-        cleanup.callback(self.cluster.stop)
-        # The supervisor is watched during the start. It serves no message, so its time does not count later.
-        self.pids = [self.cluster.dev.pid]
-        self.await_start((self.cluster.dir / "cluster.json").exists)
-        self.address, self.pids = self.cluster.namesrv, self.cluster.pids()
-        self.await_start(lambda: len(clusters.leaders(self.address, clusters.DEFAULT_TOPIC)) == self.GROUPS)
-        for group in clusters.leaders(self.address, clusters.DEFAULT_TOPIC):
+        self.cluster = lab.start(self.GROUPS, *options, program=self.program, port=port)
+        self.address = self.cluster.namesrv
+        # The supervisor serves no message, so its time does not count.
+        self.pids = self.cluster.pids()
+        await_start(self.name, self.pids, lambda: len(self.cluster.leaders()) == self.GROUPS)
+        for group in self.cluster.leaders():
             clusters.create_topic(self.address, group, TOPIC, QUEUES // self.GROUPS)
 
     def log_bytes(self, kind: str) -> list[int]:
@@ -127,9 +93,8 @@ class LedgerMq(System):
         return min(end - retained for end, retained in sizes) > 1.5 * (self.segment_mib << 20)
 
     def measure_limits(self) -> Limits:
-        # A new replica fills its next segment with zeros, which would lower the disk's limits.
-        while any(self.cluster.dir.glob("**/log/spare-*.new")):
-            self.require_running()
+        while self.cluster.is_filling_segments():
+            require_running(self.name, self.pids)
             time.sleep(0.2)
         limits = self.cluster.bench(f"produce --topic {TOPIC} --warm-up 0 --duration 0.1 --rate 100")["limits"]
         disk = {writes["bytes"]: writes for writes in limits["disk"]}
@@ -152,9 +117,9 @@ class Bare(System):
         super().__init__("Bare server", version, setup, "disks", "A majority has synced the request")
         self.name = title(self.result)
 
-    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+    def start(self, lab: Lab[Measurement], folder: Path, port: int) -> None:
         self.address = f"{HOST}:{port}"
-        self.spawn([str(self.program), str(folder), str(port), str(self.round_ms * 1000)], folder, cleanup)
+        self.pids = [lab.spawn([str(self.program), str(folder), str(port), str(self.round_ms * 1000)], folder).pid]
         self.await_ports([port + group for group in range(LedgerMq.GROUPS + 1)])
 
 
@@ -163,33 +128,26 @@ class RocketMq(System):
     is_jvm = True
 
     def __init__(self) -> None:
-        self.build = clusters.RocketMqProxies.build()
-        version = programs.jar_version(self.build, "rocketmq-broker")
+        version = programs.jar_version(programs.rocketmq(), "rocketmq-broker")
         setup = f"One DLedger group, {QUEUES} queues, 16 send threads, heaps of 1 GiB"
         meaning = "A majority has the message in memory. DLedger has no setting that waits for a sync"
         super().__init__("RocketMQ", version, setup, "page caches", meaning)
 
-    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
-        def run(home: Path, heap: str, main_class: str, settings: dict[str, object]) -> None:
-            home.mkdir()
-            clusters.write_properties(home / "config", settings)
-            options = ["-c", str(home / "config")]
-            self.adopt(clusters.start_rocketmq(self.build, home, HOST, heap, main_class, *options), cleanup)
-
+    def start(self, lab: Lab[Measurement], folder: Path, port: int) -> None:
         self.address = f"{HOST}:{port}"
-        run(folder / "namesrv", "256m", "namesrv.NamesrvStartup", {"listenPort": port})
+        self.pids = [rocketmq.start_namesrv(lab, folder / "namesrv", port)]
         peers = {node: f"{HOST}:{port + node}" for node in NODES}
         for node in NODES:
             home = folder / f"node-{node}"
             # A broker also listens two ports below its own.
-            settings = clusters.dledger_settings(home, self.address, peers, node) | {"listenPort": port + 10 * node}
-            run(home, "1g", "broker.BrokerStartup", settings)
+            settings = rocketmq.dledger_settings(home, self.address, peers, node) | {"listenPort": port + 10 * node}
+            self.pids.append(rocketmq.start_broker(lab, home, "1g", settings))
 
         def all_registered() -> bool:
             addresses = clusters.members(self.address, clusters.DEFAULT_TOPIC)["broker-a"]
             return "0" in addresses and len(set(addresses.values())) == REPLICAS
 
-        self.await_start(all_registered)
+        await_start(self.name, self.pids, all_registered)
         clusters.create_topic(self.address, "broker-a", TOPIC, QUEUES)
 
 
@@ -207,26 +165,20 @@ class Kafka(System):
         setup += "`batch.size=65536`, heaps of 1 GiB"
         super().__init__("Kafka", version, setup, "page caches", "All in-sync replicas have the message in memory")
 
-    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+    def start(self, lab: Lab[Measurement], folder: Path, port: int) -> None:
         self.address = f"{HOST}:{port + 1}"
         java = ["java", "-XX:-UsePerfData", f"-Djava.io.tmpdir={folder}", "-cp", f"{self.build}/lib/*"]
         java += ["-Djava.net.preferIPv4Stack=true", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
         # Kafka's own start script chooses this heap and this collector.
-        tuning = [
-            "-Xms1g",
-            "-Xmx1g",
-            "-XX:+UseG1GC",
-            "-XX:MaxGCPauseMillis=20",
-            "-XX:InitiatingHeapOccupancyPercent=35",
-        ]
+        tuning = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"]
+        tuning += ["-XX:InitiatingHeapOccupancyPercent=35", FIXED_JIT]
         homes = [folder / f"node-{node}" for node in NODES]
         for node, home in zip(NODES, homes, strict=True):
-            home.mkdir()
-            clusters.write_properties(home / "config", self.settings(home, port, node))
+            write_properties(home / "config", self.settings(home, port, node))
             storage = ["kafka.tools.StorageTool", "format", "-t", self.CLUSTER_ID, "-c", str(home / "config")]
             subprocess.run([*java, "-XX:TieredStopAtLevel=1", *storage], check=True, stdout=subprocess.DEVNULL)
         for home in homes:
-            self.spawn([*java, *tuning, clusters.FIXED_JIT, "kafka.Kafka", str(home / "config")], home, cleanup)
+            self.pids.append(lab.spawn([*java, *tuning, "kafka.Kafka", str(home / "config")], home).pid)
         self.await_ports([port + node for node in NODES])
 
     @staticmethod
@@ -253,12 +205,12 @@ class Nats(System):
         setup = "JetStream, one file stream, `sync_interval: always`. A stream is one Raft group, without partitions"
         super().__init__("NATS", programs.NATS_VERSION, setup, "disks", "A majority has synced the message")
 
-    def start(self, folder: Path, port: int, cleanup: ExitStack) -> None:
+    def start(self, lab: Lab[Measurement], folder: Path, port: int) -> None:
         self.address = f"{HOST}:{port + 1}"
         routes = [f"nats://{HOST}:{port + 10 + node}" for node in NODES]
         for node in NODES:
             home = folder / f"node-{node}"
-            home.mkdir()
+            home.mkdir(parents=True)
             settings = {
                 # The driver derives the address of the stream's leader from this name.
                 "server_name": str(port + node),
@@ -267,5 +219,5 @@ class Nats(System):
                 "cluster": {"name": "compare", "listen": f"{HOST}:{port + 10 + node}", "routes": routes},
             }
             (home / "config").write_text(json.dumps(settings, indent=1, ensure_ascii=False))
-            self.spawn([str(self.program), "-c", str(home / "config")], home, cleanup)
+            self.pids.append(lab.spawn([str(self.program), "-c", str(home / "config")], home).pid)
         self.await_ports([port + node for node in NODES])

@@ -2,14 +2,14 @@
 
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
+from contextlib import AbstractContextManager
+from functools import partial
 
-import clusters
-from processes import Figures, JavaConsole, compiler_threads, processor_s, say, set_niceness
-
-from . import machine, programs
+from .. import machine, processes, programs
+from ..lab import Lab, require_running
+from ..measurement import Measurement
+from ..processes import FIXED_JIT, Figures, JavaConsole, class_path, say, watch_compilers, watch_processor
+from ..turns import alternate
 from .results import BODY_BYTES, REPLICAS, Plan, Turn, keeps_up, median
 from .systems import Bare, LedgerMq, System
 
@@ -29,16 +29,14 @@ FILL_PATIENCE_S = 300
 class Generator:
     """One JVM with a client for each of some running systems. The systems take turns."""
 
-    def __init__(self, systems: list[System], plan: Plan, folder: Path, cleanup: ExitStack) -> None:
+    def __init__(self, systems: list[System], plan: Plan, lab: Lab[Measurement]) -> None:
         self.systems, self.plan = systems, plan
-        build = programs.generator()
-        command = ["java", "-Xms512m", "-Xmx512m", "-XX:+UseParallelGC", "-XX:-UsePerfData", clusters.FIXED_JIT]
+        command = ["java", "-Xms512m", "-Xmx512m", "-XX:+UseParallelGC", "-XX:-UsePerfData", FIXED_JIT]
         # The first use of a page of the heap would otherwise slow a turn down.
-        command += ["-XX:+AlwaysPreTouch", f"-Drocketmq.log.root={folder}", "-Drocketmq.log.level=ERROR"]
-        command += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{build}/classes:{build}/lib/*"]
-        self.java = JavaConsole([*command, "io.ledgermq.bench.Generator", str(BODY_BYTES)], folder / "generator.log")
-        cleanup.callback(self.java.process.wait)
-        cleanup.callback(self.java.process.kill)
+        command += ["-XX:+AlwaysPreTouch", f"-Drocketmq.log.root={lab.folder}", "-Drocketmq.log.level=ERROR"]
+        command += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", *class_path(programs.generator())]
+        command += ["io.ledgermq.bench.Generator", str(BODY_BYTES)]
+        self.java = JavaConsole(command, lab.folder / "generator.log", lab.cleanup)
         for system in systems:
             self.java.ask(f"connect {system.address} {system.driver}")
 
@@ -80,13 +78,9 @@ class Generator:
                 for system in self.systems:
                     self.run_unmeasured(system, SENDERS.get(name, LADDER_WARM_UP), piece_s)
 
-    @contextmanager
-    def eager_compilers(self) -> Iterator[None]:
-        """Gives the JIT compilers priority. Among dozens of busy threads, their work would take many minutes."""
-        compilers = compiler_threads([self.java.process.pid, *(pid for system in self.systems for pid in system.pids)])
-        set_niceness(compilers, -10)
-        yield
-        set_niceness(compilers, 0)
+    def eager_compilers(self) -> AbstractContextManager[None]:
+        server_pids = [pid for system in self.systems for pid in system.pids]
+        return processes.eager_compilers([self.java.process.pid, *server_pids])
 
     def climb(self) -> None:
         """Raises the rate step by step. A system leaves the ladder after the first rate that is too high."""
@@ -102,11 +96,8 @@ class Generator:
             climbers = [system for system, turns in rung.items() if keeps_up(turns, rate)]
 
     def take_turns(self, systems: list[System], name: str, load: Load, seconds: float) -> dict[System, list[Turn]]:
-        taken: dict[System, list[Turn]] = {system: [] for system in systems}
-        for number in range(self.plan["turns"]):
-            # The order alternates, so that a drift of the machine's speed favours no system.
-            for system in reversed(systems) if number % 2 else systems:
-                taken[system].append(self.take_turn(system, load, seconds))
+        cases = [partial(self.take_turn, system, load, seconds) for system in systems]
+        taken = dict(zip(systems, alternate(*cases, count=self.plan["turns"]), strict=True))
         for system, turns in taken.items():
             say(
                 f"{system.name}, {name}: {median(turns, 'per_second'):,.0f}/s, p50 {median(turns, 'p50_ms'):.2f} ms, "
@@ -115,15 +106,12 @@ class Generator:
         return taken
 
     def take_turn(self, system: System, load: Load, seconds: float) -> Turn:
-        tasks = []
-        for pids in (system.pids, [self.java.process.pid]):
-            tasks += [[Path(f"/proc/{pid}") for pid in pids], compiler_threads(pids)]
-        before_s = [processor_s(part) for part in tasks]
+        sides = (system.pids, [self.java.process.pid])
+        watches = [watch(pids) for pids in sides for watch in (watch_processor, watch_compilers)]
         read_steal = machine.watch_steal()
         window = self.run(system, load, seconds)
         steal_percent = read_steal()
-        spent_s = [processor_s(part) - before for part, before in zip(tasks, before_s, strict=True)]
-        servers_s, servers_jit_s, client_s, client_jit_s = spent_s
+        servers_s, servers_jit_s, client_s, client_jit_s = (read() for read in watches)
         messages = max(window["messages"], 1)
         return Turn(
             per_second=round(window["messages"] / window["elapsed_us"] * 1e6, 1),
@@ -145,7 +133,7 @@ class Generator:
     def run(self, system: System, load: Load, seconds: float) -> Figures:
         command, numbers = load
         window = self.java.ask(f"{command} {system.address} {round(seconds * 1000)} {numbers}")
-        system.require_running()
+        require_running(system.name, system.pids)
         if window["failed"]:
             reason = self.java.log.read_text().rsplit("a send failed: ", 1)[-1].splitlines()[0]
             say(f"{system.name}: {window['failed']:,} messages failed, the first with {reason[:200]}")

@@ -1,7 +1,9 @@
-"""The contents of the JSON file. The tables and the chart are made from these alone."""
+"""All turns of a comparison, as its JSON file has them. The tables and the chart are made from these alone."""
 
 import statistics
 from typing import Literal, TypedDict
+
+from ..chart import Chart, Series
 
 BODY_BYTES = 1024
 REPLICAS = 3
@@ -91,3 +93,18 @@ def keeps_up(turns: list[Turn], rate: int) -> bool:
 
 def title(result: Result) -> str:
     return f"{result['name']} {result['version']}"
+
+
+def latency_chart(run: Run) -> Chart:
+    """Leaves out each system that has kept up with no rate of the ladder."""
+    chart = {}
+    for key, result in run["systems"].items():
+        if sustained := {int(rate): turns for rate, turns in result["ladder"].items() if keeps_up(turns, int(rate))}:
+            chart[key] = Series(
+                title=title(result),
+                acknowledges_from=result["acknowledges_from"],
+                rates=list(sustained),
+                p50_ms=[median(turns, "p50_ms") for turns in sustained.values()],
+                p99_ms=[median(turns, "p99_ms") for turns in sustained.values()],
+            )
+    return chart

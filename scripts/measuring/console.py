@@ -1,0 +1,192 @@
+"""Measures what the web console costs on a cluster with users and many topics and consumer groups."""
+
+import base64
+import hmac
+import http.client
+import json
+import threading
+import time
+import tomllib
+import urllib.parse
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import clusters
+
+from .lab import Lab
+from .measurement import Measurement
+from .processes import memory_mib, say, watch_processor
+from .report import Report, Row, median_and_range, number
+from .turns import TURNS, alternate
+
+METHOD = """\
+A cluster of three Raft groups has users, {count:,} topics and as many consumer groups. Each consumer group lags by
+one message in a topic of its own. A browser is a thread that loads a page once a second, as the console's script
+does. Each figure is the median of {turns} turns, with its range. The cases with and without browsers alternate."""
+
+SEND_MESSAGE, CREATE_TOPICS, CREATE_CONSUMER_GROUPS, RESET_OFFSETS = 10, 18, 225, 91006
+NAMES_PER_REQUEST = 250
+
+PAGES = ["overview", "cluster", "topics", "topics?sort=messages", "topic?name=T7", "messages?topic=T7"]
+PAGES += ["messages?find=K7", "message?topic=T7&id=K7", "groups", "groups?sort=behind", "group?name=G7", "waiting"]
+PAGES += ["dead-letters?group=G7", "delayed", "transactions", "users", "user?name=admin", "drills"]
+
+# Half of the open browsers show each of these pages.
+WATCHED = ["overview", "group?name=G7"]
+
+# The console shares a loaded page for 2 s.
+UNSHARED_PAUSE_S = 2.1
+
+
+@dataclass
+class Console(Measurement):
+    NAME = "console"
+
+    count: int = 10_000
+    turns: int = TURNS
+    turn_s: int = 40
+
+    def measure(self, report: Report) -> None:
+        report.method = [METHOD.format(count=self.count, turns=self.turns)]
+        rows = report.add_table(["Figure"], ["Median (range)"])
+        with Lab(self) as lab:
+            site = Site(lab.start(3, "--secure"))
+            say("filling the cluster")
+            site.fill(self.count)
+            for part in (page_rows, idle_rows, send_rows):
+                say(f"measuring {part.__name__.removesuffix('_rows')}")
+                rows += part(site, self)
+            rows.append(["The console's peak memory, MiB", number(site.console_peak_mib())])
+
+
+class Site:
+    """A cluster with users, and its console."""
+
+    def __init__(self, cluster: clusters.LedgerMq) -> None:
+        self.cluster, self.file = cluster, cluster.cluster_file()
+        self.login = tomllib.loads((cluster.dir / "credentials.toml").read_text())
+
+    def ask(self, address: str, code: int, fields: Mapping[str, object], body: bytes) -> None:
+        """Signs a request, and repeats it until the cluster accepts it."""
+        signed = {name: str(value) for name, value in fields.items()} | {"AccessKey": self.login["user"]}
+        content = "".join(signed[name] for name in sorted(signed)).encode() + body
+        signed["Signature"] = base64.b64encode(hmac.digest(self.login["password"].encode(), content, "sha1")).decode()
+        clusters.until(f"request {code}", lambda: clusters.request(address, code, signed, body)[0] == 0)
+
+    def fill(self, count: int) -> None:
+        # A follower passes most requests on, but only a leader resets offsets.
+        nodes = self.file["nodes"]
+        leaders = [node["groups"][name] for node, name in zip(nodes, sorted(nodes[0]["groups"]), strict=True)]
+        for address in leaders:
+            for first in range(0, count, NAMES_PER_REQUEST):
+                numbers = range(first, min(first + NAMES_PER_REQUEST, count))
+                topics = [{"topicName": f"T{n}", "readQueueNums": 4, "writeQueueNums": 4, "perm": 6} for n in numbers]
+                self.ask(address, CREATE_TOPICS, {}, json.dumps({"topicConfigList": topics}).encode())
+                groups = [{"groupName": f"G{n}"} for n in numbers]
+                self.ask(address, CREATE_CONSUMER_GROUPS, {}, json.dumps({"groupConfigList": groups}).encode())
+
+        def start_lagging(n: int) -> None:
+            reset = {"topic": f"T{n}", "group": f"G{n}", "timeMs": 0, "dryRun": False}
+            for address in leaders:
+                self.ask(address, RESET_OFFSETS, {}, json.dumps(reset).encode())
+            send = {"producerGroup": "bench", "topic": f"T{n}", "queueId": 0, "properties": f"UNIQ_KEY\x01K{n}\x02"}
+            send |= {"defaultTopic": clusters.DEFAULT_TOPIC, "defaultTopicQueueNums": 4}
+            send |= {"sysFlag": 0, "bornTimestamp": 1, "flag": 0}
+            self.ask(leaders[n % len(leaders)], SEND_MESSAGE, send, b"x" * 1024)
+
+        with ThreadPoolExecutor(32) as pool:
+            list(pool.map(start_lagging, range(count)))
+
+    def console_peak_mib(self) -> float:
+        dev = self.cluster.dev.pid
+        children = [Path(f"/proc/{pid}") for pid in Path(f"/proc/{dev}/task/{dev}/children").read_text().split()]
+        (console,) = [child for child in children if b"\0console\0" in (child / "cmdline").read_bytes()]
+        return memory_mib(int(console.name), "VmHWM")
+
+
+class Browser:
+    """One session of the cluster's Super user."""
+
+    def __init__(self, site: Site) -> None:
+        self.address = site.file["console"].removeprefix("http://")
+        self.headers = {"Origin": site.file["console"]}
+        form = urllib.parse.urlencode({"user": site.login["user"], "password": site.login["password"]})
+        self.headers["Cookie"] = self.call("POST", "sign-in", 303, form)[0].split(";")[0]
+
+    def call(self, method: str, path: str, status: int = 200, body: str | None = None) -> tuple[str, bytes]:
+        """Returns the cookie and the body of the response."""
+        connection = http.client.HTTPConnection(self.address, timeout=clusters.PATIENCE_S)
+        connection.request(method, f"/{path}", body, self.headers)
+        with connection.getresponse() as response:
+            if response.status != status:
+                raise OSError(f"/{path} has answered {response.status}: {response.read()[-600:]!r}")
+            return response.getheader("Set-Cookie", ""), response.read()
+
+    def lagging_groups(self) -> int:
+        return int(json.loads(self.call("GET", "api/v1/overview")[1])["consumers"]["known"]["lag"])
+
+    def watch(self, path: str, stop: threading.Event) -> None:
+        while not stop.wait(1):
+            self.call("GET", path)
+
+    def sign_out(self) -> None:
+        self.call("POST", "sign-out", 303)
+
+
+@contextmanager
+def open_browsers(site: Site, count: int) -> Iterator[None]:
+    """Keeps `count` pages open. Without a session, the console sends nothing."""
+    browsers, stop = [Browser(site) for _ in range(count)], threading.Event()
+    with ThreadPoolExecutor(max(count, 1)) as pool:
+        watching = [pool.submit(it.watch, WATCHED[n % len(WATCHED)], stop) for n, it in enumerate(browsers)]
+        try:
+            yield
+        finally:
+            stop.set()
+        for future in watching:
+            future.result()
+    for browser in browsers:
+        browser.sign_out()
+
+
+def page_rows(site: Site, options: Console) -> list[Row]:
+    browser, times_ms = Browser(site), {path: list[float]() for path in PAGES}
+    clusters.until("the count of all consumer groups", lambda: browser.lagging_groups() == options.count)
+    for _ in range(options.turns):
+        time.sleep(UNSHARED_PAUSE_S)
+        for path, times in times_ms.items():
+            began = time.monotonic()
+            browser.call("GET", path)
+            times.append(1000 * (time.monotonic() - began))
+    browser.sign_out()
+    return [[f"`/{path}`, ms", median_and_range(times)] for path, times in times_ms.items()]
+
+
+def idle_rows(site: Site, options: Console) -> list[Row]:
+    def cost_ms_per_s(browser_count: int) -> float:
+        with open_browsers(site, browser_count):
+            read_servers_s = watch_processor(site.cluster.pids())
+            time.sleep(options.turn_s)
+            return 1000 * read_servers_s() / options.turn_s
+
+    counts = (0, 2, 20)
+    costs = alternate(*(partial(cost_ms_per_s, count) for count in counts), count=options.turns)
+    return [[f"Idle servers with {n} browsers, processor ms/s", median_and_range(it)] for n, it in zip(counts, costs)]
+
+
+def send_rows(site: Site, options: Console) -> list[Row]:
+    def rate(browser_count: int) -> float:
+        with open_browsers(site, browser_count):
+            return float(site.cluster.bench_window(f"produce --topic Load --duration {options.turn_s}")["per_second"])
+
+    alone, watched = alternate(partial(rate, 0), partial(rate, 20), count=options.turns)
+    figures = {
+        "Sends with 0 browsers, messages/s": alone,
+        "Sends with 20 browsers, messages/s": watched,
+        "Sends with 20 browsers, % of those with none": [100 * case / base for case, base in zip(watched, alone)],
+    }
+    return [[name, median_and_range(values)] for name, values in figures.items()]

@@ -1,0 +1,115 @@
+"""Measures one system after the other, and reports all of them."""
+
+import json
+import os
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from .. import chart, machine, programs
+from ..lab import PORTS_PER_CLUSTER, Lab
+from ..measurement import Measurement
+from ..processes import say
+from ..report import Report, markdown
+from . import tables
+from .generator import LADDER, Generator
+from .results import Plan, Run, latency_chart
+from .systems import Bare, Kafka, LedgerMq, Nats, RocketMq, System
+
+SYSTEMS = ("ledgermq", "released", "bare", "bare-rounds", "rocketmq", "kafka", "nats")
+
+# The batches come last, because a disk may stall for a while after their many GiB.
+LOADS = ("64x1", "1x1", LADDER, "16x32")
+
+
+@dataclass
+class Sending(Measurement):
+    NAME = "sending"
+    PORT_COUNT = PORTS_PER_CLUSTER * len(SYSTEMS)
+
+    base_port: int = 26000
+    json: Path = Path("target/compare.json")
+    systems: tuple[str, ...] = SYSTEMS
+    loads: tuple[str, ...] = LOADS
+    rates: tuple[int, ...] = (1000, 2000, 3000, 5000, 10_000, 20_000, 30_000, 50_000, 100_000)
+    turns: int = 5
+    window_s: float = 3
+    warm_up_s: float = 20
+    jvm_warm_up_s: float = 120
+    segment_mib: int = 64
+
+    def measures_ledgermq(self) -> bool:
+        return "ledgermq" in self.systems
+
+    def measure(self, report: Report) -> None:
+        programs.require_commands("java", "mvn", "setpriv")
+        self.json.parent.mkdir(parents=True, exist_ok=True)
+        plan = Plan(
+            loads=list(self.loads),
+            rates=list(self.rates),
+            turns=self.turns,
+            window_s=self.window_s,
+            warm_up_s=self.warm_up_s,
+            jvm_warm_up_s=self.jvm_warm_up_s,
+        )
+        host = f"{machine.description(self.dir)}, Java {machine.java_version()}"
+        run = Run(date=time.strftime("%F"), commit=machine.commit(), machine=host, limits=None, plan=plan, systems={})
+        systems = {key: self.build(key) for key in self.systems}
+        # Our own servers cost almost nothing while idle, so they can alternate. An idle JVM would disturb.
+        ours: dict[str, System] = {key: it for key, it in systems.items() if isinstance(it, LedgerMq | Bare)}
+        peers = [{key: system} for key, system in systems.items() if key not in ours]
+        for together in filter(None, [ours, *peers]):
+            # The writes of a build or of the previous system must not delay this system's syncs.
+            os.sync()
+            self.measure_together(together, run)
+            # The figures must survive a failure of a later system.
+            self.json.write_text(json.dumps(run, indent=1) + "\n")
+        write_beside(self.json, run)
+        report.details = tables.in_full(run)
+        # The manual shows one release.
+        run["systems"].pop("released", None)
+        report.method = [tables.method(run)]
+        report.figures = tables.for_the_manual(run)
+        report.chart = latency_chart(run)
+        if not report.chart and not self.changed_options():
+            sys.exit("error: no system has kept up with the ladder, so the manual would lack its chart")
+
+    def build(self, key: str) -> System:
+        say(f"preparing {key}")
+        match key:
+            case "ledgermq":
+                return LedgerMq("LedgerMQ", self.ledgermq, self.segment_mib)
+            case "released":
+                return LedgerMq("Released LedgerMQ", self.released_ledgermq, self.segment_mib)
+            case "bare":
+                return Bare(round_ms=0)
+            case "bare-rounds":
+                return Bare(round_ms=5)
+            case "rocketmq":
+                return RocketMq()
+            case "kafka":
+                return Kafka()
+            case _:
+                return Nats()
+
+    def measure_together(self, systems: dict[str, System], run: Run) -> None:
+        with Lab(self) as lab:
+            for key, system in systems.items():
+                say(f"starting {system.name}")
+                system.start(lab, lab.folder / key, self.base_port + PORTS_PER_CLUSTER * SYSTEMS.index(key))
+                if isinstance(system, LedgerMq) and not run["limits"]:
+                    run["limits"] = system.measure_limits()
+            Generator(list(systems.values()), run["plan"], lab).measure()
+        run["systems"] |= {key: system.result for key, system in systems.items()}
+
+
+def write_beside(json_file: Path, run: Run) -> None:
+    """Writes the full tables and the chart beside the file that has all turns."""
+    blocks = ["# Sends, side by side", tables.origin(run), *tables.in_full(run)]
+    json_file.with_suffix(".md").write_text(markdown(blocks) + "\n", encoding="utf-8")
+    # The chart of an earlier run would be taken for this run's chart.
+    json_file.with_suffix(".svg").unlink(missing_ok=True)
+    if lines := latency_chart(run):
+        json_file.with_suffix(".svg").write_text(chart.svg(lines), encoding="utf-8")
+    say(f"the tables {'and the chart ' if lines else ''}are beside {json_file}")
