@@ -79,6 +79,7 @@ python_lints() {
 
 lints() {
     every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/{,lib/}*.sh deploy/package/{start,debian/p*} && python_lints &&
+        scripts/measure.py --check-page &&
         cc -fsyntax-only -Wall -Wextra -Werror tests/compare/slow_syncs.c &&
         cargo clippy "${everything[@]}" --all-targets -- -D warnings
 }
