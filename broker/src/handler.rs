@@ -1,6 +1,16 @@
 //! The request handlers, one kind of request per file. `server/requests` maps request codes to
 //! them.
 //!
+//! | Folder | Requests |
+//! |---|---|
+//! | `send` | sends, batches, replies, recalls and transactions |
+//! | `pull` | pulls, and the offsets, locks and retries of consumers that pull |
+//! | `pop` | pops, acknowledgements, and the assignment of queues by the broker |
+//! | `client` | heartbeats, and the members of consumer groups |
+//! | `lookup` | messages by id or key |
+//! | `admin` | topics, consumer groups, resets of offsets, settings and statistics |
+//! | `raft` | the status, members and leader of a Raft group |
+//!
 //! A handler validates the request, reads applied state or proposes to the log, and returns its
 //! response or a refusal. It borrows the [`Responder`] only to learn who has sent the request.
 //! Handlers never block, and change replicated state only through the log.
@@ -10,81 +20,18 @@
 //!
 //! [`Responder`]: crate::connection::responder::Responder
 
-pub mod ack;
 pub mod acl;
+pub mod admin;
 mod answer;
-pub mod assignment;
-pub mod backup;
-mod batch;
-pub mod broker_config;
-pub mod broker_stats;
 pub mod catalogue;
-pub mod census;
-pub mod clean_up;
-pub mod client_calls;
-pub mod client_config;
-pub mod clone_offset;
-pub mod connections;
-pub mod consume_stats;
-pub mod consumed_by;
-pub mod consumer_list;
-pub mod controller;
-pub mod delayed;
-mod earlier_decision;
-pub mod epochs;
-pub mod faults;
-pub mod grpc_report;
-pub mod ha_status;
-pub mod heartbeat;
-pub mod items;
-pub mod lent_subscription;
-pub mod link;
-pub mod lock;
-pub mod may_lead;
-pub mod members;
-mod named_message;
-pub mod notification;
-pub mod offset;
-pub mod old_messages;
-mod one_group;
+pub mod client;
+pub mod lookup;
 pub(crate) mod parse;
-pub mod peek;
 pub mod permission;
 pub mod placement;
 pub mod pop;
-mod pop_look;
-pub mod pop_moves;
-mod pop_retries;
-pub mod pop_review;
-pub mod pop_start;
-pub mod prune;
 pub mod pull;
-pub mod query_message;
-pub mod queue_ends;
-pub mod queue_units;
-pub mod raft_status;
-pub mod readers;
-pub mod recall;
-pub mod receipts;
-pub mod reply;
-pub mod request_mode;
-pub mod reset_offset;
-pub mod rewind;
-pub mod room;
-pub mod runtime_info;
+pub mod raft;
 pub mod send;
-pub mod send_back;
-mod send_checks;
-mod send_notes;
-mod send_target;
-mod shown_host;
-pub mod subscription_group;
-pub mod topic;
-pub mod topic_stats;
-pub mod transaction;
-pub mod transaction_id;
 pub mod unsupported;
-pub mod upgrade;
-pub mod view_message;
-pub mod which_group;
 pub mod woken;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ledgermq_broker::handler::receipts::{PopReceipt, RECEIPTS_MAX, Validity};
+use ledgermq_broker::handler::pop::receipts::{PopReceipt, RECEIPTS_MAX, Validity};
 use ledgermq_broker::replica::handles::Kind;
 use ledgermq_grpc::pb::{self, Code};
 use ledgermq_grpc::time::duration_ms;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ledgermq_broker::handler::receipts::Receipts;
+use ledgermq_broker::handler::pop::receipts::Receipts;
 use ledgermq_broker::replica::handles::Kind;
 use ledgermq_grpc::pb::{self, Code};
 use ledgermq_protocol::extension::code;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledgermq_broker::handler::recall::{self, Copies, Elsewhere, Recalled};
+use ledgermq_broker::handler::send::recall;
+use ledgermq_broker::handler::send::recall::{Copies, Elsewhere, Recalled};
 use ledgermq_broker::namesrv::routes::Route;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use tokio::task::JoinSet;

@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use ledgermq_broker::handler::receipts::{PopReceipt, Receipts, Validity};
+use ledgermq_broker::handler::pop::receipts::{PopReceipt, Receipts, Validity};
 use ledgermq_broker::replica::handles::{Handles, Kind};
 use ledgermq_grpc::pb::{self, Code};
 use ledgermq_protocol::names::retry_topic;
@@ -22,9 +22,8 @@ use ledgermq_security::{Action, Need};
 use super::call::Call;
 use super::failure::Failure;
 use super::gateway::Gateway;
-use super::handle;
 use super::local_group::LocalGroup;
-use super::names;
+use super::{handle, names};
 
 /// Longest invisible time in ms that a gRPC consumer may ask for: 12 hours, as in RocketMQ.
 pub(super) const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1_000;

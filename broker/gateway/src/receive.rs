@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use ledgermq_broker::connection::records::split_records;
 use ledgermq_broker::consumer::parked::HOLD_MAX;
-use ledgermq_broker::handler::receipts::PopReceipt;
+use ledgermq_broker::handler::pop::receipts::PopReceipt;
 use ledgermq_broker::members::ANSWER_MAX;
 use ledgermq_broker::replica::wall_clock_ms;
 use ledgermq_grpc::pb::receive_message_response::Content;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_broker::handler::pop::GIVEN_BACK_MS;
-use ledgermq_broker::handler::receipts::Validity;
+use ledgermq_broker::handler::pop::receipts::Validity;
 use ledgermq_grpc::pb::{self, Code};
 use ledgermq_net::beat;
 use ledgermq_protocol::extension::code;

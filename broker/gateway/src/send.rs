@@ -10,7 +10,7 @@ mod placement;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use ledgermq_broker::handler::transaction_id::TransactionId;
+use ledgermq_broker::handler::send::transaction_id::TransactionId;
 use ledgermq_broker::replica::wall_clock_ms;
 use ledgermq_grpc::pb::{self, Code, MessageType};
 use ledgermq_protocol::message::batch::{BatchElement, encode_element};

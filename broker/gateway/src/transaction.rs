@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ledgermq_broker::handler::transaction_id::TransactionId;
+use ledgermq_broker::handler::send::transaction_id::TransactionId;
 use ledgermq_grpc::pb::{self, Code, TransactionResolution};
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::message::sys_flag;

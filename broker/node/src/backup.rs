@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ledgermq_archive::backup::{Card, Schedule, Uploader};
 use ledgermq_broker::balancer::StoredLayout;
-use ledgermq_broker::handler::raft_status::members;
+use ledgermq_broker::handler::raft::status::members;
 use ledgermq_broker::replica::Replica;
 use ledgermq_placement::GroupState;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ledgermq_broker::consumer::parked::ParkedPull;
-use ledgermq_broker::handler::{pop_moves, pop_review};
+use ledgermq_broker::handler::pop::{moves, review};
 use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::replica::Replica;
 use ledgermq_net::beat;
@@ -119,7 +119,7 @@ impl ReplicaTimers {
         replica.clients.consumers.notify_due(now);
         replica.clients.pulls.expire(now);
         replica.clients.pops.expire(now);
-        pop_review::review_due(replica);
+        review::review_due(replica);
         if now.duration_since(self.expired_at) >= EXPIRY_INTERVAL {
             self.expired_at = now;
             replica.clients.consumers.expire(now);
@@ -128,7 +128,7 @@ impl ReplicaTimers {
         if serves && now.duration_since(self.searched_at) >= ABANDONED_POPS_INTERVAL {
             self.searched_at = now;
             let replica = Arc::clone(replica);
-            tokio::spawn(async move { pop_moves::move_expired_to_retry_topic(&replica).await });
+            tokio::spawn(async move { moves::move_expired_to_retry_topic(&replica).await });
         }
         if now.duration_since(self.sampled_at) >= SAMPLE_INTERVAL {
             self.sampled_at = now;

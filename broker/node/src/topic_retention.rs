@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ledgermq_broker::handler::old_messages::{first_offsets_since, trim};
+use ledgermq_broker::handler::admin::old_messages::{first_offsets_since, trim};
 use ledgermq_broker::replica::Replica;
 use ledgermq_catalogue::Item;
 use ledgermq_net::beat;

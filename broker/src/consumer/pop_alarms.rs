@@ -1,5 +1,5 @@
 //! The leader's alarms: for each consumer group and queue, the next time at which a waiting pop may
-//! get a popped message. `handler/pop_review` sets them and acts on them.
+//! get a popped message. `handler/pop/review` sets them and acts on them.
 //!
 //! The alarms are sorted by time, so a timer's tick costs nothing for the queues that are not due.
 

@@ -3,7 +3,7 @@
 //! A consumer may pull at the reset offset by chance, while it still holds older messages whose
 //! commits would undo the reset. So the consumer is notified first: by the response to its initial
 //! offset query, or by PULL_OFFSET_MOVED, which makes it drop its buffered messages. Its next pull
-//! completes the reset (`handler/reset_offset`). The table is in memory only, so a new leader
+//! completes the reset (`handler/admin/reset_offset`). The table is in memory only, so a new leader
 //! notifies the consumer again.
 
 use std::collections::BTreeMap;

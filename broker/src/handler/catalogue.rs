@@ -17,11 +17,11 @@ use ledgermq_state::retention::Retention;
 use ledgermq_state::stamp::{Refusal, check_level};
 use serde::de::DeserializeOwned;
 
+use super::admin::items::illegal;
+use super::admin::{broker_config, items, subscription_group, topic};
 use super::answer::{Handled, carry_out, carry_out_all, success};
-use super::items::{self, illegal};
 use super::parse::header;
-use super::raft_status::answer;
-use super::{broker_config, subscription_group, topic};
+use super::raft::status::answer;
 use crate::access::Keeper;
 use crate::connection::responder::Responder;
 use crate::namesrv::topics::config_of;

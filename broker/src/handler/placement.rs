@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::answer::{Handled, success};
-use super::raft_status::answer;
+use super::raft::status::answer;
 use crate::access::Keeper;
 use crate::balancer::{self, StoredLayout};
 use crate::connection::responder::Responder;

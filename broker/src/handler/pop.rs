@@ -10,6 +10,18 @@
 //! message shows its number of attempts, but the log keeps it as it was sent. Only the leader
 //! serves pops.
 
+pub mod ack;
+pub mod assignment;
+pub(super) mod look;
+pub mod moves;
+pub mod notification;
+pub mod peek;
+pub mod receipts;
+pub mod request_mode;
+pub(super) mod retries;
+pub mod review;
+pub mod start;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,12 +45,11 @@ use ledgermq_state::stamp::{Answer, Refusal, unreadable};
 use ledgermq_state::stats::Batch;
 use ledgermq_state::tables::{GroupQueue, HandedOutMessage};
 
+use self::look::{BYTES_MAX, Glance, PopQuery, QueueFindings, look};
+use self::review::{HELD_UP_MS, postpone_remote};
+use self::start::settle;
 use super::parse::header;
 use super::permission::require_still_sub;
-use super::pop_look::{BYTES_MAX, Glance, PopQuery, QueueFindings, look};
-use super::pop_review::{HELD_UP_MS, postpone_remote};
-use super::pop_start::{self, settle};
-use super::{pop_moves, pop_retries};
 use crate::connection::answer_budget::AnswerAccount;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
@@ -181,8 +192,8 @@ async fn attempt(
     asked: &Arc<PopQuery>,
     parked: &ParkedPop,
 ) -> Result<PopOutcome, Outcome<Answer>> {
-    if parked.pop.init_mode == Some(INIT_LAST) && !pop_start::is_started(replica, &asked.group, &asked.topic) {
-        Box::pin(pop_start::start(replica, &asked.group, &asked.topic)).await?;
+    if parked.pop.init_mode == Some(INIT_LAST) && !start::is_started(replica, &asked.group, &asked.topic) {
+        Box::pin(start::start(replica, &asked.group, &asked.topic)).await?;
     }
     let mut failure = None;
     if let Some(retries) = pending_retries(replica, asked, parked.options.reads_retries) {
@@ -218,7 +229,7 @@ async fn foresee(replica: &Arc<Replica>, asked: &Arc<PopQuery>) -> Result<PopOut
 }
 
 fn pending_retries(replica: &Replica, asked: &PopQuery, reads_retries: bool) -> Option<Arc<PopQuery>> {
-    reads_retries.then(|| pop_retries::pending(replica, asked)).flatten().map(Arc::new)
+    reads_retries.then(|| retries::pending(replica, asked)).flatten().map(Arc::new)
 }
 
 async fn take_retries(
@@ -227,7 +238,7 @@ async fn take_retries(
     parked: &ParkedPop,
 ) -> Result<PopOutcome, Outcome<Answer>> {
     settle(replica, &retries.group).await;
-    pop_retries::prepare(replica, &retries).await?;
+    retries::prepare(replica, &retries).await?;
     match has_something(replica, &retries, true) {
         true if parked.tells => foresee(replica, &retries).await,
         true => take(replica, &retries, parked).await,
@@ -415,7 +426,7 @@ async fn search_queues(
         let dead = std::mem::take(&mut found.dead);
         if !dead.is_empty() {
             // If moving the messages to the dead-letter topic fails, a later pop tries again.
-            let _ = pop_moves::move_to_dead_letters(replica, &key, dead).await;
+            let _ = moves::move_to_dead_letters(replica, &key, dead).await;
         }
         let has_more = found.lacks_room || found.moves && found.to < asked.topic.next_offset(queue);
         let is_last = is_one_queue && found.len() > 0 || by_priority && has_more;

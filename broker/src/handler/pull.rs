@@ -9,6 +9,13 @@
 //! Every replica serves pulls from its applied state. Only a leader confirmed by a quorum reports
 //! that an offset is beyond the end: a lagging replica would make clients reset their offsets.
 
+pub mod lent_subscription;
+pub mod lock;
+pub(super) mod named_message;
+pub mod offset;
+pub mod queue_ends;
+pub mod send_back;
+
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,11 +33,10 @@ use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::Batch;
 use ledgermq_state::tables::Topic;
 
+use super::admin::reset_offset::check_reset;
 use super::parse::header;
 use super::permission::require_still_sub;
-use super::pop_moves::note_pull;
-use super::reset_offset::check_reset;
-use super::{lent_subscription, offset};
+use super::pop::moves::note_pull;
 use crate::connection::answer_budget::{BacklogRoom, copied_bytes};
 use crate::connection::empty_body;
 use crate::connection::metered::amount_of;

@@ -6,6 +6,16 @@
 //! checked in log order, when the leader assigns the offsets. [`crate::connection::ticket`]
 //! responds once a majority has the message on disk.
 
+pub(super) mod batch;
+pub(super) mod checks;
+pub(super) mod earlier_decision;
+pub(super) mod notes;
+pub mod recall;
+pub mod reply;
+pub(super) mod target;
+pub mod transaction;
+pub mod transaction_id;
+
 use std::sync::Arc;
 
 use ledgermq_protocol::message::properties::{self, name};
@@ -16,16 +26,15 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::send::{SendMessage, SendMessageResponse};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_state::stamp::{Item, Reason, Refusal};
-use ledgermq_state::transaction;
+use ledgermq_state::transaction::{first_check, name_decider};
 use ledgermq_state::wait::{Delay, DelayError, Wait, level_asked};
 
-use super::batch;
-use super::parse::bad_field;
-use super::send_checks::{
+use self::checks::{
     Marks, check_body, check_names, check_properties, check_sys_flag, check_transaction_group, illegal, too_long,
 };
-use super::send_notes::{name_requester, note_producer, note_requester};
-use super::send_target::{PreparedSend, Target, encode};
+use self::notes::{name_requester, note_producer, note_requester};
+use self::target::{PreparedSend, Target, encode};
+use super::parse::bad_field;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::SendTicket;
 use crate::replica::Replica;
@@ -92,8 +101,8 @@ fn prepare(
     // transaction properties.
     let wait = if marks.is_half && !names::is_retry_topic(header.topic) {
         check_transaction_group(given)?;
-        transaction::name_decider(&mut properties, header.producer_group).map_err(too_long)?;
-        Some(Wait::Decision(transaction::first_check(given, replica.transaction_timeout_ms)))
+        name_decider(&mut properties, header.producer_group).map_err(too_long)?;
+        Some(Wait::Decision(first_check(given, replica.transaction_timeout_ms)))
     } else if marks.delay {
         requested_delay(replica, &target, &mut properties)?.map(Wait::Time)
     } else {

@@ -13,7 +13,8 @@ use ledgermq_protocol::names;
 use ledgermq_state::tables::GroupQueue;
 use tokio::task::coop::consume_budget;
 
-use super::{pop, pop_review, pull};
+use super::pop::review;
+use super::{pop, pull};
 use crate::consumer::long_poll::QueueKey;
 use crate::consumer::parked::{ParkedPop, ParkedPull};
 use crate::consumer::wake::{Mailbox, News, key_of, pops_may_wait};
@@ -54,11 +55,11 @@ pub async fn run_woken(replica: Arc<Replica>, mailbox: Arc<Mailbox>) {
             consume_budget().await;
         }
         for key in news.pops.drain(..) {
-            pop_review::review(&replica, &key);
+            review::review(&replica, &key);
             consume_budget().await;
         }
         for group in news.groups.drain(..) {
-            pop_review::review_group(&replica, &group);
+            review::review_group(&replica, &group);
             consume_budget().await;
         }
         if std::mem::take(&mut news.wakes_all) {

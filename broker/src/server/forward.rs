@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use super::requests;
 use crate::connection::responder::Responder;
 use crate::consumer::group::Lookup;
-use crate::handler::recall::OtherGroups;
+use crate::handler::send::recall::OtherGroups;
 use crate::members::{ANSWER_MAX, MemberLinks, header_is_full, on_behalf};
 use crate::replica::Replica;
 use crate::replica::service::Stage;

@@ -14,7 +14,7 @@ use crate::access::Keeper;
 use crate::connection::Connection;
 use crate::connection::responder::Responder;
 use crate::handler::pull;
-use crate::handler::recall::OtherGroups;
+use crate::handler::send::recall::OtherGroups;
 use crate::live_list::LiveList;
 use crate::members::MemberLinks;
 use crate::replica::Replica;

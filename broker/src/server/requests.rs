@@ -13,14 +13,19 @@ use super::rights;
 use super::rights::Right::{self, ClusterGet, ClusterUpdate, Named, Node, OfMessage, Super, User};
 use crate::connection::places::Rank;
 use crate::connection::responder::Responder;
-use crate::handler::{
-    ack, acl, assignment, backup, broker_config, broker_stats, catalogue, census, clean_up, client_calls,
-    client_config, clone_offset, connections, consume_stats, consumer_list, controller, delayed, epochs, faults,
-    grpc_report, ha_status, heartbeat, lent_subscription, link, lock, may_lead, members, notification, offset,
-    old_messages, peek, placement, pop, prune, query_message, queue_ends, queue_units, raft_status, recall, receipts,
-    reply, request_mode, reset_offset, rewind, room, runtime_info, send, send_back, subscription_group, topic,
-    topic_stats, transaction, upgrade, view_message, which_group,
+use crate::handler::admin::{
+    backup, broker_config, broker_stats, census, clean_up, client_calls, clone_offset, connections, consume_stats,
+    link, old_messages, prune, reset_offset, rewind, runtime_info, subscription_group, topic, topic_stats,
 };
+use crate::handler::client::{client_config, consumer_list, grpc_report, heartbeat};
+use crate::handler::lookup::{delayed, query_message, queue_units, view_message};
+use crate::handler::pop::{ack, assignment, notification, peek, receipts, request_mode};
+use crate::handler::pull::{lent_subscription, lock, offset, queue_ends, send_back};
+use crate::handler::raft::{
+    controller, epochs, faults, ha_status, may_lead, members, room, status, upgrade, which_group,
+};
+use crate::handler::send::{recall, reply, transaction};
+use crate::handler::{acl, catalogue, placement, pop, send};
 
 /// Which members of a Raft group serve a kind of request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -313,9 +318,9 @@ requests! {
         Code::GET_BROKER_CONSUME_STATS => Leader, ClusterGet, Operator, [is_repeatable],
             task!(consume_stats::of_broker);
         code::LEDGER_CONSUMED_BY => Leader, ClusterGet, Operator, [is_repeatable],
-            task!(crate::handler::consumed_by::consumed_by);
+            task!(crate::handler::lookup::consumed_by::consumed_by);
         code::LEDGER_TOPIC_READERS => Leader, Named(rights::get_topic), Operator, [is_repeatable],
-            task!(crate::handler::readers::list);
+            task!(crate::handler::admin::readers::list);
         code::LEDGER_TOPIC_CENSUS => Leader, ClusterGet, Operator, [is_repeatable], task!(census::topics);
         code::LEDGER_GROUP_CENSUS => Leader, ClusterGet, Operator, [is_repeatable], task!(census::groups);
         code::LEDGER_TOPIC_DETAILS => Leader, Named(rights::get_topic), Operator, [is_repeatable], task!(census::topic);
@@ -323,8 +328,8 @@ requests! {
             task!(census::group);
         code::LEDGER_DELAYED_MESSAGES => Leader, ClusterGet, Operator, [is_repeatable], task!(delayed::list);
         code::LEDGER_START_READERS => Leader, Named(rights::create_topic), Operator, [],
-            task!(crate::handler::readers::start);
-        code::LEDGER_CONSUMER_STARTS => AnyMember, Node, Peer, [], at_once!(crate::handler::readers::starts);
+            task!(crate::handler::admin::readers::start);
+        code::LEDGER_CONSUMER_STARTS => AnyMember, Node, Peer, [], at_once!(crate::handler::admin::readers::starts);
         Code::QUERY_CONSUME_TIME_SPAN => Leader, Named(rights::get_topic_and_group), Operator, [is_repeatable],
             task!(consume_stats::time_spans);
         Code::GET_ALL_CONSUMER_OFFSET => Leader, ClusterGet, Operator, [is_repeatable],
@@ -352,9 +357,9 @@ requests! {
         Code::CONTROLLER_ELECT_MASTER => AnyMember, ClusterUpdate, Operator, [is_private, is_audited],
             task!(controller::elect, all_links);
         code::LEDGER_RAFT_STATUS => AnyReplica, ClusterGet, Operator, [is_private],
-            task!(raft_status::raft_status, replicas);
+            task!(status::raft_status, replicas);
         code::LEDGER_BACKUP_CHECK => Leader, ClusterGet, Operator, [is_private, is_repeatable], task!(backup::check);
-        code::LEDGER_STATE_DIGEST => AnyReplica, ClusterGet, Operator, [is_private], task!(raft_status::state_digest);
+        code::LEDGER_STATE_DIGEST => AnyReplica, ClusterGet, Operator, [is_private], task!(status::state_digest);
         code::LEDGER_TRANSFER => AnyMember, ClusterUpdate, Operator, [is_private, is_audited],
             task!(members::transfer, replica, links);
         code::LEDGER_CHANGE_MEMBERS => AnyMember, ClusterUpdate, Operator, [is_private, is_audited],

@@ -31,8 +31,9 @@ use ledgermq_state::stamp::Refusal;
 
 use crate::connection::audited::AuditedRequest;
 use crate::connection::responder::Responder;
+use crate::handler::admin::{consume_stats, rewind};
 use crate::handler::parse::{bad_field, body, header};
-use crate::handler::{catalogue, consume_stats, permission, rewind};
+use crate::handler::{catalogue, permission};
 use crate::replica::Replica;
 
 /// Maximum number of required rights (resource and actions) that one line of the audit trail lists.

@@ -6,7 +6,7 @@
 //! node/delay (the leader): moves::due --> TimerItem --> stamp: claimed once
 //!     --> one entry: records of the real topics, rows deleted
 //! node/retention: moves::before --> messages before the new start of the log are copied to its end in the same way
-//! handler/recall: the row is deleted and no record is written
+//! handler/send/recall: the row is deleted and no record is written
 //! ```
 //! A delay level is only shorthand for a duration; any number of milliseconds works. Due times use
 //! the leader's wall clock, which the group checks against its other members. The leader delivers a

@@ -4,11 +4,11 @@
 //! ```text
 //! handler/send: a half message --> a record of the half topic, invisible to consumers
 //!     --> apply: a row, and the time of the first check
-//! handler/transaction: the producer's decision --> TimerItem --> stamp: claimed once
+//! handler/send/transaction: the producer's decision --> TimerItem --> stamp: claimed once
 //!     --> one entry: row deleted and, on commit, a record of the real topic
 //! node/check (the leader): no decision in time --> CheckHalves: counted
 //!     --> CHECK_TRANSACTION_STATE to a live producer of the group
-//!         (to a gRPC producer: in the response to its node's next report, handler/grpc_report)
+//!         (to a gRPC producer: in the response to its node's next report, client/grpc_report)
 //!     --> checked too often: parked (kept and listed), for an operator to decide
 //! node/retention: copied forward, like delayed messages
 //! ```

@@ -1,7 +1,7 @@
 //! Plans the catalogue's deletion of an item. A group that learns of the deletion late keeps the
 //! messages that it has acknowledged since.
 
-use ledgermq_broker::handler::items;
+use ledgermq_broker::handler::admin::items;
 use ledgermq_broker::reading::queue::record_at_offset;
 use ledgermq_broker::reading::time::store_time;
 use ledgermq_broker::replica::Replica;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use ledgermq_broker::access::{Comparison, Copier, Keeper};
 use ledgermq_broker::balancer::LAYOUT_KEY;
-use ledgermq_broker::handler::{catalogue, items};
+use ledgermq_broker::handler::admin::items;
+use ledgermq_broker::handler::catalogue;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
 use ledgermq_catalogue::{Draft, Item, JOINED, Report, Rows};

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledgermq_bootstrap::config::LIVE_KEYS;
-use ledgermq_broker::handler::items;
+use ledgermq_broker::handler::admin::items;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
 use ledgermq_catalogue::{Change, GroupRow, Item, Report, RetentionNote, RetentionOrder, RetentionReport, Rows, Value};

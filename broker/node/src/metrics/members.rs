@@ -1,6 +1,6 @@
 //! The metrics that say whether a Raft group has all its members, and what each replica is fit for.
 
-use ledgermq_broker::handler::raft_status::standing_name;
+use ledgermq_broker::handler::raft::status::standing_name;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::{GroupStatus, PeerStatus, Standing, Unfit};
 use ledgermq_net::metrics::Metrics;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ledgermq_broker::handler::readers;
+use ledgermq_broker::handler::admin::readers;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::retirement::SETTLE;
 use ledgermq_placement::{GroupView, TARGET_PATIENCE_MS};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ledgermq_broker::handler::members::take_steps;
+use ledgermq_broker::handler::raft::members::take_steps;
 use ledgermq_broker::members::MemberLinks;
 use ledgermq_broker::members::hand_over::has_successor;
 use ledgermq_broker::replica::Replica;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ledgermq_bootstrap::config::canonical;
 use ledgermq_broker::balancer::StoredLayout;
-use ledgermq_broker::handler::raft_status::{members, preferred_peer};
+use ledgermq_broker::handler::raft::status::{members, preferred_peer};
 use ledgermq_broker::replica::Replica;
 use ledgermq_placement::{Group, GroupView, Member, StableAddress};
 

@@ -12,7 +12,7 @@ use ledgermq_admin::consumer_groups::{self, Change, Deletion};
 use ledgermq_admin::health::Findings;
 use ledgermq_admin::{settings, topics};
 use ledgermq_bootstrap::config::BrokerConfig;
-use ledgermq_broker::handler::readers;
+use ledgermq_broker::handler::admin::readers;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
 use ledgermq_catalogue::{Item, Rows};

@@ -1,6 +1,6 @@
 //! ReceiveMessage as gRPC clients see it: long polls, filters, FIFO order, attempts and bad input.
 
-use ledgermq_broker::handler::pop_moves::move_expired_to_retry_topic;
+use ledgermq_broker::handler::pop::moves::move_expired_to_retry_topic;
 use ledgermq_grpc::pb::{self, Code, FilterType, ReceiveMessageRequest};
 use ledgermq_grpc::time::duration;
 use ledgermq_protocol::pop::RequestMode;

@@ -1,7 +1,7 @@
 //! POP consumption as clients see it: delivery, acknowledgement, changed invisible times,
 //! redelivery and dead letters.
 
-use ledgermq_broker::handler::pop_moves::move_expired_to_retry_topic;
+use ledgermq_broker::handler::pop::moves::move_expired_to_retry_topic;
 use ledgermq_protocol::heartbeat::TYPE_SQL92;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::message::properties;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::BytesMut;
-use ledgermq_broker::handler::query_message::{BYTES_MAX, MESSAGES_MAX, UNIQUE_MESSAGES_MAX};
+use ledgermq_broker::handler::lookup::query_message::{BYTES_MAX, MESSAGES_MAX, UNIQUE_MESSAGES_MAX};
 use ledgermq_dledger::FRAME_HEADER_LEN;
 use ledgermq_protocol::message::id::parse_offset_id;
 use ledgermq_protocol::message::record;

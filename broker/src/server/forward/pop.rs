@@ -26,7 +26,7 @@ use super::{Forwarder, PAUSE, is_pop_without_room};
 use crate::connection::responder::Responder;
 use crate::consumer::parked::{HOLD_MAX, PopOptions};
 use crate::handler::pop::GIVEN_BACK_MS;
-use crate::handler::receipts::{PopReceipt, Receipts};
+use crate::handler::pop::receipts::{PopReceipt, Receipts};
 
 /// The header field with the long-poll timeout of a pop or a notification, in ms.
 const POLL_TIME: &str = "pollTime";

@@ -9,7 +9,7 @@
 //! A hit may be a hash collision, so the caller must check the message's keys.
 //!
 //! ```text
-//! apply/machine --> index_writer --> keys in memory, runs in the store --> KeyIndex::search --> handler/query_message
+//! apply/machine --> index_writer --> keys in memory, runs in the store --> KeyIndex::search --> query_message
 //! ```
 
 use std::ops::{ControlFlow, RangeInclusive};

@@ -1,0 +1,299 @@
+//! GET_BROKER_CONFIG and UPDATE_BROKER_CONFIG: the current settings of a broker group. Settings
+//! appear under RocketMQ's names where those exist, and all appear under LedgerMQ's names
+//! (`ledgermq.` plus the key in `broker.toml`).
+//!
+//! Changes to settings that affect the leader's decisions are written to the log
+//! ([`crate::live_config`]), so they apply to every leader and survive restarts. Other changes are
+//! rejected with the reason and an alternative.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use Change::{AtStart, Fixed, Number, Plain};
+use ledgermq_bootstrap::config::{BrokerConfig, FlushMode, GroupConfig, LIVE_KEYS, is_config_key};
+use ledgermq_catalogue::Item;
+use ledgermq_protocol::json::Body;
+use ledgermq_protocol::names;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::settings_text::{self, Settings};
+use ledgermq_state::command::Command;
+use ledgermq_state::stamp::{Refusal, check_level};
+
+use crate::connection::responder::Responder;
+use crate::handler::answer::{Handled, carry_out, success};
+use crate::live_config::{PAUSE_ATTRIBUTE, level_of_key};
+use crate::namesrv::topics::data_version;
+use crate::replica::Replica;
+
+/// Prefix of LedgerMQ's own setting names.
+const OWN: &str = "ledgermq";
+
+const MS_PER_HOUR: u64 = 3_600_000;
+const MS_PER_SECOND: u64 = 1_000;
+
+/// How a RocketMQ setting can be changed in LedgerMQ.
+enum Change {
+    /// A broker setting that can change at runtime, and whose values need no conversion. Holds its
+    /// key in `broker.toml`.
+    Plain(&'static str),
+    /// A numeric broker setting that can change at runtime. Holds its key in `broker.toml`, and the
+    /// factor from RocketMQ's unit to LedgerMQ's.
+    Number(&'static str, u64),
+    /// A broker setting that takes effect only at startup. Holds its key in `broker.toml`.
+    AtStart(&'static str),
+    /// A RocketMQ broker setting that a config update cannot change in LedgerMQ. Holds the reason,
+    /// or what to use instead.
+    Fixed(&'static str),
+}
+
+const ALWAYS: &str = "this setting is fixed in LedgerMQ";
+const BORN: &str = "this setting is fixed when the broker group is created";
+const RAFT: &str = "Raft elects the leader; to choose another one, use `ledgermq admin raft transfer`";
+const MEMBERS: &str = "add and remove members with `ledgermq admin raft`";
+
+/// The sources of the reported setting values.
+struct ConfigSource<'a> {
+    replica: &'a Replica,
+    config: BrokerConfig,
+    group: GroupConfig,
+}
+
+/// A RocketMQ setting: its name, how it can be changed, and a function that returns its current
+/// value.
+type Setting = (&'static str, Change, fn(&ConfigSource<'_>) -> String);
+
+const NAMED: &[Setting] = &[
+    ("autoCreateSubscriptionGroup", Fixed(ALWAYS), |_| true.to_string()),
+    ("autoCreateTopicEnable", Plain("auto_create_topics"), |of| of.config.auto_create_topics.to_string()),
+    ("bindAddress", AtStart("groups.listen"), |of| of.group.listen.ip().to_string()),
+    ("brokerClusterName", Fixed(BORN), |of| of.config.cluster.clone()),
+    ("brokerId", Fixed(RAFT), |of| broker_id(of.replica).to_string()),
+    ("brokerIP1", AtStart("groups.advertise"), |of| host(&of.group.advertised()).to_owned()),
+    ("brokerName", Fixed(BORN), |of| of.group.name.clone()),
+    (
+        "brokerPermission",
+        Fixed("use updateTopicPerm for one topic, or wipeWritePerm for all topics of a broker name"),
+        |_| "6".to_owned(),
+    ),
+    ("brokerRole", Fixed(RAFT), |of| if of.replica.serves() { "SYNC_MASTER" } else { "SLAVE" }.to_owned()),
+    ("cleanFileForciblyEnable", Plain("retention_forced"), |of| of.config.retention_forced.to_string()),
+    // `mqadmin exportMetrics` reports this value as the number of CPUs.
+    ("clientCallbackExecutorThreads", Fixed(ALWAYS), |_| {
+        std::thread::available_parallelism().map_or(0, std::num::NonZero::get).to_string()
+    }),
+    ("defaultTopicQueueNums", Fixed("set the number of queues for each topic with updateTopic"), |of| {
+        let template = of.replica.tables().topic(names::AUTO_CREATE_TOPIC);
+        template.map_or(0, |template| template.settings().write_queues).to_string()
+    }),
+    ("dLegerGroup", Fixed(BORN), |of| of.group.name.clone()),
+    ("dLegerPeers", Fixed(MEMBERS), peers),
+    ("dLegerSelfId", Fixed(MEMBERS), |of| format!("n{}", of.group.raft_id)),
+    ("enableDLegerCommitLog", Fixed(ALWAYS), |_| true.to_string()),
+    ("enablePropertyFilter", Fixed(ALWAYS), |_| true.to_string()),
+    ("fileReservedTime", Number("retention_ms", MS_PER_HOUR), |of| match of.config.retention_ms {
+        // 0 means unlimited retention: report the largest value that Java can parse.
+        0 => i32::MAX.to_string(),
+        ms => ms.div_ceil(MS_PER_HOUR).to_string(),
+    }),
+    ("flushDiskType", AtStart("flush"), |of| match of.group.flush.unwrap_or(of.config.flush) {
+        FlushMode::Sync => "SYNC_FLUSH".to_owned(),
+        FlushMode::Async => "ASYNC_FLUSH".to_owned(),
+    }),
+    ("haListenPort", AtStart("raft_listen"), |of| of.config.raft_listen.port().to_string()),
+    ("listenPort", AtStart("groups.listen"), |of| of.group.listen.port().to_string()),
+    ("mappedFileSizeCommitLog", Fixed(BORN), |of| of.replica.log.handle.reader().layout().segment_size.to_string()),
+    ("maxMessageSize", Number("message_max_bytes", 1), |of| of.config.message_max_bytes.to_string()),
+    ("messageDelayLevel", Plain("delay_levels"), |of| of.config.delay_levels.clone()),
+    ("msgTraceTopicName", Fixed(ALWAYS), |_| names::TRACE_TOPIC.to_owned()),
+    ("namesrvAddr", AtStart("namesrv"), |of| of.config.namesrv.join(";")),
+    ("preferredLeaderId", AtStart("groups.preferred_leader"), |of| {
+        of.group.preferred_leader.map_or(String::new(), |id| format!("n{id}"))
+    }),
+    ("recallMessageEnable", Fixed(ALWAYS), |_| true.to_string()),
+    ("serverChannelMaxIdleTimeSeconds", AtStart("limits.idle_ms"), |of| {
+        of.config.limits.idle_ms.div_ceil(MS_PER_SECOND).to_string()
+    }),
+    ("slaveReadEnable", Fixed("followers serve only consumers that cannot find a leader"), |_| false.to_string()),
+    ("storePathCommitLog", AtStart("data_dir"), |of| folder(of).join("log").display().to_string()),
+    ("storePathRootDir", AtStart("data_dir"), |of| folder(of).display().to_string()),
+    ("timerMaxDelaySec", Number("delay_max_ms", MS_PER_SECOND), |of| {
+        (of.config.delay_max_ms / MS_PER_SECOND).to_string()
+    }),
+    ("traceTopicEnable", Fixed(ALWAYS), |_| true.to_string()),
+    ("useTLS", AtStart("tls"), |of| of.config.tls.is_some().to_string()),
+];
+
+/// Returns the broker id under which name servers list this replica.
+pub(crate) fn broker_id(replica: &Replica) -> i64 {
+    if replica.serves() { 0 } else { replica.identity().raft_id as i64 }
+}
+
+fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+fn folder(of: &ConfigSource<'_>) -> std::path::PathBuf {
+    of.config.data_dir.join(&of.group.name)
+}
+
+/// Returns the members' Raft addresses, taken from the log or, where the log has none, from the
+/// config.
+fn peers(of: &ConfigSource<'_>) -> String {
+    let membership = of.replica.log.handle.membership();
+    let address = |id: u64, told: &str| match of.group.member(id) {
+        Some(member) if told.is_empty() => member.raft.clone(),
+        _ => told.to_owned(),
+    };
+    let peers = membership.members.iter().map(|(id, info)| format!("n{id}-{}", address(*id, &info.peer)));
+    peers.collect::<Vec<_>>().join(";")
+}
+
+/// Responds with all settings.
+pub async fn show(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
+    replica.catch_up().await;
+    let version = data_version(replica.tables().topics_version(), replica.role().term).to_json();
+    let version = std::str::from_utf8(&version).expect("JSON is valid UTF-8");
+    let answer = success().with_ext("version", version);
+    Ok(answer.with_body(settings_text::write(&settings(&replica))))
+}
+
+fn settings(replica: &Replica) -> Settings {
+    let mut config = replica.config().now().without_secrets();
+    // Report only this broker group: each of the others answers on its own port.
+    config.groups.retain(|group| group.name == replica.identity().broker_name);
+    let group = config.groups.first().expect("a replica's group is in its config").clone();
+    let mut settings = Settings::new();
+    settings_text::enter(OWN, &config, &mut settings);
+    // A config omits these two while they have their defaults.
+    settings.insert(format!("{OWN}.delay_levels"), config.delay_levels.clone());
+    settings.insert(format!("{OWN}.one_namespace_per_topic"), config.one_namespace_per_topic.to_string());
+    let shown = ConfigSource { replica, config, group };
+    settings.extend(NAMED.iter().map(|(name, _, value)| ((*name).to_owned(), value(&shown))));
+    settings
+}
+
+/// Changes all requested settings or none. Responds once the change is committed and applied on
+/// this replica.
+pub async fn update(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let changes = prepare(&replica, &request)?;
+    change(&replica, &changes, 0).await?;
+    Ok(success())
+}
+
+/// Changes live settings of this Raft group. `for_all_ms` is 0 unless all groups should follow.
+pub(crate) async fn change(
+    replica: &Replica,
+    changes: &BTreeMap<&'static str, String>,
+    for_all_ms: u64,
+) -> Result<(), Refusal> {
+    // Runtime settings are stored as attributes of the template topic for automatic topic creation,
+    // so lock that topic.
+    let _change = replica.topic_locks.lock(&[names::AUTO_CREATE_TOPIC]).await;
+    let mut put =
+        replica.config().change(changes).map_err(|remark| Refusal::new(ResponseCode::INVALID_PARAMETER, remark))?;
+    // An operator who chooses a retention after a restore needs the pause no longer. A restored
+    // group that only follows the catalogue keeps the pause.
+    if changes.contains_key("retention_ms") {
+        put.settings.attributes.remove(PAUSE_ATTRIBUTE);
+    }
+    changes.keys().try_for_each(|key| check_level(replica.tables(), level_of_key(key)))?;
+    tracing::info!(broker_name = %replica.identity().broker_name, ?changes, "an operator is changing broker settings");
+    let items: Vec<_> = changes.keys().map(|key| Item::Setting((*key).to_owned())).collect();
+    // `admin config` repeats a change for all groups in each of them. The repeat must not turn it
+    // into this group's own change.
+    let is_repeat = changes.iter().all(|(key, value)| replica.config().stored(key).unwrap_or_default() == *value);
+    let noted_ms = |item: &Item| replica.tables().with_notes(|notes| Some(notes.get(item.key().as_str())?.for_all_ms));
+    let earlier_ms = items.iter().map(noted_ms).min().flatten().filter(|_| is_repeat);
+    let for_all_ms = for_all_ms.max(earlier_ms.unwrap_or(0));
+    carry_out(replica, replica.noted_as(Command::PutTopic(put), &items, for_all_ms)).await.map(drop)
+}
+
+fn prepare(replica: &Replica, request: &RemotingCommand) -> Result<BTreeMap<&'static str, String>, Refusal> {
+    let illegal = |remark: String| Refusal::new(ResponseCode::INVALID_PARAMETER, remark);
+    let wanted = settings_text::read(&request.body).map_err(|error| illegal(error.to_string()))?;
+    // Reject unknown keys first. Advising the operator to put one into broker.toml would make the
+    // node fail at its next start.
+    let shown = settings(replica);
+    let is_known = |key: &str| is_config_key(key, shown.keys().filter_map(|name| own_key(name)));
+    if let Some(key) = wanted.keys().filter_map(|name| own_key(name)).find(|key| !is_known(key)) {
+        let remark = format!("unknown setting {key:.64}: getBrokerConfig shows all settings");
+        return Err(Refusal::new(ResponseCode::NO_PERMISSION, remark));
+    }
+    wanted.iter().map(|(name, value)| translated(name, value)).collect()
+}
+
+/// Returns the `broker.toml` key of a setting name that starts with `ledgermq.`.
+fn own_key(name: &str) -> Option<&str> {
+    name.strip_prefix(OWN)?.strip_prefix('.')
+}
+
+/// Translates a requested change into its `broker.toml` key and a value in that key's unit.
+fn translated(name: &str, value: &str) -> Result<(&'static str, String), Refusal> {
+    let stays = |why: &str| Refusal::new(ResponseCode::NO_PERMISSION, format!("{name:.64} cannot be changed: {why}"));
+    let at_start = |key: &str| {
+        stays(&format!(
+            "a node reads {key:.64} from its broker.toml at startup; change it there and restart the nodes one at a \
+             time"
+        ))
+    };
+    if let Some(own) = own_key(name) {
+        let live = LIVE_KEYS.into_iter().find(|key| *key == own);
+        return live.map(|key| (key, value.to_owned())).ok_or_else(|| at_start(own));
+    }
+    let Some((_, change, _)) = NAMED.iter().find(|(known, ..)| *known == name) else {
+        return Err(stays("LedgerMQ has no such setting; getBrokerConfig shows all settings"));
+    };
+    match *change {
+        Plain(key) => Ok((key, value.to_owned())),
+        Number(key, _) if value.is_empty() => Ok((key, String::new())),
+        Number(key, unit) => {
+            // Reject 0: RocketMQ takes it as a duration of zero, but here it means "unlimited". To
+            // get unlimited, the operator must use the setting's name with the prefix `ledgermq.`.
+            let number =
+                value.parse().ok().filter(|number: &u64| *number > 0).and_then(|number| number.checked_mul(unit));
+            let illegal = || {
+                let remark = format!("invalid value {value:.64} for {name}: expected a whole number from 1 up");
+                Refusal::new(ResponseCode::INVALID_PARAMETER, remark)
+            };
+            Ok((key, number.ok_or_else(illegal)?.to_string()))
+        }
+        AtStart(key) => Err(at_start(key)),
+        Fixed(why) => Err(stays(why)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An accepted update must do exactly what the operator asked for. Any other update must be
+    /// rejected with the reason.
+    #[test]
+    fn changes_are_translated_or_refused_with_the_reason() {
+        let changed = |name, value| translated(name, value).map_err(|refusal| refusal.remark);
+        let ok = |key, value: &str| Ok((key, value.to_owned()));
+        assert_eq!(changed("fileReservedTime", "48"), ok("retention_ms", "172800000"));
+        assert_eq!(changed("fileReservedTime", ""), ok("retention_ms", ""));
+        assert_eq!(changed("autoCreateTopicEnable", "false"), ok("auto_create_topics", "false"));
+        assert_eq!(changed("messageDelayLevel", "1s 1d"), ok("delay_levels", "1s 1d"));
+        assert_eq!(changed("maxMessageSize", "65536"), ok("message_max_bytes", "65536"));
+        assert_eq!(changed("ledgermq.retention_bytes", "0"), ok("retention_bytes", "0"));
+        for (name, value, words) in [
+            ("fileReservedTime", "0", "from 1 up"),
+            ("fileReservedTime", "18446744073709551615", "from 1 up"),
+            ("flushDiskType", "ASYNC_FLUSH", "reads flush from its broker.toml"),
+            ("ledgermq.data_dir", "/", "reads data_dir from its broker.toml"),
+            ("brokerRole", "SLAVE", "raft transfer"),
+            ("sendMessageThreadPoolNums", "16", "has no such setting"),
+        ] {
+            let remark = changed(name, value).unwrap_err();
+            assert!(remark.contains(words), "{remark}");
+        }
+        for (name, change, _) in NAMED {
+            if let Plain(key) | Number(key, _) = change {
+                assert!(LIVE_KEYS.contains(key), "{name}");
+            }
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! LEDGER_OLD_MESSAGES, LEDGER_PURGE_TOPIC and LEDGER_RETENTION_FORECAST: count the messages that
+//! an operator is about to delete, and delete those of one topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ledgermq_protocol::json::Body;
+use ledgermq_protocol::names;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::{Cutoff, Forecast, ForecastQuery, OldMessages, OldMessagesQuery, Purge};
+use ledgermq_state::command::{Command, TRIM_LEVEL, TrimQueues};
+use ledgermq_state::retention::{Backlog, forecast_start, shortened_topics};
+use ledgermq_state::stamp::{Refusal, check_level};
+use ledgermq_state::tables::{GroupQueue, Topic};
+
+use super::items::{self, illegal};
+use super::topic::check_not_system;
+use crate::connection::responder::Responder;
+use crate::handler::answer::{Handled, answer_from_disk, carry_out, confirm_leader, success};
+use crate::handler::parse::body;
+use crate::reading::checks::topic_named;
+use crate::reading::lane::Lane;
+use crate::reading::time::{Precision, first_offset_since};
+use crate::replica::Replica;
+use crate::replica::starts::StartsQuestion;
+
+/// Responds with the number of a topic's old messages, and with the request that deletes them.
+pub async fn count(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let OldMessagesQuery { topic, cutoff } = body(&request)?;
+    let topic = trimmable(&replica, &topic).await?;
+    let first_offsets = match cutoff {
+        Cutoff::All => (0..topic.queue_count()).map(|queue| topic.next_offset(queue)).collect(),
+        Cutoff::BeforeMs(time_ms) => first_offsets_since(&replica, &topic, time_ms).await?,
+        Cutoff::OlderThanMs(age_ms) => {
+            first_offsets_since(&replica, &topic, replica.log.time_ms().saturating_sub(age_ms)).await?
+        }
+    };
+    // A consumer group with offsets in other Raft groups only would get these messages too.
+    let elsewhere = replica.starts_elsewhere(StartsQuestion { topic: topic.name().to_string(), group: None }).await;
+    answer_from_disk(move || {
+        let mut readers = BTreeSet::from_iter(replica.readers(&topic));
+        readers.extend(elsewhere.starts_ms.into_keys().map(Arc::from));
+        readers.retain(|group| !names::is_system_group(group));
+        let unread = |group: Arc<str>| (group.to_string(), unread_before(&replica, &group, &topic, &first_offsets));
+        let old = OldMessages {
+            messages: messages_before(&topic, &first_offsets),
+            unread: readers.into_iter().map(unread).filter(|(_, count)| *count > 0).collect(),
+            purge: Purge { topic: topic.name().to_string(), incarnation: topic.incarnation(), first_offsets },
+        };
+        Ok(success().with_body(old.to_json()))
+    })
+    .await
+}
+
+/// Deletes the messages before the given offsets, and responds once that is applied here.
+pub async fn purge(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let Purge { topic: name, incarnation, first_offsets } = body(&request)?;
+    let topic = trimmable(&replica, &name).await?;
+    if topic.incarnation() != incarnation {
+        let remark = format!("topic {name} was deleted and created again: count its messages anew");
+        return Err(Refusal::new(ResponseCode::TOPIC_NOT_EXIST, remark));
+    }
+    if let Some((queue, first)) = (0..).zip(&first_offsets).find(|(queue, first)| **first > topic.next_offset(*queue)) {
+        return Err(illegal(format!("offset {first} lies beyond the end of queue {queue} of topic {name}")));
+    }
+    let messages = trim(&replica, &topic, first_offsets).await?;
+    tracing::info!(broker_name = replica.identity().broker_name, topic = name, messages, "an operator purged a topic");
+    Ok(success())
+}
+
+/// Responds with what a change of the Raft group's retention would delete.
+pub async fn forecast(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+    let ForecastQuery { values } = body(&request)?;
+    confirm_leader(&replica).await?;
+    let retention = replica.config().retention_after(&items::live(&values)?).map_err(illegal)?;
+    let ends_pause =
+        values.contains_key("retention_ms") && replica.config().rules().paused_until_ms > replica.log.time_ms();
+    let expired = if ends_pause { expired_in_topics(&replica).await? } else { BTreeMap::new() };
+    let count = move || {
+        let (tables, queues) = (replica.tables(), &replica.applied.queues);
+        let deleted = 0..forecast_start(replica.log.handle.reader(), tables, retention, replica.log.time_ms());
+        // With a store, the topics that outlast the new log get a history before any deletion.
+        let longer = shortened_topics(tables, retention);
+        let (saved, shortened_topics) =
+            if replica.store.is_some() { (longer, Vec::new()) } else { (Vec::new(), longer) };
+        Forecast {
+            messages: Backlog::with_consumed(tables, queues).without(&saved).count(&deleted),
+            unconsumed: Backlog::of(tables, queues).without(&saved).count(&deleted),
+            shortened_topics,
+            expired,
+        }
+    };
+    Ok(success().with_body(Lane::Backlog.read("a forecast of retention", count).await?.to_json()))
+}
+
+/// Counts the messages that have outlived their topic's own retention, by topic.
+async fn expired_in_topics(replica: &Arc<Replica>) -> Result<BTreeMap<String, u64>, Refusal> {
+    let mut expired = BTreeMap::new();
+    for (topic, retention_ms) in replica.tables().topics_with_retention() {
+        let first_offsets = first_offsets_since(replica, &topic, replica.log.time_ms().saturating_sub(retention_ms));
+        let messages = messages_before(&topic, &first_offsets.await?);
+        expired.extend((messages > 0).then(|| (topic.name().to_string(), messages)));
+    }
+    Ok(expired)
+}
+
+async fn trimmable(replica: &Replica, name: &str) -> Result<Arc<Topic>, Refusal> {
+    confirm_leader(replica).await?;
+    check_level(replica.tables(), TRIM_LEVEL)?;
+    check_not_system(replica, name)?;
+    topic_named(replica, name)
+}
+
+/// Returns, for each queue of a topic, the offset of the first message that was stored at or after
+/// `time_ms`. That is the queue's end if all are older.
+///
+/// # Errors
+/// A message cannot be read.
+pub async fn first_offsets_since(
+    replica: &Arc<Replica>,
+    topic: &Arc<Topic>,
+    time_ms: u64,
+) -> Result<Vec<u64>, Refusal> {
+    let mut first_offsets = Vec::new();
+    for queue in 0..topic.queue_count() {
+        let first = topic.min_offset(queue);
+        if first == topic.next_offset(queue) {
+            first_offsets.push(first);
+            continue;
+        }
+        let (lane, replica, topic) = (Lane::of_offset(topic, queue, first), Arc::clone(replica), Arc::clone(topic));
+        let search = move || first_offset_since(&replica, (&topic, queue), time_ms, Precision::Exact);
+        first_offsets.push(lane.read("a search for old messages", search).await??);
+    }
+    Ok(first_offsets)
+}
+
+/// Deletes the messages before `first_offsets`, and returns their number.
+///
+/// # Errors
+/// The deletion is refused, or its outcome is unknown.
+pub async fn trim(replica: &Replica, topic: &Topic, first_offsets: Vec<u64>) -> Result<u64, Refusal> {
+    let messages = messages_before(topic, &first_offsets);
+    if messages > 0 {
+        let trim = TrimQueues { topic: topic.name().to_string(), incarnation: topic.incarnation(), first_offsets };
+        carry_out(replica, Command::TrimQueues(trim)).await?;
+    }
+    Ok(messages)
+}
+
+fn messages_before(topic: &Topic, first_offsets: &[u64]) -> u64 {
+    (0..).zip(first_offsets).map(|(queue, first)| first.saturating_sub(topic.min_offset(queue))).sum()
+}
+
+/// Counts the messages before `first_offsets` that a consumer group has not passed, or has popped
+/// without an acknowledgement.
+fn unread_before(replica: &Replica, group: &Arc<str>, topic: &Topic, first_offsets: &[u64]) -> u64 {
+    let tables = replica.tables();
+    let in_queue = |(queue, &first): (u32, &u64)| {
+        let passed = tables.offset(group, topic.key(), queue).unwrap_or(0).max(topic.min_offset(queue));
+        let key = GroupQueue { group: Arc::clone(group), topic: topic.key().clone(), queue };
+        first.saturating_sub(passed) + tables.unacknowledged_before(&key, first.min(passed))
+    };
+    (0..).zip(first_offsets).map(in_queue).sum()
+}

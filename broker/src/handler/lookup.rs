@@ -1,0 +1,8 @@
+//! The requests that find stored messages, without consuming them.
+
+pub mod consumed_by;
+pub mod delayed;
+pub mod query_message;
+pub mod queue_units;
+pub(super) mod shown_host;
+pub mod view_message;

@@ -1,0 +1,34 @@
+//! LEDGER_MAY_LEAD: a leader asks whether this member would take the leadership over.
+
+use ledgermq_protocol::extension::field;
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::stamp::Refusal;
+
+use crate::access::lockout;
+use crate::connection::responder::Responder;
+use crate::handler::answer::{Handled, success};
+use crate::replica::Replica;
+
+/// Responds with success if this replica would accept the leadership of its group.
+pub fn may_lead(replica: &Replica, _: &RemotingCommand, _: &Responder) -> Handled {
+    if replica.is_draining() {
+        return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "this node is about to stop"));
+    }
+    if let Some(unfit) = replica.log.handle.unfit() {
+        return Err(Refusal::new(
+            ResponseCode::SERVICE_NOT_AVAILABLE,
+            format!("this replica should not lead: {unfit}"),
+        ));
+    }
+    if replica.disk.room.is_low() {
+        return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, replica.disk.room.to_string()));
+    }
+    if let Some(reason) = lockout(&replica.guard) {
+        return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, reason));
+    }
+    // An unlisted member does not refuse, because all name servers may be down.
+    let mut answer = success();
+    answer.ext.insert_display(field::LISTED, replica.listings.is_listed());
+    Ok(answer)
+}
