@@ -1,5 +1,6 @@
-//! The request handlers, one kind of request per file. `server/requests` maps request codes to
-//! them.
+//! The request handlers, one kind of request per file. The table in
+//! `broker/server/src/requests.rs` maps request codes to them. The handlers for users, the
+//! catalogue and the balancer are in `broker/control`.
 //!
 //! | Folder | Requests |
 //! |---|---|
@@ -20,15 +21,12 @@
 //!
 //! [`Responder`]: crate::connection::responder::Responder
 
-pub mod acl;
 pub mod admin;
-mod answer;
-pub mod catalogue;
+pub mod answer;
 pub mod client;
 pub mod lookup;
-pub(crate) mod parse;
+pub mod parse;
 pub mod permission;
-pub mod placement;
 pub mod pop;
 pub mod pull;
 pub mod raft;

@@ -162,7 +162,7 @@ impl MemberLinks {
 ///
 /// # Errors
 /// The request's header has no space for the added forwarding and user name fields.
-pub(crate) fn on_behalf(
+pub fn on_behalf(
     request: &RemotingCommand,
     responder: &Responder,
     term: u64,
@@ -181,7 +181,7 @@ pub(crate) fn on_behalf(
 }
 
 /// Returns the error for a request whose header has no space for the forwarding field.
-pub(crate) fn header_is_full(responder: &Responder, limit: ExtLimit) -> RemotingCommand {
+pub fn header_is_full(responder: &Responder, limit: ExtLimit) -> RemotingCommand {
     let remark = format!("the request cannot be forwarded ({limit}): send fewer fields, or send it to the leader");
     responder.command(ResponseCode::INVALID_PARAMETER).with_remark(remark)
 }

@@ -3,5 +3,5 @@
 pub mod listings;
 pub(crate) mod rivals;
 pub mod routes;
-pub(crate) mod session;
-pub(crate) mod topics;
+pub mod session;
+pub mod topics;

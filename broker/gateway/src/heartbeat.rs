@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use ledgermq_broker::consumer::grpc_report::Role;
+use ledgermq_broker_clients::grpc_report::Role;
 use ledgermq_grpc::pb::{self, ClientType, Code};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_security::{Action, Need};

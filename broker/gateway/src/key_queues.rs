@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ledgermq_broker::balancer::LAYOUT_KEY;
+use ledgermq_broker_control::balancer::LAYOUT_KEY;
 use ledgermq_catalogue::{Entry, Item};
 use ledgermq_placement::{GroupState, Layout};
 use ledgermq_protocol::topic::TopicConfig;

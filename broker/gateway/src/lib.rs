@@ -66,7 +66,7 @@ mod wire;
 
 use std::sync::Arc;
 
-use ledgermq_broker::server::dispatch::Dispatch;
+use ledgermq_broker_server::dispatch::Dispatch;
 use tokio::task::JoinSet;
 
 pub use self::gateway::Gateway;

@@ -13,7 +13,7 @@ use ledgermq_broker::connection::responder::Responder;
 use ledgermq_broker::connection::{CloseReason, Connection};
 use ledgermq_broker::members::MemberLinks;
 use ledgermq_broker::replica::Replica;
-use ledgermq_broker::server::dispatch::Dispatch;
+use ledgermq_broker_server::dispatch::Dispatch;
 use ledgermq_grpc::pb::Code;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;

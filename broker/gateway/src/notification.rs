@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledgermq_broker::consumer::parked::{HOLD_FORWARDED_MAX, Urgent};
 use ledgermq_broker::handler::pop::start::is_started;
+use ledgermq_broker_clients::parked::{HOLD_FORWARDED_MAX, Urgent};
 use ledgermq_grpc::pb::Code;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::heartbeat::TYPE_TAG;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ledgermq_broker::connection::responder::NO_ROOM_FOR_ANSWER;
-use ledgermq_broker::consumer::parked::HOLD_MAX;
 use ledgermq_broker::members::ANSWER_MAX;
+use ledgermq_broker_clients::parked::HOLD_MAX;
 use ledgermq_grpc::pb::Code;
 use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::{code, field};

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_broker::connection::records::split_records;
-use ledgermq_broker::consumer::parked::HOLD_MAX;
 use ledgermq_broker::handler::pop::receipts::PopReceipt;
 use ledgermq_broker::members::ANSWER_MAX;
 use ledgermq_broker::replica::wall_clock_ms;
+use ledgermq_broker_clients::parked::HOLD_MAX;
 use ledgermq_grpc::pb::receive_message_response::Content;
 use ledgermq_grpc::pb::{self, Code};
 use ledgermq_grpc::time::{duration, duration_ms, timestamp};

@@ -9,8 +9,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ledgermq_broker::consumer::grpc_report::{Report, ReportAnswer};
 use ledgermq_broker::handler::client::grpc_report;
+use ledgermq_broker_clients::grpc_report::{Report, ReportAnswer};
 use ledgermq_net::beat;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::remoting::command::RemotingCommand;

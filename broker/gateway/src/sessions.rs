@@ -19,17 +19,16 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use ledgermq_broker::connection::Connection;
+use ledgermq_broker_clients::group::MEMBER_EXPIRY;
+use ledgermq_broker_clients::grpc_report::{Role, TransactionCheck};
+use ledgermq_broker_clients::producers::PRODUCER_GROUPS_PER_CONNECTION_MAX;
+use ledgermq_net::log_gate::LogGate;
 use ledgermq_security::Caller;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(super) use self::changes::Changes;
-use ledgermq_broker::connection::Connection;
-use ledgermq_broker::consumer::group::MEMBER_EXPIRY;
-use ledgermq_broker::consumer::grpc_report::{Role, TransactionCheck};
-use ledgermq_broker::consumer::producers::PRODUCER_GROUPS_PER_CONNECTION_MAX;
-use ledgermq_net::log_gate::LogGate;
-
 use self::changes::Client;
 use super::call::Call;
 

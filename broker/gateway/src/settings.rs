@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledgermq_broker::consumer::grpc_report::{Role, TopicFilter};
 use ledgermq_broker::handler::admin::subscription_group::settings_of;
+use ledgermq_broker_clients::grpc_report::{Role, TopicFilter};
 use ledgermq_grpc::pb::retry_policy::Strategy;
 use ledgermq_grpc::pb::settings::PubSub;
 use ledgermq_grpc::pb::{self, ClientType, Code};

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ledgermq_broker::consumer::grpc_report::TransactionCheck;
+use ledgermq_broker_clients::grpc_report::TransactionCheck;
 use ledgermq_grpc::pb::telemetry_command::Command;
 use ledgermq_grpc::pb::{self, Code, TelemetryCommand};
 use ledgermq_protocol::remoting::command::Language;

@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledgermq_broker::consumer::parked::Urgent;
+use ledgermq_broker_clients::parked::Urgent;
 use ledgermq_grpc::pb::Code;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

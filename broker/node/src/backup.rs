@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ledgermq_archive::backup::{Card, Schedule, Uploader};
-use ledgermq_broker::balancer::StoredLayout;
 use ledgermq_broker::handler::raft::status::members;
 use ledgermq_broker::replica::Replica;
+use ledgermq_broker_control::balancer::StoredLayout;
 use ledgermq_placement::GroupState;
 
 /// Uploads while the replica leads. Runs until the task is aborted.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ledgermq_broker::access::lockout;
+use ledgermq_broker::handler::raft::may_lead::lockout;
 use ledgermq_broker::handler::raft::status::role_name;
 use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::replica::Replica;

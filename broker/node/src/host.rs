@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ledgermq_bootstrap::config::{BrokerConfig, GROUPS_MAX, GroupConfig};
-use ledgermq_broker::access::Keeper;
 use ledgermq_broker::connection::ticket::Ticket;
 use ledgermq_broker::identity::{Identity, resolve};
 use ledgermq_broker::live_list::LiveList;
@@ -14,6 +13,7 @@ use ledgermq_broker::members::hand_over::hand_over_to_any;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::room::Room;
 use ledgermq_broker::replica::service::Stage;
+use ledgermq_broker_control::ordering::Keeper;
 use ledgermq_dledger::{GroupId, Groups};
 use ledgermq_security::tls::Dialer;
 use ledgermq_state::apply::BrokerMachine;

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_bootstrap::config::GroupConfig;
-use ledgermq_broker::access::{Exchange, Keeper};
 use ledgermq_broker::connection::accept::{ServerSettings, serve};
-use ledgermq_broker::consumer::parked::ParkedPull;
 use ledgermq_broker::handler::woken::run_woken;
 use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::members::MemberLinks;
-use ledgermq_broker::registration;
 use ledgermq_broker::replica::Replica;
-use ledgermq_broker::server::dispatch::Dispatch;
-use ledgermq_broker::server::forward::Forwarder;
-use ledgermq_broker::server::throttle::Throttle;
+use ledgermq_broker_clients::parked::ParkedPull;
+use ledgermq_broker_control::catalogue;
+use ledgermq_broker_control::ordering::{Exchange, Keeper};
+use ledgermq_broker_server::dispatch::Dispatch;
+use ledgermq_broker_server::forward::Forwarder;
+use ledgermq_broker_server::throttle::Throttle;
 use ledgermq_gateway::Gateway;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -27,9 +27,10 @@ use super::stoppable::Stoppable;
 use super::timers::Timers;
 use super::vip::{VipPorts, VipRecord};
 use super::{
-    catalogue, check, delay, elections, group_use, majority_room, member_filters, missing_topics, retention, service,
-    stable, store_hosts,
+    check, delay, elections, group_use, majority_room, member_filters, missing_topics, retention, service, stable,
+    store_hosts,
 };
+use crate::registration;
 
 /// Longest wait for the requests that still use a closed replica. It exceeds the timeouts of all
 /// handlers.
@@ -132,7 +133,7 @@ fn spawn_tasks(group: &GroupConfig, links: &Arc<MemberLinks>, keeper: &Arc<Keepe
     let (replica, links) = (|| Arc::clone(links.replica()), || Arc::clone(links));
     let preferred = group.preferred_leader.and_then(|raft_id| group.member(raft_id)).cloned();
     tasks.spawn(give_back(replica(), links(), preferred));
-    tasks.spawn(super::placement::follow_layout(replica(), links()));
+    tasks.spawn(ledgermq_broker_control::placement::follow_layout(replica(), links()));
     tasks.spawn(store_hosts::follow(group.advertised(), replica().identity().store_host.clone()));
     tasks.spawn(service::follow(links(), service::is_ordered(group)));
     tasks.spawn(step_aside(replica(), links()));

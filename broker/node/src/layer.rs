@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ledgermq_bootstrap::config::{BrokerConfig, FlushMode, GroupConfig, MemberConfig};
 use ledgermq_broker::connection::ticket::{Answers, Ticket};
-use ledgermq_broker::consumer::long_poll::ParkedRequests;
-use ledgermq_broker::consumer::parked::{ParkedPop, ParkedPull};
-use ledgermq_broker::consumer::wake::{WakeReceivers, Waker};
+use ledgermq_broker_clients::long_poll::ParkedRequests;
+use ledgermq_broker_clients::parked::{ParkedPop, ParkedPull};
+use ledgermq_broker_clients::wake::{WakeReceivers, Waker};
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::group::{Flush, GroupTuning};
 use ledgermq_dledger::log::{LogView, Meta};

@@ -6,15 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ledgermq_bootstrap::config::MemberConfig;
-use ledgermq_broker::access::lockout;
+use ledgermq_broker::handler::raft::may_lead::lockout;
 use ledgermq_broker::members::MemberLinks;
 use ledgermq_broker::members::hand_over::{hand_over_to, hand_over_to_any, hand_over_to_other};
 use ledgermq_broker::replica::Replica;
-use ledgermq_broker::server::forward::Forwarder;
+use ledgermq_broker_control::placement::LayoutCopy;
+use ledgermq_broker_server::forward::Forwarder;
 use ledgermq_dledger::{GroupStatus, Membership, PeerStatus, RaftId, Role, Unfit};
 use ledgermq_net::beat;
-
-use super::placement::LayoutCopy;
 
 /// Interval at which a leader checks whether the preferred leader is healthy enough to take over,
 /// and whether clients can still find this node and sign in.

@@ -8,7 +8,6 @@
 #![forbid(unsafe_code)]
 
 mod backup;
-mod catalogue;
 mod check;
 mod data_dir;
 mod delay;
@@ -19,7 +18,6 @@ mod group_use;
 mod grpc;
 mod health;
 mod history;
-mod holdings;
 mod host;
 mod hosted;
 mod layer;
@@ -32,8 +30,9 @@ mod metrics;
 mod missing_topics;
 mod node;
 mod opening;
-mod placement;
 mod port;
+mod registration;
+mod report;
 pub mod restore;
 mod restored;
 mod retention;
@@ -52,10 +51,9 @@ mod vip;
 mod tests;
 
 pub use self::error::StartError;
-pub use self::holdings::holds;
 pub use self::host::Host;
 pub use self::layer::FILES_PER_GROUP;
 pub use self::lobby::Lobby;
 pub use self::node::BrokerNode;
-pub use self::placement::Reporter;
 pub use self::store::check_store;
+pub use crate::report::Reporter;

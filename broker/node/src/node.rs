@@ -7,19 +7,19 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ledgermq_bootstrap::config::BrokerConfig;
-use ledgermq_broker::access::{Exchange, Keeper, Peers};
 use ledgermq_broker::connection::accept::ServerSettings;
 use ledgermq_broker::connection::answer_budget::AnswerBudget;
 use ledgermq_broker::connection::io::ConnectionSettings;
 use ledgermq_broker::connection::places::Places;
 use ledgermq_broker::connection::request_budget::RequestBudget;
 use ledgermq_broker::connection::ticket::Ticket;
-use ledgermq_broker::consumer::long_poll::budget_for;
 use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::namesrv::routes::Routes;
 use ledgermq_broker::replica::room::Room;
 use ledgermq_broker::replica::{Replica, wall_clock_ms};
-use ledgermq_broker::server::throttle::Throttle;
+use ledgermq_broker_clients::long_poll::budget_for;
+use ledgermq_broker_control::ordering::{Exchange, Keeper, Peers};
+use ledgermq_broker_server::throttle::Throttle;
 use ledgermq_dledger::fs::OsFs;
 use ledgermq_dledger::{Faults, Node, NodeConfig, Scrub};
 use ledgermq_gateway::{Gateway, OwnNode};
@@ -302,7 +302,7 @@ async fn serve(parts: &HostParts, opened: Vec<Opened>, timers: &mut JoinSet<()>)
     timers.spawn(Arc::clone(&servers.keeper).follow_nodes());
     timers.spawn(Arc::clone(&servers.throttle).run());
     timers.spawn(servers.timers.clone().run());
-    timers.spawn(ledgermq_broker::balancer::run(Arc::clone(&servers.keeper)));
+    timers.spawn(ledgermq_broker_control::balancer::run(Arc::clone(&servers.keeper)));
     parts.hosted.lock().await.extend(opened.into_iter().map(|opened| Hosted::start(opened, servers)));
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ledgermq_bootstrap::birth;
 use ledgermq_bootstrap::config::{BrokerConfig, ConfigError};
-use ledgermq_broker::access::InForce;
+use ledgermq_broker_control::ordering::InForce;
 use ledgermq_dledger::{ClusterKeys, PeerTlsFiles, SideProtocol};
 use ledgermq_security::encoding::Text;
 use ledgermq_security::tls::{Acceptor, Dialer, NodeKeys, PeerTlsConfig};

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_broker::connection::accept::ServerSettings;
-use ledgermq_broker::consumer::parked::ParkedPull;
 use ledgermq_broker::replica::Replica;
-use ledgermq_broker::server::dispatch::Dispatch;
+use ledgermq_broker_clients::parked::ParkedPull;
+use ledgermq_broker_control::placement::LayoutCopy;
+use ledgermq_broker_server::dispatch::Dispatch;
 use ledgermq_net::beat;
 use ledgermq_placement::{StableAddress, StableState};
 use ledgermq_protocol::extension::ListenerAddresses;
@@ -25,7 +26,6 @@ use self::check::Check;
 use self::pause::{Pause, Standing, Step};
 use self::ports::Ports;
 use super::health::reaches_leader;
-use super::placement::LayoutCopy;
 
 /// Interval between two looks at the layout, the role and the clients.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);

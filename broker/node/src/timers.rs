@@ -5,10 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ledgermq_broker::consumer::parked::ParkedPull;
 use ledgermq_broker::handler::pop::{moves, review};
 use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::replica::Replica;
+use ledgermq_broker_clients::parked::ParkedPull;
 use ledgermq_net::beat;
 use ledgermq_security::AccessTable;
 use ledgermq_state::stamp::StampedTime;

@@ -17,7 +17,7 @@ use ledgermq_bootstrap::config::vip::{ADVICE, FILE_NAME, address_of, read_reserv
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig};
 use ledgermq_broker::connection::accept::{ServerSettings, serve};
 use ledgermq_broker::identity::Identity;
-use ledgermq_broker::server::dispatch::Dispatch;
+use ledgermq_broker_server::dispatch::Dispatch;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;

@@ -13,11 +13,11 @@ use crate::replica::Replica;
 use crate::replica::log::outcome;
 
 /// The response to a request, or its refusal. The table of requests sends either to the client.
-pub(super) type Handled = Result<RemotingCommand, Refusal>;
+pub type Handled = Result<RemotingCommand, Refusal>;
 
 /// Returns an empty response with the code SUCCESS. It gets its request's id and header format when
 /// it is sent.
-pub(super) fn success() -> RemotingCommand {
+pub fn success() -> RemotingCommand {
     RemotingCommand::response(ResponseCode::SUCCESS, 0, SerializeType::default())
 }
 
@@ -31,7 +31,7 @@ pub(super) fn committed(replica: &Replica, outcome: Outcome<Answer>) -> Result<u
 
 /// Proposes a command, and returns its Raft index once it is applied on this replica. The
 /// catalogue learns of a change to one of its items.
-pub(super) async fn carry_out(replica: &Replica, command: Command) -> Result<u64, Refusal> {
+pub async fn carry_out(replica: &Replica, command: Command) -> Result<u64, Refusal> {
     let command = replica.noted(command);
     let is_noted = matches!(command, Command::NotedChange(_));
     let index = committed(replica, replica.log.call(command).await)?;
@@ -48,7 +48,7 @@ const COMMANDS_AT_A_TIME: usize = 256;
 /// Like [`carry_out`], for many commands. If one fails, the earlier ones stay applied, and the
 /// client can repeat the whole request. The response also waits until the name servers list new
 /// topics.
-pub(super) async fn carry_out_all(replica: &Replica, commands: Vec<Command>) -> Handled {
+pub async fn carry_out_all(replica: &Replica, commands: Vec<Command>) -> Handled {
     let mut commands = commands.into_iter();
     let mut last = 0;
     loop {
@@ -70,7 +70,7 @@ pub(super) async fn carry_out_all(replica: &Replica, commands: Vec<Command>) -> 
 }
 
 /// Runs the rest of a handler on a blocking thread.
-pub(super) async fn answer_from_disk(handler: impl FnOnce() -> Handled + Send + 'static) -> Handled {
+pub async fn answer_from_disk(handler: impl FnOnce() -> Handled + Send + 'static) -> Handled {
     from_disk("a handler", handler).await?
 }
 

@@ -8,7 +8,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 
 /// Returns the error for a missing or malformed header field.
-pub(crate) fn bad_field(error: FieldError) -> Refusal {
+pub fn bad_field(error: FieldError) -> Refusal {
     Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string())
 }
 
@@ -18,12 +18,12 @@ pub(super) fn bad_body(error: JsonError) -> Refusal {
 }
 
 /// Parses the typed header of a request.
-pub(crate) fn header<H: Header>(request: &RemotingCommand) -> Result<H, Refusal> {
+pub fn header<H: Header>(request: &RemotingCommand) -> Result<H, Refusal> {
     request.header().map_err(bad_field)
 }
 
 /// Parses the JSON body of a request.
-pub(crate) fn body<B: Body>(request: &RemotingCommand) -> Result<B, Refusal> {
+pub fn body<B: Body>(request: &RemotingCommand) -> Result<B, Refusal> {
     B::from_json(&request.body).map_err(bad_body)
 }
 

@@ -15,7 +15,7 @@ use crate::replica::Replica;
 
 /// Checks that the caller of a request has the rights in `need`. A caller without them is refused
 /// only in the access control mode `enforce`.
-pub(crate) fn require(replica: &Replica, responder: &Responder, need: Need<'_>) -> Result<(), Refusal> {
+pub fn require(replica: &Replica, responder: &Responder, need: Need<'_>) -> Result<(), Refusal> {
     authorize(replica, responder.caller(), responder, need)
 }
 

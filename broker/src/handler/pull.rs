@@ -21,6 +21,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ledgermq_archive::history::Reach;
+use ledgermq_broker_clients::group::{Commit, Retries};
+use ledgermq_broker_clients::long_poll::{Parking, QueueKey};
+use ledgermq_broker_clients::parked::ParkedPull;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{
@@ -42,9 +45,6 @@ use crate::connection::empty_body;
 use crate::connection::metered::amount_of;
 use crate::connection::records::split_records;
 use crate::connection::responder::Responder;
-use crate::consumer::group::{Commit, Retries};
-use crate::consumer::long_poll::{Parking, QueueKey};
-use crate::consumer::parked::ParkedPull;
 use crate::members::MemberLinks;
 use crate::reading::checks::{is_early, is_gone, may_consume, queue_of, readable};
 use crate::reading::lane::{Lane, store_busy};

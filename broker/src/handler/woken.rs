@@ -9,15 +9,15 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::long_poll::QueueKey;
+use ledgermq_broker_clients::parked::{ParkedPop, ParkedPull};
+use ledgermq_broker_clients::wake::{Mailbox, News, key_of, pops_may_wait};
 use ledgermq_protocol::names;
 use ledgermq_state::tables::GroupQueue;
 use tokio::task::coop::consume_budget;
 
 use super::pop::review;
 use super::{pop, pull};
-use crate::consumer::long_poll::QueueKey;
-use crate::consumer::parked::{ParkedPop, ParkedPull};
-use crate::consumer::wake::{Mailbox, News, key_of, pops_may_wait};
 use crate::replica::Replica;
 
 /// Receives notifications of applied log entries from `mailbox`, wakes the parked pulls and pops

@@ -2,7 +2,7 @@
 //!
 //! No request fails because of a leadership hand-over. While it runs, the
 //! `Gate` holds new requests back, and afterwards
-//! [`crate::server::forward`] forwards them to the new leader.
+//! `broker/server/src/forward.rs` forwards them to the new leader.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};

@@ -20,7 +20,7 @@ pub struct Listings {
     /// The name servers that this node cannot connect to, or that deny it access.
     closed: Mutex<BTreeSet<String>>,
     /// The brokers of other Raft groups that use this group's broker name.
-    pub(crate) rivals: Rivals,
+    pub rivals: Rivals,
 }
 
 impl Listings {
@@ -33,7 +33,7 @@ impl Listings {
 
     /// Records the version of the topic table that a name server acknowledged, or `None` after a
     /// failed registration.
-    pub(crate) fn note(&self, namesrv: &str, version: Option<u64>) {
+    pub fn note(&self, namesrv: &str, version: Option<u64>) {
         self.versions.send_if_modified(|all| {
             all.get_mut(namesrv).is_some_and(|listed| std::mem::replace(listed, version) != version)
         });

@@ -16,12 +16,12 @@ const REPORT_LEN_MAX: usize = 16 << 10;
 
 /// The latest report of each name server that knows a rival.
 #[derive(Default)]
-pub(crate) struct Rivals(Mutex<BTreeMap<String, (Instant, String)>>);
+pub struct Rivals(Mutex<BTreeMap<String, (Instant, String)>>);
 
 impl Rivals {
     /// Records the field `RIVALS` of a name server's answer. A report that could harm a terminal is
     /// dropped.
-    pub(crate) fn note(&self, namesrv: &str, report: &str) {
+    pub fn note(&self, namesrv: &str, report: &str) {
         let mut reports = self.0.lock();
         if (1..=REPORT_LEN_MAX).contains(&report.len()) && report.bytes().all(|byte| byte.is_ascii_graphic()) {
             reports.insert(namesrv.to_owned(), (Instant::now(), report.to_owned()));

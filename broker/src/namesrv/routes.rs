@@ -90,7 +90,7 @@ impl NameServer {
     }
 
     /// Returns the name server's `host:port`.
-    pub(crate) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.address
     }
 

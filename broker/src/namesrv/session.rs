@@ -12,14 +12,15 @@ use ledgermq_security::tls::{Dialer, Fallback};
 use thiserror::Error;
 
 /// Timeout for connecting and for one request. A slower name server is treated as unreachable.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Rate limit for log lines about name servers without mutual TLS.
 static UNPROVEN: LogGate = LogGate::new();
 
 /// Reason why a request to a name server failed.
 #[derive(Debug, Error)]
-pub(crate) enum NameServerError {
+#[expect(missing_docs, reason = "the texts of the errors say it")]
+pub enum NameServerError {
     #[error("cannot connect: {0}")]
     Connect(std::io::Error),
     #[error("connection failed: {0}")]
@@ -42,7 +43,7 @@ pub(crate) enum NameServerError {
 impl NameServerError {
     /// Whether the node has access to the name server despite this error. An open connection proves
     /// nothing, because a proxy without its target accepts connections too.
-    pub(crate) fn leaves_access(&self) -> bool {
+    pub fn leaves_access(&self) -> bool {
         match self {
             Self::Refused { code, .. } => *code != ResponseCode::NO_PERMISSION,
             // Every leader would have the same registration, so a hand-over would not help.
@@ -53,7 +54,7 @@ impl NameServerError {
 }
 
 /// A connection to a name server.
-pub(crate) struct Session {
+pub struct Session {
     connection: Connection,
     is_fallback: bool,
     /// The dialer and the name server's address, kept to log one warning that this connection is
@@ -63,7 +64,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Connects with mutual TLS if both sides have keys, and otherwise in plain text.
-    pub(crate) async fn connect(address: &str, dialer: &Dialer) -> Result<Self, NameServerError> {
+    pub async fn connect(address: &str, dialer: &Dialer) -> Result<Self, NameServerError> {
         let opened = Connection::open(address, dialer, Fallback::Always, REQUEST_TIMEOUT, FrameLimits::default()).await;
         let connection = opened.map_err(NameServerError::Connect)?;
         let unreported = (!connection.is_node()).then(|| (dialer.clone(), address.to_owned()));
@@ -72,20 +73,20 @@ impl Session {
     }
 
     /// Whether the name server has proved that it belongs to the cluster.
-    pub(crate) fn is_node(&self) -> bool {
+    pub fn is_node(&self) -> bool {
         self.connection.is_node()
     }
 
     /// Whether this connection is plain text because the TLS handshake failed. If the name server
     /// then refuses a request, reconnect: one that checks access rights would refuse this
     /// connection forever.
-    pub(crate) fn is_fallback(&self) -> bool {
+    pub fn is_fallback(&self) -> bool {
         self.is_fallback
     }
 
     /// Omits the warning about plain text, for a name server that can never have the cluster's
     /// keys.
-    pub(crate) fn excuse_plain_text(&mut self) {
+    pub fn excuse_plain_text(&mut self) {
         self.unreported = None;
     }
 
@@ -104,7 +105,8 @@ impl Session {
         }
     }
 
-    pub(crate) async fn ask(&mut self, request: RemotingCommand) -> Result<RemotingCommand, NameServerError> {
+    /// Sends a request, and waits for its response.
+    pub async fn ask(&mut self, request: RemotingCommand) -> Result<RemotingCommand, NameServerError> {
         self.report_plain_text();
         self.connection.ask(request).await.map_err(|unanswered| match unanswered.cause {
             Cause::Encode(error) => NameServerError::Encode(error),

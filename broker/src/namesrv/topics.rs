@@ -6,7 +6,7 @@ use ledgermq_state::command::TopicSettings;
 use ledgermq_state::tables::{Tables, Topic};
 
 /// Returns all topics, with the version by which a name server detects changes.
-pub(crate) fn topic_table(tables: &Tables, term: u64) -> TopicConfigSerializeWrapper {
+pub fn topic_table(tables: &Tables, term: u64) -> TopicConfigSerializeWrapper {
     // Read the version before the topics. After a concurrent change, the reported version may then
     // be too old, but never too new.
     let version = data_version(tables.topics_version(), term);
@@ -16,18 +16,19 @@ pub(crate) fn topic_table(tables: &Tables, term: u64) -> TopicConfigSerializeWra
 
 /// Returns the data version that name servers and tools compare. It consists of the Raft term and a
 /// counter derived from the log, so all replicas agree.
-pub(crate) fn data_version(version: u64, term: u64) -> DataVersion {
+pub fn data_version(version: u64, term: u64) -> DataVersion {
     DataVersion { counter: version as i64, state_version: term as i64, timestamp: 0 }
 }
 
-pub(crate) fn topic_config(topic: &Topic) -> TopicConfig {
+/// Returns a topic as the name servers get it.
+pub fn topic_config(topic: &Topic) -> TopicConfig {
     let mut config = config_of(topic.name(), topic.settings());
     config.topic_sys_flag |= if topic.dedup().is_some() { TOPIC_IN_ONE_GROUP } else { 0 };
     config
 }
 
 /// Returns a topic's stored settings in their JSON form.
-pub(crate) fn config_of(name: &str, settings: &TopicSettings) -> TopicConfig {
+pub fn config_of(name: &str, settings: &TopicSettings) -> TopicConfig {
     TopicConfig {
         attributes: settings.attributes.clone(),
         order: settings.order,

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::group::{Lookup, Subscription};
 use ledgermq_protocol::heartbeat::{TYPE_SQL92, TYPE_TAG};
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
@@ -15,7 +16,6 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::filter::Filter;
 use ledgermq_state::stamp::Refusal;
 
-use crate::consumer::group::{Lookup, Subscription};
 use crate::replica::Replica;
 
 /// Returns the filter for a pull.

@@ -131,7 +131,7 @@ impl Replica {
 
     /// Runs `serve` now, or after a brief wait for the leader's first pass. A request waits only if
     /// it could create its topic or consumer group with default settings, or if the group is new.
-    pub(crate) fn serve_in_time(
+    pub fn serve_in_time(
         self: &Arc<Self>,
         topic: Option<String>,
         group: Option<&str>,
@@ -195,7 +195,7 @@ impl Replica {
 
     /// Like [`Self::noted`], for these items. `for_all_ms` is 0 unless the change is meant for all
     /// groups.
-    pub(crate) fn noted_as(&self, command: Command, items: &[Item], for_all_ms: u64) -> Command {
+    pub fn noted_as(&self, command: Command, items: &[Item], for_all_ms: u64) -> Command {
         // An invalid command stays bare, so that its sender learns what is wrong with it.
         if items.is_empty() || self.tables().level() < CATALOGUE_LEVEL || command.check().is_err() {
             return command;

@@ -5,6 +5,20 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use ledgermq_broker_clients::filter_uses::FilterUses;
+use ledgermq_broker_clients::group::ConsumerGroups;
+use ledgermq_broker_clients::grpc_clients::GrpcClients;
+use ledgermq_broker_clients::long_poll::ParkedRequests;
+use ledgermq_broker_clients::parked::{ParkedPop, ParkedPull};
+use ledgermq_broker_clients::pop_alarms::PopAlarms;
+use ledgermq_broker_clients::producers::ProducerGroups;
+use ledgermq_broker_clients::requesters::Requesters;
+use ledgermq_broker_clients::reset_notices::ResetNotices;
+use ledgermq_broker_clients::retry_index::RetryIndexes;
+use ledgermq_broker_clients::stuck_messages::StuckMessages;
+use ledgermq_broker_clients::turns::QueueTurns;
+use ledgermq_broker_clients::unfinished_recalls::UnfinishedRecalls;
+use ledgermq_broker_clients::unordered::UnorderedGroups;
 use ledgermq_state::last_use::LastUses;
 use parking_lot::Mutex;
 
@@ -12,20 +26,6 @@ use super::namespaces::Namespaces;
 use super::starts::AskForStarts;
 use super::surprises::Surprises;
 use crate::connection::Connection;
-use crate::consumer::filter_uses::FilterUses;
-use crate::consumer::group::ConsumerGroups;
-use crate::consumer::grpc_clients::GrpcClients;
-use crate::consumer::long_poll::ParkedRequests;
-use crate::consumer::parked::{ParkedPop, ParkedPull};
-use crate::consumer::pop_alarms::PopAlarms;
-use crate::consumer::producers::ProducerGroups;
-use crate::consumer::requesters::Requesters;
-use crate::consumer::reset_notices::ResetNotices;
-use crate::consumer::retry_index::RetryIndexes;
-use crate::consumer::stuck_messages::StuckMessages;
-use crate::consumer::turns::QueueTurns;
-use crate::consumer::unfinished_recalls::UnfinishedRecalls;
-use crate::consumer::unordered::UnorderedGroups;
 
 /// The consumers, producers and parked requests of one replica.
 pub struct Clients {
@@ -97,7 +97,7 @@ impl Clients {
     }
 
     /// Forgets everything that was kept for a connection which has ended.
-    pub(crate) fn drop_connection(&self, connection: &Connection) {
+    pub fn drop_connection(&self, connection: &Connection) {
         self.consumers.drop_connection(connection.id());
         self.producers.drop_connection(connection.id());
         self.requesters.drop_connection(connection.id());

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 /// Controls whether leader-only requests are served. Requests that arrive while the gate is closed
 /// wait, and then go to the new leader.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub struct Gate {
     /// Whether leader-only requests are served now. A copy of the value in `watch` that can be read
     /// without a lock.
     open: AtomicBool,
@@ -32,7 +32,7 @@ impl Gate {
     }
 
     /// Returns a watch on whether leader-only requests are served (true) or held back.
-    pub(crate) fn watch(&self) -> watch::Receiver<bool> {
+    pub fn watch(&self) -> watch::Receiver<bool> {
         self.watch.subscribe()
     }
 

@@ -33,7 +33,7 @@ pub struct Log {
     /// Whether sends were enqueued since the Raft loop was last woken by `ring`.
     pub(crate) unrung: AtomicBool,
     /// Gate for requests that only the leader serves. It is closed during a leadership transfer.
-    pub(crate) gate: Gate,
+    pub gate: Gate,
     /// Tracks a lower bound for the time that the leader assigns to new log entries, even after its
     /// clock was set back.
     pub stamped: Mutex<StampedTime>,

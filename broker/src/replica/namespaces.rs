@@ -135,7 +135,7 @@ impl Table {
 impl Replica {
     /// Records that a client of `namespace` sends to or consumes `topic`. Refuses the client if the
     /// topic belongs to another namespace.
-    pub(crate) fn admit_namespace(self: &Arc<Self>, topic: &str, namespace: &str) -> Result<(), Refusal> {
+    pub fn admit_namespace(self: &Arc<Self>, topic: &str, namespace: &str) -> Result<(), Refusal> {
         static LINES: LogGate = LogGate::new();
         // All clients share the system's topics, such as the one for traces. Retry and dead-letter
         // topics follow their consumer group. The handler refuses an invalid name.

@@ -31,7 +31,7 @@ pub struct Service {
     /// notified of each new stage.
     told: watch::Sender<RoleView>,
     /// Notified when a request has failed to reach the leader in `told`.
-    pub(crate) needs_leader: Notify,
+    pub needs_leader: Notify,
 }
 
 impl Service {
@@ -68,7 +68,7 @@ impl Service {
     }
 
     /// Returns a receiver that is notified of each new stage, and of each leader that is told.
-    pub(crate) fn watch(&self) -> watch::Receiver<RoleView> {
+    pub fn watch(&self) -> watch::Receiver<RoleView> {
         self.told.subscribe()
     }
 }

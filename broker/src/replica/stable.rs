@@ -33,14 +33,15 @@ pub struct Stable {
 
 impl Stable {
     /// Counts the connection of a producer or consumer, if it came through the stable address.
-    pub(crate) fn note_client(&self, connection: &Arc<Connection>) {
+    pub fn note_client(&self, connection: &Arc<Connection>) {
         if connection.is_new_at_stable_address.load(Ordering::Relaxed) {
             connection.is_new_at_stable_address.store(false, Ordering::Relaxed);
             self.clients.lock().insert(connection.id(), Arc::clone(connection));
         }
     }
 
-    pub(crate) fn drop_connection(&self, connection: &Connection) {
+    /// Forgets a connection that has ended.
+    pub fn drop_connection(&self, connection: &Connection) {
         self.clients.lock().remove(&connection.id());
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ledgermq_broker::consumer::grpc_report::{Report, ReportedClient, Role};
+use ledgermq_broker_clients::grpc_report::{Report, ReportedClient, Role};
 use ledgermq_protocol::extension::release_number;
 use ledgermq_protocol::remoting::command::Language;
 use ledgermq_security::Caller;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ledgermq_broker::balancer;
 use ledgermq_broker::replica::Replica;
+use ledgermq_broker_control::balancer;
 use ledgermq_net::metrics::Metrics;
 use ledgermq_placement::{FindingKind, findings};
 

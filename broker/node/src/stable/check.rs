@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledgermq_broker::replica::Replica;
+use ledgermq_broker_control::placement::LayoutCopy;
 use ledgermq_net::link::Link;
 use ledgermq_placement::{Group, StableAddress, StableState};
 use ledgermq_protocol::extension::{code, field};
@@ -14,8 +15,6 @@ use tokio::net::{UdpSocket, lookup_host};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::placement::LayoutCopy;
 
 /// Pause between two tries, and the timeout of each.
 const TRY_INTERVAL: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ledgermq_broker::connection::accept::{ServerSettings, serve};
-use ledgermq_broker::server::dispatch::Dispatch;
+use ledgermq_broker_server::dispatch::Dispatch;
 use ledgermq_placement::StableAddress;
 use tokio::net::TcpListener;
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 //! groups reach the same one.
 
 use bytes::BytesMut;
-use ledgermq_broker::access::{Exchange, Peers};
+use ledgermq_broker_control::ordering::{Exchange, Peers};
 use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::{FAULT_TIME_MAX, Fault};
 use ledgermq_protocol::acl::MoveOrdering;
@@ -16,8 +16,7 @@ use ledgermq_protocol::route::{BrokerData, ClusterInfo};
 use ledgermq_security::{AccessTable, Mode, Secret};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use uuid::Uuid;
 
 use super::fixture::*;

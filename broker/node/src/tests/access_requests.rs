@@ -209,7 +209,7 @@ async fn a_password_key_is_used_once_all_have_it_and_a_node_without_it_steps_asi
     assert_eq!(AclStatus::from_json(&cluster.admin(0).await.ask(status).await.body).unwrap().unreadable_passwords, 0);
 
     let replica = |node: usize| Arc::clone(&cluster.nodes[node].replicas[0]);
-    assert!(ledgermq_broker::access::lockout(&replica(2).guard).unwrap().contains("cannot decrypt"));
+    assert!(ledgermq_broker::handler::raft::may_lead::lockout(&replica(2).guard).unwrap().contains("cannot decrypt"));
     let leader = replica(cluster.leader().await);
     assert!(!MemberLinks::new(Arc::clone(&leader)).may_lead(3).await);
     await_that("the node without the key leads", || {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ledgermq_broker::consumer::turns::QueueTurn;
+use ledgermq_broker_clients::turns::QueueTurn;
 use ledgermq_grpc::pb::ReceiveMessageRequest;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ledgermq_broker::consumer::producers::{PRODUCER_GROUPS_MAX, PRODUCER_GROUPS_PER_CONNECTION_MAX};
+use ledgermq_broker_clients::producers::{PRODUCER_GROUPS_MAX, PRODUCER_GROUPS_PER_CONNECTION_MAX};
 use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::{code, field as ext};
 use ledgermq_protocol::message::properties::{self, name};

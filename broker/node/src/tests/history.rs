@@ -199,7 +199,10 @@ async fn every_replica_reads_the_history_by_offset_time_id_and_key() {
     assert_eq!(scene.client.offset("new", "T", 0).await.code, ResponseCode::QUERY_NOT_FOUND);
     let send_back = [("group", "g"), ("delayLevel", "-1"), ("offset", &scene.sent[1].0), ("unitMode", "false")];
     assert_eq!(scene.client.ask(request(RequestCode::CONSUMER_SEND_MSG_BACK, &send_back)).await.code, 0);
-    assert!(crate::holds(&scene.leader).contains(&"7 messages in the history of topic T".to_owned()));
+    assert!(
+        ledgermq_broker_control::placement::holdings::holds(&scene.leader)
+            .contains(&"7 messages in the history of topic T".to_owned())
+    );
     scene.stop().await;
 }
 

@@ -4,6 +4,8 @@ use std::sync::atomic::Ordering;
 
 use ledgermq_broker::namesrv::routes::Route;
 use ledgermq_broker::replica::retirement::SEND_GRACE;
+use ledgermq_broker_control::placement::Leading;
+use ledgermq_broker_control::placement::holdings::holds;
 use ledgermq_grpc::pb::{Code, Permission};
 use ledgermq_placement::GroupView;
 use ledgermq_protocol::message::sys_flag::TRANSACTION_COMMIT;
@@ -18,8 +20,6 @@ use super::grpc_routes::await_route;
 use super::system_topics::create_topic;
 use super::transactions::{end_request, half_request, place};
 use super::*;
-use crate::holds;
-use crate::placement::Leading;
 
 /// Waits until the name server lists the replica's queues of `topic` with this permission.
 async fn await_permission(replica: &Replica, topic: &str, perm: i32) {

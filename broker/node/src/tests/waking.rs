@@ -1,8 +1,8 @@
 //! Which parked pulls and pops are woken, and what that costs the apply thread.
 
-use ledgermq_broker::consumer::long_poll::QueueKey;
-use ledgermq_broker::consumer::wake::Waker;
 use ledgermq_broker::handler::woken::run_woken;
+use ledgermq_broker_clients::long_poll::QueueKey;
+use ledgermq_broker_clients::wake::Waker;
 use ledgermq_dledger::StateMachine;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, FLAG_SUSPEND};

@@ -182,7 +182,7 @@ pub async fn update(replica: Arc<Replica>, request: RemotingCommand, _: &Respond
 }
 
 /// Changes live settings of this Raft group. `for_all_ms` is 0 unless all groups should follow.
-pub(crate) async fn change(
+pub async fn change(
     replica: &Replica,
     changes: &BTreeMap<&'static str, String>,
     for_all_ms: u64,

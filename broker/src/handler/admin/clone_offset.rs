@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ledgermq_broker_clients::group::Lookup;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::{CloneGroupOffset, QueryCorrectionOffset};
@@ -16,7 +17,6 @@ use super::consume_stats::committed_topics;
 use super::reset_offset::{Target, put};
 use super::subscription_group::create_if_missing;
 use crate::connection::responder::Responder;
-use crate::consumer::group::Lookup;
 use crate::handler::answer::{Handled, confirm_leader, success};
 use crate::handler::parse::header;
 use crate::handler::permission::require;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use ledgermq_broker_clients::group::Lookup;
 use ledgermq_protocol::consumer_list::{GroupList, GroupSubscription};
 use ledgermq_protocol::extension;
 use ledgermq_protocol::json::Body;
@@ -24,7 +25,6 @@ use ledgermq_state::stamp::Refusal;
 
 use super::consume_stats::committed_topics;
 use crate::connection::responder::Responder;
-use crate::consumer::group::Lookup;
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::header;
 use crate::replica::{Replica, wall_clock_ms};

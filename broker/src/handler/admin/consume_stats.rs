@@ -206,7 +206,7 @@ fn topics_of(tables: &Tables, asked: &admin::ConsumeStats) -> Vec<Arc<Topic>> {
 
 /// Returns the names of the requested topics, or `None` if the request is about all of the consumer
 /// group's topics.
-pub(crate) fn named_topics(asked: &admin::ConsumeStats) -> Option<BTreeSet<&str>> {
+pub fn named_topics(asked: &admin::ConsumeStats) -> Option<BTreeSet<&str>> {
     let list = asked.topic_list.as_deref().or(asked.topic.as_deref())?;
     Some(list.split(';').map(str::trim).filter(|name| !name.is_empty()).collect())
 }

@@ -50,7 +50,7 @@ pub fn put_settings(replica: &Replica, values: &BTreeMap<String, String>) -> Res
 }
 
 /// Checks that all keys are those of live settings.
-pub(crate) fn live(values: &BTreeMap<String, String>) -> Result<BTreeMap<&'static str, String>, Refusal> {
+pub fn live(values: &BTreeMap<String, String>) -> Result<BTreeMap<&'static str, String>, Refusal> {
     let known = |(key, value): (&String, &String)| {
         let live = LIVE_KEYS.into_iter().find(|live| live == key);
         Ok((live.ok_or_else(|| illegal(format!("{key:.64} cannot be changed while the broker runs")))?, value.clone()))
@@ -97,6 +97,7 @@ pub fn delete(replica: &Replica, item: &Item) -> Option<Command> {
     }
 }
 
-pub(crate) fn illegal(remark: String) -> Refusal {
+/// Returns the refusal of an invalid value.
+pub fn illegal(remark: String) -> Refusal {
     Refusal::new(ResponseCode::INVALID_PARAMETER, remark)
 }

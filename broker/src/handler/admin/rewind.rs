@@ -20,9 +20,11 @@ use crate::replica::Replica;
 /// The body of a LEDGER_RESET_OFFSETS request.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct ResetRequest {
-    pub(crate) topic: String,
-    pub(crate) group: String,
+pub struct ResetRequest {
+    /// The topic.
+    pub topic: String,
+    /// The consumer group.
+    pub group: String,
     /// Resets every queue to its first message stored at or after this time, in ms since 1970. A
     /// negative value means the end of the queue.
     time_ms: Option<i64>,
@@ -101,7 +103,7 @@ pub async fn reset_offsets(replica: Arc<Replica>, request: RemotingCommand, _: &
 }
 
 /// Parses the body of the request.
-pub(crate) fn parse(request: &RemotingCommand) -> Result<ResetRequest, Refusal> {
+pub fn parse(request: &RemotingCommand) -> Result<ResetRequest, Refusal> {
     serde_json::from_slice(&request.body)
         .map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, format!("the body cannot be read: {error}")))
 }

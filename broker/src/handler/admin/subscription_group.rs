@@ -51,7 +51,7 @@ pub async fn create_all(replica: Arc<Replica>, request: RemotingCommand, _: &Res
 
 /// Returns the commands that create or update the groups and create their retry topics. Tools find
 /// a group's brokers through the route of its retry topic.
-pub(crate) fn commands_for(replica: &Replica, configs: Vec<SubscriptionGroupConfig>) -> Result<Vec<Command>, Refusal> {
+pub fn commands_for(replica: &Replica, configs: Vec<SubscriptionGroupConfig>) -> Result<Vec<Command>, Refusal> {
     let tables = replica.tables();
     let (mut commands, mut new_groups) = (Vec::new(), 0);
     for config in configs {
@@ -90,7 +90,8 @@ pub(crate) async fn create_if_missing(replica: &Arc<Replica>, group: &str) -> Re
     Ok(())
 }
 
-pub(crate) fn prepare(config: SubscriptionGroupConfig) -> Result<PutSubscriptionGroup, Refusal> {
+/// Checks a consumer group's settings, and returns the command that stores them.
+pub fn prepare(config: SubscriptionGroupConfig) -> Result<PutSubscriptionGroup, Refusal> {
     let illegal = |remark: String| Refusal::new(ResponseCode::INVALID_PARAMETER, remark);
     names::check_group(&config.group_name).map_err(|error| illegal(error.to_string()))?;
     let settings = settings_of(&config);
@@ -124,7 +125,8 @@ pub async fn delete_all(replica: Arc<Replica>, request: RemotingCommand, _: &Res
     carry_out_all(&replica, deletes.into_iter().map(Command::DeleteSubscriptionGroup).collect()).await
 }
 
-pub(crate) fn prepare_delete(group: String, clean_offsets: bool) -> Result<DeleteSubscriptionGroup, Refusal> {
+/// Checks that a consumer group may be deleted, and returns the command that deletes it.
+pub fn prepare_delete(group: String, clean_offsets: bool) -> Result<DeleteSubscriptionGroup, Refusal> {
     let illegal = |remark: String| Refusal::new(ResponseCode::INVALID_PARAMETER, remark);
     names::check_group(&group).map_err(|error| illegal(error.to_string()))?;
     if names::is_system_group(&group) {
@@ -206,7 +208,8 @@ pub fn settings_of(config: &SubscriptionGroupConfig) -> GroupSettings {
     }
 }
 
-pub(crate) fn config_of(group: &str, settings: &GroupSettings) -> SubscriptionGroupConfig {
+/// Returns a consumer group's settings in RocketMQ's form.
+pub fn config_of(group: &str, settings: &GroupSettings) -> SubscriptionGroupConfig {
     SubscriptionGroupConfig {
         attributes: settings.attributes.clone(),
         broker_id: settings.broker_id,

@@ -115,7 +115,7 @@ fn prepare(replica: &Replica, wanted: CreateTopic) -> Result<PutTopic, Refusal> 
 
 /// Refuses a value of `retention.ms` that a Raft group with the settings `of_group` cannot keep.
 /// A store keeps any retention.
-pub(crate) fn check_retention(replica: &Replica, topic: &str, value: &str, of_group: Retention) -> Result<(), Refusal> {
+pub fn check_retention(replica: &Replica, topic: &str, value: &str, of_group: Retention) -> Result<(), Refusal> {
     if replica.store.is_none() && parse_retention_ms(value).is_some_and(|ms| of_group.deletes_before(ms)) {
         let remark = format!(
             "topic {topic} cannot have {RETENTION_MS}={value}, because its Raft group deletes all messages after {} \
@@ -128,7 +128,7 @@ pub(crate) fn check_retention(replica: &Replica, topic: &str, value: &str, of_gr
 }
 
 /// Validates the change of a topic that has these `attributes` so far.
-pub(crate) fn prepare_from(
+pub fn prepare_from(
     replica: &Replica,
     wanted: CreateTopic,
     mut attributes: BTreeMap<String, String>,
@@ -179,7 +179,8 @@ pub async fn delete_all(replica: Arc<Replica>, request: RemotingCommand, _: &Res
     carry_out_all(&replica, deletes).await
 }
 
-pub(crate) fn prepare_delete(replica: &Replica, topic: &str) -> Result<DeleteTopic, Refusal> {
+/// Checks that a topic may be deleted, and returns the command that deletes it.
+pub fn prepare_delete(replica: &Replica, topic: &str) -> Result<DeleteTopic, Refusal> {
     names::check_topic(topic).map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()))?;
     check_not_system(replica, topic)?;
     Ok(DeleteTopic { topic: topic.to_owned() })

@@ -4,6 +4,7 @@
 //! Any replica serves this request from the heartbeats that it received, because consumers send
 //! them to all replicas.
 
+use ledgermq_broker_clients::group::Sharers;
 use ledgermq_protocol::consumer_list::ConsumerList;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -12,7 +13,6 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 
 use crate::connection::responder::Responder;
-use crate::consumer::group::Sharers;
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::header;
 use crate::replica::Replica;

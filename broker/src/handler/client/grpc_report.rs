@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use ledgermq_broker_clients::group::{CLIENT_ID_LEN_MAX, ClientInfo, Consumption, Join};
+use ledgermq_broker_clients::grpc_report::{Report, ReportAnswer, ReportedClient, Role, TopicFilter, TransactionCheck};
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, TYPE_SQL92, TYPE_TAG};
 use ledgermq_protocol::names;
@@ -20,8 +22,6 @@ use super::heartbeat::subscription;
 use crate::connection::Connection;
 use crate::connection::in_process::Sent;
 use crate::connection::responder::Responder;
-use crate::consumer::group::{CLIENT_ID_LEN_MAX, ClientInfo, Consumption, Join};
-use crate::consumer::grpc_report::{Report, ReportAnswer, ReportedClient, Role, TopicFilter, TransactionCheck};
 use crate::handler::answer::{Handled, success};
 use crate::handler::send::transaction_id::TransactionId;
 use crate::replica::Replica;

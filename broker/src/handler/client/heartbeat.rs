@@ -8,6 +8,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use ledgermq_broker_clients::group::{
+    CLIENT_ID_LEN_MAX, ClientInfo, ConsumerGroups, Consumption, Join, Subscription, Warning,
+};
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::extension::{field, release_number};
 use ledgermq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel, ProducerData, SubscriptionData};
@@ -21,7 +24,6 @@ use ledgermq_state::filter::{Filter, FilterError};
 use ledgermq_state::stamp::Refusal;
 
 use crate::connection::responder::Responder;
-use crate::consumer::group::{CLIENT_ID_LEN_MAX, ClientInfo, ConsumerGroups, Consumption, Join, Subscription, Warning};
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::{body, check_group, header};
 use crate::handler::pop::start::start_subscribed;

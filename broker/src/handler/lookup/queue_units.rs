@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::group::Lookup;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::QueryConsumeQueue;
@@ -13,7 +14,6 @@ use ledgermq_protocol::stats::{QueueUnit, QueueUnits};
 use ledgermq_state::stamp::Refusal;
 
 use crate::connection::responder::Responder;
-use crate::consumer::group::Lookup;
 use crate::handler::answer::{Handled, answer_from_disk, success};
 use crate::handler::parse::header;
 use crate::reading::checks::topic_named;

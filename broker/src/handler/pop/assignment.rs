@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::group::Sharers;
 use ledgermq_protocol::heartbeat::MessageModel;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::json::object_map::MessageQueue;
@@ -19,7 +20,6 @@ use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupMode, GroupTopic};
 
 use crate::connection::responder::Responder;
-use crate::consumer::group::Sharers;
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::body;
 use crate::namesrv::routes::Route;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ledgermq_archive::history::Reach;
+use ledgermq_broker_clients::parked::Urgent;
 use ledgermq_protocol::message::record::{QUEUE_OFFSET_AT, RecordRef};
 use ledgermq_protocol::message::tags::TagFilter;
 use ledgermq_protocol::names;
@@ -17,7 +18,6 @@ use ledgermq_state::stamp::{HANDED_OUT_MAX, Refusal};
 use ledgermq_state::tables::{GroupQueue, HandedOutMessage, QueuePops, Tables, Topic};
 
 use crate::connection::answer_budget::AnswerAccount;
-use crate::consumer::parked::Urgent;
 use crate::reading::filter::has_tag_of;
 use crate::reading::lane::{pop_turn, store_busy};
 use crate::reading::queue::{BYTES_DEFAULT, Read, ReadRequest, ReadScope, read};

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ledgermq_broker_clients::long_poll::QueueKey;
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::message::record::RecordRef;
 use ledgermq_protocol::message::tags::TagFilter;
@@ -19,7 +20,6 @@ use ledgermq_state::tables::{GroupQueue, GroupTopic, HandedOutMessage, Topic};
 use super::look::{PopQuery, look};
 use super::retries::is_own_retry_queue;
 use super::review::review;
-use crate::consumer::long_poll::QueueKey;
 use crate::handler::pull::send_back::{copy_to, retry_target};
 use crate::handler::send::target::Target;
 use crate::replica::Replica;

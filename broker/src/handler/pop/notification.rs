@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::long_poll::QueueKey;
+use ledgermq_broker_clients::parked::ParkedPop;
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::{
@@ -11,8 +13,6 @@ use ledgermq_state::stamp::Refusal;
 
 use super::serve;
 use crate::connection::responder::Responder;
-use crate::consumer::long_poll::QueueKey;
-use crate::consumer::parked::ParkedPop;
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::header;
 use crate::reading::checks::topic_named;

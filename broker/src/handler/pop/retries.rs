@@ -11,6 +11,8 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::group::Lookup;
+use ledgermq_broker_clients::retry_index::Covered;
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::RecordRef;
@@ -20,8 +22,6 @@ use ledgermq_state::stamp::{Answer, Refusal};
 use ledgermq_state::tables::{GroupQueue, Topic};
 
 use super::look::PopQuery;
-use crate::consumer::group::Lookup;
-use crate::consumer::retry_index::Covered;
 use crate::reading::lane::Lane;
 use crate::reading::queue::record_at_offset;
 use crate::replica::Replica;

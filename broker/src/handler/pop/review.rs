@@ -15,11 +15,11 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::long_poll::{PopKind, QueueKey};
 use ledgermq_protocol::remoting::headers::pop::{ANY_QUEUE, MESSAGES_MAX};
 use ledgermq_state::tables::{GroupQueue, HandedOutMessage, QueuePops, Topic};
 
 use super::retries::{is_indexed, is_own_retry_queue};
-use crate::consumer::long_poll::{PopKind, QueueKey};
 use crate::replica::Replica;
 
 /// Maximum number of reviews in one tick of the timer. A new leader reviews every queue with popped

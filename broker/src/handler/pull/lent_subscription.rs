@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_broker_clients::group::Lookup;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::heartbeat::TYPE_TAG;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -14,7 +15,6 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 
 use crate::connection::responder::Responder;
-use crate::consumer::group::Lookup;
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::header;
 use crate::members::MemberLinks;

@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use ledgermq_broker_clients::group::Commit;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::offset::{OffsetResponse, QueryConsumerOffset, UpdateConsumerOffset};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -20,7 +21,6 @@ use ledgermq_state::tables::{GroupQueue, GroupTopic, Topic};
 use crate::connection::Connection;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
-use crate::consumer::group::Commit;
 use crate::handler::answer::{Handled, committed, confirm_leader, require_leader, success};
 use crate::handler::parse::{check_group, header};
 use crate::handler::pop::start;

@@ -3,9 +3,9 @@
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_security::{Guard, Mode};
 use ledgermq_state::stamp::Refusal;
 
-use crate::access::lockout;
 use crate::connection::responder::Responder;
 use crate::handler::answer::{Handled, success};
 use crate::replica::Replica;
@@ -31,4 +31,15 @@ pub fn may_lead(replica: &Replica, _: &RemotingCommand, _: &Responder) -> Handle
     let mut answer = success();
     answer.ext.insert_display(field::LISTED, replica.listings.is_listed());
     Ok(answer)
+}
+
+/// Returns the reason why this node's access control refuses every user, or `None` if it does not.
+/// Such a node is not ready, and should not lead.
+pub fn lockout(guard: &Guard) -> Option<&'static str> {
+    if !guard.is_ready() {
+        return Some("this node waits for the table of users");
+    }
+    let status = (guard.mode() == Mode::Enforce).then(|| guard.status(true))?;
+    (status.unreadable_passwords == status.users)
+        .then_some("this node cannot decrypt any password: check cluster_secret and acl.password_key_file")
 }

@@ -63,7 +63,8 @@ pub async fn state_digest(replica: Arc<Replica>, _: RemotingCommand, _: &Respond
     }))
 }
 
-pub(crate) fn answer(body: &impl Serialize) -> RemotingCommand {
+/// Returns a successful response with `body` as JSON.
+pub fn answer(body: &impl Serialize) -> RemotingCommand {
     success().with_body(serde_json::to_vec(body).expect("numbers and strings serialize to JSON"))
 }
 

@@ -3,6 +3,8 @@
 
 use std::time::Instant;
 
+use ledgermq_broker_clients::group::{CLIENT_ID_LEN_MAX, ClientInfo};
+use ledgermq_broker_clients::requesters::id_with_user;
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -13,8 +15,6 @@ use ledgermq_state::transaction::sender::Process;
 
 use super::checks::too_long;
 use crate::connection::responder::Responder;
-use crate::consumer::group::{CLIENT_ID_LEN_MAX, ClientInfo};
-use crate::consumer::requesters::id_with_user;
 use crate::replica::Replica;
 
 /// Records the connection of a producer whose message expects a reply, so that the reply can reach

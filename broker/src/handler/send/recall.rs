@@ -33,11 +33,10 @@ pub type Elsewhere = Vec<(String, Option<Copies>)>;
 
 /// Drops the copies of a message in the other Raft groups of its topic. The gRPC gateway provides
 /// this function, because only that higher layer reaches the Raft groups of other nodes.
-pub(crate) type OtherGroups =
-    Arc<dyn Fn(Arc<Recalled>) -> Pin<Box<dyn Future<Output = Elsewhere> + Send>> + Send + Sync>;
+pub type OtherGroups = Arc<dyn Fn(Arc<Recalled>) -> Pin<Box<dyn Future<Output = Elsewhere> + Send>> + Send + Sync>;
 
 /// Recalls a delayed message. Responds with success only once no copy can be delivered.
-pub(crate) async fn recall(
+pub async fn recall(
     replica: Arc<Replica>,
     others: Option<OtherGroups>,
     request: RemotingCommand,

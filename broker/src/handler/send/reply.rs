@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_broker_clients::requesters::has_user;
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -26,7 +27,6 @@ use ledgermq_state::stamp::Refusal;
 use super::checks::{check_body, check_names, illegal, too_long};
 use crate::connection::call::CallError;
 use crate::connection::responder::Responder;
-use crate::consumer::requesters::has_user;
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::{bad_field, header};
 use crate::members::MemberLinks;

@@ -1,0 +1,6 @@
+//! The handlers of the requests about users, the catalogue and the placement of replicas. They
+//! follow the rules of [`ledgermq_broker::handler`].
+
+pub mod acl;
+pub mod catalogue;
+pub mod placement;

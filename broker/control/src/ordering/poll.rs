@@ -1,0 +1,283 @@
+//! Sends and serves LEDGER_CATALOGUE_COPY: a group's leader compares its copy of the catalogue with
+//! those of other groups, and fetches rows. Rows travel only in responses, so no sender can push
+//! any.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ledgermq_broker::replica::Replica;
+use ledgermq_catalogue::Former;
+use ledgermq_net::link::Link;
+use ledgermq_protocol::extension::{code, field};
+use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, SetCatalogue};
+use ledgermq_state::stamp::Refusal;
+use prost::Message;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::Keeper;
+use super::peers::Directory;
+use super::users::exchange::WAIT_MAX;
+
+/// Maximum wait for the heads of other groups. A new leader creates no topic meanwhile, and a
+/// request waits at most a second for it.
+const POLL_WAIT_MAX: Duration = Duration::from_millis(400);
+
+/// Head start of the member that probably leads. The other members are rarely asked.
+const LEADER_HEAD_START: Duration = Duration::from_millis(50);
+
+/// Time after which the list of groups is fetched from the name servers again.
+const LISTING_LIFETIME: Duration = Duration::from_millis(500);
+
+/// Maximum size of a page, not counting its last row.
+pub(super) const PAGE_BYTES_MAX: usize = 256 << 10;
+
+/// The body of a request.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Question {
+    /// The head of the sender's copy.
+    #[prost(message, optional, tag = "1")]
+    pub(super) head: Option<CatalogueHead>,
+    /// Size of the page that the sender wants, or 0 for none.
+    #[prost(uint32, tag = "2")]
+    pub(super) page_bytes: u32,
+    /// If set, a leader first follows the catalogue. It then tells whether it has this item.
+    #[prost(string, optional, tag = "3")]
+    pub(super) awaited_item: Option<String>,
+}
+
+/// The body of a response.
+#[derive(Clone, PartialEq, Message)]
+pub struct Answer {
+    /// The head of the member's copy.
+    #[prost(message, optional, tag = "1")]
+    pub head: Option<CatalogueHead>,
+    #[prost(message, optional, tag = "2")]
+    pub(super) page: Option<SetCatalogue>,
+    #[prost(bool, tag = "3")]
+    pub(super) leads: bool,
+    #[prost(bool, tag = "4")]
+    pub(super) knows_leader: bool,
+    /// Whether a missing head means that the group has none. A learner may still replay the past.
+    #[prost(bool, tag = "5")]
+    pub(super) is_sure: bool,
+    /// Whether the group has the awaited item as the sender's copy has it.
+    #[prost(bool, tag = "6")]
+    pub(super) has_followed: bool,
+    /// Whether the member belongs to another cluster.
+    #[prost(bool, tag = "7")]
+    pub(super) is_foreign: bool,
+    /// The result of [`Replica::unreported_retentions`], if the member leads.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub unreported_retentions: BTreeMap<String, String>,
+    /// Whether the member leads, and knows the cluster's retentions.
+    #[prost(bool, tag = "9")]
+    pub may_delete: bool,
+    /// Whether the member has retentions of a replaced history that its copy may lack.
+    #[prost(bool, tag = "10")]
+    pub is_handing_over: bool,
+}
+
+impl Answer {
+    /// Whether the member knows its group's latest changes. A group without a catalogue has none.
+    pub(super) fn speaks_for_group(&self) -> bool {
+        self.leads || (self.head.is_none() && self.is_sure)
+    }
+}
+
+/// A member that can be asked.
+#[derive(Clone)]
+pub(super) enum Source {
+    Here(Arc<Replica>),
+    /// A member on another node, with the id of this node's cluster.
+    There(Arc<Link>, Arc<str>),
+}
+
+/// The members' answers, by the name of their group. Each group that was asked has an entry.
+pub(super) type Answers = BTreeMap<String, Vec<(Source, Answer)>>;
+
+/// What a node has heard from other nodes.
+#[derive(Default)]
+pub(super) struct Hearsay {
+    /// The newest head of any whole copy.
+    head: Option<Arc<CatalogueHead>>,
+    /// The listed groups that belong to another cluster of the same name.
+    foreign: BTreeSet<String>,
+    looked_up: Option<Instant>,
+}
+
+impl Keeper {
+    /// Returns the newest head that this node has or has heard of.
+    pub(super) fn newest_head(&self) -> Option<Arc<CatalogueHead>> {
+        let mut heads: Vec<_> = self.replicas().iter().filter_map(|it| it.tables().catalogue_head()).collect();
+        heads.extend(self.hearsay.lock().head.clone());
+        heads.into_iter().max_by(|a, b| a.cmp_progress(b))
+    }
+
+    /// Returns the Raft groups of this cluster, as last seen.
+    pub(super) fn directory(&self) -> Directory {
+        let (mut directory, hearsay) = (self.peers().known(), self.hearsay.lock());
+        directory.groups.retain(|name, _| !hearsay.foreign.contains(name));
+        directory
+    }
+
+    /// Returns the names of this cluster's groups that this node holds or a name server lists.
+    pub fn known_groups(&self) -> BTreeSet<String> {
+        self.directory().groups.into_keys().collect()
+    }
+
+    /// Fetches the list of groups, unless another task has just done so.
+    pub(super) async fn refresh_listing(&self) {
+        if self.hearsay.lock().looked_up.is_none_or(|at| at.elapsed() >= LISTING_LIFETIME) {
+            self.peers().look_up().await;
+            self.hearsay.lock().looked_up = Some(Instant::now());
+        }
+    }
+
+    /// Learns where the ordering group is, after it could not be reached. A node with a replica in
+    /// service also learns its name from the log.
+    pub(super) async fn look_around(&self) {
+        self.peers().look_up().await;
+        if self.replicas.find(Replica::is_in_service).is_none() {
+            self.poll(&Question::default(), |_| true).await;
+        }
+    }
+
+    /// Puts a question to the chosen groups, until each leader has answered or the time is up.
+    pub(super) async fn poll(&self, question: &Question, is_chosen: impl Fn(&str) -> bool) -> Answers {
+        let wait = if question.awaited_item.is_some() { WAIT_MAX } else { POLL_WAIT_MAX };
+        let (deadline, cluster_id) = (Instant::now() + wait, Arc::<str>::from(self.cluster_id()));
+        let mut polls = JoinSet::new();
+        for (name, group) in self.peers().known().groups.into_iter().filter(|(name, _)| is_chosen(name)) {
+            let own = self.replicas.find(|replica| replica.identity().broker_name == name && !replica.is_removed());
+            let leader = own.as_ref().and_then(|own| own.identity().address_of(own.role().leader?));
+            let mut others: Vec<_> = group.leader_first().filter(|_| !self.exchange.is_cut_off()).collect();
+            others.sort_by_key(|address| Some(*address) != leader.as_deref());
+            let there = |address| Source::There(self.peers().link(address), Arc::clone(&cluster_id));
+            let polled = poll_group(own, others.into_iter().map(there).collect(), question.clone(), deadline);
+            polls.spawn(async move { (name, polled.await) });
+        }
+        let mut answers: Answers = polls.join_all().await.into_iter().collect();
+        let mut hearsay = self.hearsay.lock();
+        for (name, of_group) in answers.iter().filter(|(_, of_group)| !of_group.is_empty()) {
+            if of_group.iter().all(|(_, answer)| answer.is_foreign) {
+                hearsay.foreign.insert(name.clone());
+            } else {
+                hearsay.foreign.remove(name);
+            }
+            for head in of_group.iter().filter_map(|(_, answer)| answer.head.as_ref()) {
+                if head.is_ahead_of(hearsay.head.as_deref()) {
+                    hearsay.head = Some(Arc::new(head.clone()));
+                }
+            }
+        }
+        answers.retain(|name, _| !hearsay.foreign.contains(name));
+        answers
+    }
+
+    /// Serves another node's LEDGER_CATALOGUE_COPY, and returns the body of the response.
+    ///
+    /// # Errors
+    /// The request is malformed.
+    pub(crate) async fn answer_poll(&self, replica: &Replica, request: &RemotingCommand) -> Result<Bytes, Refusal> {
+        if self.exchange.is_cut_off() {
+            return Err(Refusal::new(
+                ResponseCode::SERVICE_NOT_AVAILABLE,
+                "a drill has cut this node off from the others",
+            ));
+        }
+        let answer = if request.ext.get(field::CLUSTER_ID) == Some(self.cluster_id()) {
+            let malformed =
+                |error| Refusal::new(ResponseCode::INVALID_PARAMETER, format!("the body is malformed: {error}"));
+            answer(replica, &Question::decode(request.body.clone()).map_err(malformed)?).await
+        } else {
+            Answer { is_foreign: true, ..Answer::default() }
+        };
+        Ok(answer.encode_to_vec().into())
+    }
+}
+
+impl Source {
+    /// Returns the member's answer, if any. The caller limits the wait.
+    pub(super) async fn ask(&self, question: &Question) -> Option<Answer> {
+        let (link, cluster_id) = match self {
+            Source::Here(replica) => return Some(answer(replica, question).await),
+            Source::There(link, cluster_id) => (link, cluster_id),
+        };
+        let request = RemotingCommand::request(code::LEDGER_CATALOGUE_COPY, 0).with_ext(field::CLUSTER_ID, cluster_id);
+        let response = link.ask(request.with_body(question.encode_to_vec())).await.ok()?;
+        match response.code {
+            ResponseCode::SUCCESS => Answer::decode(response.body).ok(),
+            // An older release has no catalogue, and a node that refuses private requests shares
+            // none. Waiting for either would stop a group that the release lets serve.
+            ResponseCode::REQUEST_CODE_NOT_SUPPORTED | ResponseCode::NO_PERMISSION => {
+                Some(Answer { knows_leader: true, is_sure: true, ..Answer::default() })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Asks this node's member of a group and then the `others`, until the leader has answered.
+async fn poll_group(
+    own: Option<Arc<Replica>>,
+    others: Vec<Source>,
+    question: Question,
+    deadline: Instant,
+) -> Vec<(Source, Answer)> {
+    let first_choices = usize::from(own.is_some()) + usize::from(!own.as_ref().is_some_and(|own| own.serves()));
+    let mut asked = JoinSet::new();
+    for (rank, source) in own.map(Source::Here).into_iter().chain(others).enumerate() {
+        let question = question.clone();
+        asked.spawn(async move {
+            if rank >= first_choices {
+                sleep(LEADER_HEAD_START).await;
+            }
+            source.ask(&question).await.map(|answer| (source, answer))
+        });
+    }
+    let mut answers: Vec<(Source, Answer)> = Vec::new();
+    while !answers.iter().any(|(_, answer)| answer.leads)
+        && let Ok(Some(ended)) = timeout_at(deadline, asked.join_next()).await
+    {
+        answers.extend(ended.ok().flatten());
+    }
+    answers
+}
+
+async fn answer(replica: &Replica, question: &Question) -> Answer {
+    let (tables, progress, leads) = (replica.tables(), &replica.catalogue, replica.serves());
+    let mut has_followed = false;
+    if let (Some(theirs), true) = (&question.head, leads && tables.level() >= CATALOGUE_LEVEL) {
+        if let Some(item) = &question.awaited_item {
+            has_followed = timeout(WAIT_MAX, progress.await_pass()).await.is_ok()
+                && *progress.followed.lock() >= (theirs.epoch, theirs.number)
+                && tables.with_notes(|notes| notes.get(item.as_str()).is_none_or(|note| note.asked_index == 0))
+                && !progress.refused.lock().contains_key(item);
+        } else if theirs.is_ahead_of(tables.catalogue_head().as_deref()) {
+            progress.call();
+        }
+    }
+    let bytes = PAGE_BYTES_MAX.min(question.page_bytes as usize);
+    // Read before the head, which must have each change that these take for reported.
+    let (round, has_former) = (tables.catalogue_head().map(|head| head.round), tables.has_note_under(Former::PREFIX));
+    let unreported_retentions = if leads { replica.unreported_retentions() } else { BTreeMap::new() };
+    let (may_delete, head) = (progress.may_delete(), tables.catalogue_head().as_deref().cloned());
+    Answer {
+        // A copy that has just been replaced may have left notes since they were read.
+        is_handing_over: has_former || round != head.as_ref().map(|head| head.round),
+        head,
+        page: tables.with_catalogue(|own| (bytes > 0).then(|| own.page_for(question.head.clone(), bytes)).flatten()),
+        leads,
+        knows_leader: replica.role().leader.is_some(),
+        is_sure: leads || replica.log.handle.membership().voters.contains(&replica.identity().raft_id),
+        has_followed,
+        is_foreign: false,
+        unreported_retentions,
+        may_delete,
+    }
+}

@@ -1,0 +1,81 @@
+//! A group in the terms of the crate `placement`.
+
+use std::sync::Arc;
+
+use ledgermq_bootstrap::config::canonical;
+use ledgermq_broker::handler::raft::status::{members, preferred_peer};
+use ledgermq_broker::replica::Replica;
+use ledgermq_placement::{Group, GroupView, Member, StableAddress};
+
+use crate::balancer::StoredLayout;
+
+/// A group's own entry in its copy of the layout. The copy is decoded only when it has changed.
+#[derive(Default)]
+pub struct LayoutCopy {
+    stored: StoredLayout,
+    group: Option<Arc<Group>>,
+    stable: Option<StableAddress>,
+}
+
+impl LayoutCopy {
+    /// Returns the entry of `replica`'s group.
+    pub fn group(&mut self, replica: &Replica) -> Option<Arc<Group>> {
+        self.refresh(replica);
+        self.group.clone()
+    }
+
+    /// Returns the stable address of `replica`'s group.
+    pub fn stable_address(&mut self, replica: &Replica) -> Option<&StableAddress> {
+        self.refresh(replica);
+        self.stable.as_ref().filter(|_| self.group.is_some())
+    }
+
+    fn refresh(&mut self, replica: &Replica) {
+        let stored = StoredLayout::of(replica.tables());
+        if stored != self.stored {
+            let layout = stored.decode().ok().flatten();
+            let name = &replica.identity().broker_name;
+            self.stable = layout.as_ref().and_then(|layout| layout.stable.as_ref()?.of(name));
+            let group = layout.and_then(|mut layout| layout.groups.remove(name));
+            // A forced recovery gives a group a new id. The plans for the old one do not apply.
+            self.group = group.filter(|group| group.id == replica.log.handle.group().0).map(Arc::new);
+            self.stored = stored;
+        }
+    }
+}
+
+/// Returns the group as its leader sees it, or `None` if `replica` does not lead. The caller adds
+/// what takes time to find out.
+pub async fn of_leader(replica: &Replica) -> Option<GroupView> {
+    if !replica.serves() {
+        return None;
+    }
+    let status = replica.log.handle.status().await.filter(|status| status.role.serves())?;
+    let members = members(replica, &status.membership).into_iter().map(|member| Member {
+        raft_id: member.raft_id,
+        replica: member.replica.parse().unwrap_or_default(),
+        node: canonical(&member.peer),
+        client: member.client,
+        votes: !status.membership.learners.contains(&member.raft_id),
+    });
+    let answering = status.peers.iter().filter(|peer| peer.active);
+    // Until a member has accepted an entry, the leader cannot tell what it lacks.
+    let lags = answering.map(|peer| {
+        let is_measured = peer.matched > 0 && !peer.in_snapshot;
+        (peer.raft_id, if is_measured { peer.lag_bytes } else { peer.lag_bytes.max(replica.bytes()) })
+    });
+    Some(GroupView {
+        id: status.group.0,
+        segment_bytes: replica.log.handle.reader().layout().segment_size,
+        level: replica.tables().level(),
+        leader: status.raft_id,
+        // The membership changes when its entry is committed, which is before the entry is applied.
+        index: status.commit,
+        members: members.collect(),
+        is_changing: status.membership.is_joint(),
+        lag_bytes: lags.chain([(status.raft_id, 0)]).collect(),
+        configured_leader: preferred_peer(replica).as_deref().map(canonical),
+        is_drained: replica.is_drained(),
+        ..GroupView::default()
+    })
+}
