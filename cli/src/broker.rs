@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use ledgermq_commands::config::{CheckArgs, Origin, node_sources};
 use ledgermq_drill::dev::parent::ParentArgs;
-use ledgermq_tools::config::{CheckArgs, Origin, node_sources};
 
 use crate::open_files::raise_files_max;
 

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::Args;
 use ledgermq_bootstrap::config::{BrokerConfig, HostPort};
+use ledgermq_commands::identity::{TlsArgs, client_config};
+use ledgermq_commands::signals::Signals;
+use ledgermq_commands::terminal::say;
 use ledgermq_console::{Console, PORT, Settings};
 use ledgermq_drill::dev::parent::ParentArgs;
 use ledgermq_security::tls::TlsMode;
-use ledgermq_tools::identity::{TlsArgs, client_config};
-use ledgermq_tools::signals::Signals;
-use ledgermq_tools::terminal::say;
 
 /// Arguments of `ledgermq console`.
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub(crate) fn run(args: ConsoleArgs) -> Result<()> {
 fn settings(args: ConsoleArgs) -> Result<Settings> {
     // The console opens none of the node's ports, so it accepts a config that needs `--insecure`.
     let load = |file: Option<PathBuf>| {
-        let load = |insecure| ledgermq_tools::config::load_settings(file.as_deref(), insecure);
+        let load = |insecure| ledgermq_commands::config::load_settings(file.as_deref(), insecure);
         load(false).map(|it| (it.shared().insecure, it)).or_else(|_| load(true).map(|it| (false, it)))
     };
     let (is_node_insecure, node) = args.node_config.map(load).transpose()?.unzip();

@@ -30,8 +30,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ledgermq_commands::{admin, completions, consume, identity, inspect, produce, spelling, terminal};
 use ledgermq_drill::{bench, dev, drill};
-use ledgermq_tools::{admin, completions, consume, identity, inspect, produce, spelling, terminal};
 use tikv_jemallocator::Jemalloc;
 
 /// Use jemalloc: the system allocator keeps the memory of every burst of delayed messages, while

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ledgermq_commands::config::{CheckArgs, Origin, Sources, check_namesrv_files};
+use ledgermq_commands::signals::Signals;
 use ledgermq_drill::dev::parent::ParentArgs;
 use ledgermq_namesrv::config::GUESTS_MAX;
 use ledgermq_namesrv::{Namesrv, NamesrvConfig};
-use ledgermq_tools::config::{CheckArgs, Origin, Sources, check_namesrv_files};
-use ledgermq_tools::signals::Signals;
 
 use crate::open_files::{fit_connections, raise_files_max};
 
@@ -66,7 +66,7 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
         sources.set_flag("insecure", true, "--insecure");
     }
     if let Some(file) = &args.node_config {
-        let node = ledgermq_tools::config::load_settings(file.as_deref(), args.insecure)?;
+        let node = ledgermq_commands::config::load_settings(file.as_deref(), args.insecure)?;
         for (key, value) in crate::node::namesrv_keys(&node)? {
             sources.set_if_unset(&key, value, Origin::NodeConfig);
         }

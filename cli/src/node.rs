@@ -17,13 +17,12 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, Result};
 use ledgermq_bootstrap::birth;
 use ledgermq_bootstrap::config::NodeSettings;
+use ledgermq_commands::signals::{Ending, Signals};
 use ledgermq_node::{BrokerNode, FILES_PER_GROUP, Host};
 use tokio::task::JoinSet;
 
 pub(crate) use self::namesrv::namesrv_keys;
 pub(crate) use self::salvage::StoredReplicas;
-use ledgermq_tools::signals::{Ending, Signals};
-
 use crate::open_files::fit_connections;
 
 /// Runs a node until a signal stops it. The process may open `files_max` files.

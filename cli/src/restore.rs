@@ -24,11 +24,11 @@ use ledgermq_archive::history::mark_replaced;
 use ledgermq_archive::restore::{Source, find_sources};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, NodeSettings, SeededConfig};
+use ledgermq_commands::admin::backup;
+use ledgermq_commands::config::load_settings;
+use ledgermq_commands::terminal::{note, say};
 use ledgermq_dledger::GroupId;
 use ledgermq_node::restore::EmptyFolder;
-use ledgermq_tools::admin::backup;
-use ledgermq_tools::config::load_settings;
-use ledgermq_tools::terminal::{note, say};
 
 use self::plan::Plan;
 

@@ -36,10 +36,10 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use configs::{CreateOptions, Protection};
 use ledgermq_bootstrap::config::vip;
+use ledgermq_commands::identity;
+use ledgermq_commands::secrets::Secrets;
+use ledgermq_commands::terminal::say;
 use ledgermq_security::tls::TlsMode;
-use ledgermq_tools::identity;
-use ledgermq_tools::secrets::Secrets;
-use ledgermq_tools::terminal::say;
 use plan::{Hosts, Plan};
 
 /// Default folder of a local cluster.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use ledgermq_admin::nodes::status_at;
 use ledgermq_bootstrap::config::{BrokerConfig, reserve_bytes};
+use ledgermq_commands::admin::as_node::NodeClient;
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::MetaFile;
-use ledgermq_tools::admin::as_node::NodeClient;
 
 /// Fails if a node with the config `new` must not continue with the data of `old`.
 pub(super) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {

@@ -9,6 +9,7 @@ use ledgermq_bootstrap::config::{
     BrokerConfig, GroupIdentity, HostPort, MemberConfig, NodeIdentity, SeededConfig, canonical,
 };
 use ledgermq_bootstrap::{Blueprint, DataFolder, FolderError};
+use ledgermq_commands::admin::joining::{Joining, learner_blueprint};
 use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::log::{GroupFormat, Member};
 use ledgermq_node::{Host, Reporter, StartError};
@@ -17,7 +18,6 @@ use ledgermq_placement::{
     duties,
 };
 use ledgermq_security::tls::TlsMode;
-use ledgermq_tools::admin::joining::{Joining, learner_blueprint};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use uuid::Uuid;

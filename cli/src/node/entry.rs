@@ -14,12 +14,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_bootstrap::birth::{self, ClientAddress, Home, Outcome, Outsider, Record, Settings, Terms};
 use ledgermq_bootstrap::config::{BrokerConfig, History, HostPort, JoinWord, NodeIdentity, SeededConfig, canonical};
+use ledgermq_commands::admin::as_node::NodeClient;
+use ledgermq_commands::admin::joining::{Joining, Plan};
+use ledgermq_commands::admin::order::{self, Order};
+use ledgermq_commands::admin::survey::{Survey, fingerprint};
 use ledgermq_node::Lobby;
 use ledgermq_security::{Mode, secret};
-use ledgermq_tools::admin::as_node::NodeClient;
-use ledgermq_tools::admin::joining::{Joining, Plan};
-use ledgermq_tools::admin::order::{self, Order};
-use ledgermq_tools::admin::survey::{Survey, fingerprint};
 use tokio::sync::watch;
 
 use super::adoption::{check_successor, refuse_twin};
@@ -167,7 +167,7 @@ impl Entry<'_> {
         if !exists(path)? {
             return Ok(false);
         }
-        let (old, data_dir): (BrokerConfig, _) = (ledgermq_tools::config::read(path)?, &self.home.data_dir);
+        let (old, data_dir): (BrokerConfig, _) = (ledgermq_commands::config::read(path)?, &self.home.data_dir);
         let identity =
             self.seeded.identity_of(&old, None).with_context(|| format!("cannot adopt {}", path.display()))?;
         if !exists(&data_dir.join(&identity.groups[0].name))? {

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig};
+use ledgermq_commands::admin::Salvage;
 use ledgermq_dledger::salvage::{Recovered, Survivor};
 use ledgermq_node::salvage;
-use ledgermq_tools::admin::Salvage;
 use uuid::Uuid;
 
 /// The replicas in a node's data folder.

@@ -8,8 +8,8 @@ use ledgermq_admin::nodes::Asker;
 use ledgermq_archive::restore::{Source, is_growing};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::BrokerConfig;
-use ledgermq_tools::admin::as_node::{NodeClient, dialer};
-use ledgermq_tools::terminal::note;
+use ledgermq_commands::admin::as_node::{NodeClient, dialer};
+use ledgermq_commands::terminal::note;
 use tokio::task::JoinSet;
 
 const WAY_OUT: &str = "stop all its nodes, or pass --rehearsal instead of --take-over";

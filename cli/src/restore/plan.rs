@@ -5,10 +5,10 @@ use ledgermq_admin::moment;
 use ledgermq_archive::restore::{Cut, Reader, RestoreError, Source};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::MEMBERS_MAX;
+use ledgermq_commands::terminal::{grouped, note, table};
 use ledgermq_dledger::GroupId;
 use ledgermq_dledger::log::Origin;
 use ledgermq_placement::restored_id;
-use ledgermq_tools::terminal::{grouped, note, table};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

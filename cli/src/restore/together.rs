@@ -8,11 +8,11 @@ use ledgermq_archive::restore::Reader;
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::birth::{self, Home, Meeting};
 use ledgermq_bootstrap::config::{GROUPS_MAX, GroupIdentity, History, MemberConfig, NodeIdentity, SeededConfig};
+use ledgermq_commands::terminal::{note, say};
 use ledgermq_dledger::salvage::NewGroup;
 use ledgermq_dledger::{GroupId, MemberInfo};
 use ledgermq_node::restore::EmptyFolder;
 use ledgermq_security::secret::cluster_secret;
-use ledgermq_tools::terminal::{note, say};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 

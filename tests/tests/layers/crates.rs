@@ -16,7 +16,7 @@ const BORDERS: [(&str, &[&str]); 9] = [
     ("ledgermq-state", &["ledgermq-net", "ledgermq-security"]),
     ("ledgermq-broker", &["ledgermq-grpc", "tonic"]),
     ("ledgermq-admin", &["ledgermq-state", "rocksdb", "clap"]),
-    ("ledgermq-tools", &["ledgermq-state", "rocksdb"]),
+    ("ledgermq-commands", &["ledgermq-state", "rocksdb"]),
     ("ledgermq-console", &["ledgermq-state", "rocksdb"]),
     ("ledgermq", &["ledgermq-dledger-sim", "ledgermq-tests"]),
 ];

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_client::{Client, MessageQueue, PullConsumer, PullConsumerConfig};
-use ledgermq_tools::terminal::{note, say};
+use ledgermq_commands::terminal::{note, say};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

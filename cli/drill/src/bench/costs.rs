@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use ledgermq_tools::probe;
+use ledgermq_commands::probe;
 use serde::Serialize;
 
 use crate::dev::cluster_file::{ClusterFile, NodeEntry};

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use hdrhistogram::Histogram;
 use ledgermq_client::{Message, MessageQueue, Producer, ProducerConfig, PullConsumer, PullConsumerConfig};
-use ledgermq_tools::terminal::{grouped, note, say, stacked_tables};
+use ledgermq_commands::terminal::{grouped, note, say, stacked_tables};
 use serde::Serialize;
 use tokio::task::JoinSet;
 

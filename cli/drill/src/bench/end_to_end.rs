@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::Args;
 use ledgermq_client::{MessageQueue, PullConsumer, PullConsumerConfig};
-use ledgermq_tools::terminal::{note, say};
+use ledgermq_commands::terminal::{note, say};
 use tokio::task::JoinSet;
 
 use super::load::{Load, LoadArgs};

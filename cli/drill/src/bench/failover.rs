@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use ledgermq_admin::members::hand_over;
 use ledgermq_client::{Admin, Message, MessageQueue, ProducerConfig};
-use ledgermq_tools::terminal::{grouped, note, say, table};
+use ledgermq_commands::terminal::{grouped, note, say, table};
 use rustix::process::Signal;
 use serde::Serialize;
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use ledgermq_tools::terminal::{note, say};
+use ledgermq_commands::terminal::{note, say};
 
 use super::costs::{Costs, Reading};
 use super::figures::Figures;

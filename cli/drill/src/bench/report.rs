@@ -1,6 +1,6 @@
 //! Formats benchmark results as a table or as one JSON object.
 
-use ledgermq_tools::terminal::{grouped, stacked_tables};
+use ledgermq_commands::terminal::{grouped, stacked_tables};
 use serde::Serialize;
 
 use super::figures::{Figures, median};

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ledgermq_admin::checkup::Checkup;
 use ledgermq_client::{Client, MessageQueue, ProducerConfig};
-use ledgermq_tools::admin::wording::{described, reworded};
-use ledgermq_tools::identity::{IdentityArgs, client_config};
-use ledgermq_tools::terminal::note;
+use ledgermq_commands::admin::wording::{described, reworded};
+use ledgermq_commands::identity::{IdentityArgs, client_config};
+use ledgermq_commands::terminal::note;
 
 use crate::dev::DEFAULT_DIR;
 use crate::dev::cluster_file::ClusterFile;

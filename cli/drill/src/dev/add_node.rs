@@ -14,14 +14,13 @@ use anyhow::{Context, Result, bail, ensure};
 use ledgermq_admin::{Cluster, placement};
 use ledgermq_bootstrap::config::GrpcConfig;
 use ledgermq_client::Client;
-use ledgermq_tools::admin::join::{invitation, write_config};
-use ledgermq_tools::identity;
+use ledgermq_commands::admin::join::{invitation, write_config};
+use ledgermq_commands::identity;
 
-use super::certificates;
 use super::cluster_file::ClusterFile;
-use super::configs;
 use super::control::{self, Reply, Request};
 use super::plan::{Plan, config_path, data_dir};
+use super::{certificates, configs};
 
 /// Longest wait for the balancer to list a node that runs.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,7 +71,7 @@ async fn start(
     let namesrvs: Vec<String> = file.namesrv.split(';').map(str::to_owned).collect();
     let admin = Client::new(identity::client_config(namesrvs))?.admin();
     // Start from node 1's config: settings such as retention must not depend on which node leads.
-    let mut config = ledgermq_tools::config::listed(&config_path(dir, 1))?;
+    let mut config = ledgermq_commands::config::listed(&config_path(dir, 1))?;
     config.node_id = id;
     config.data_dir = data_dir(dir, id);
     (config.raft_listen, config.http_listen) = (plan.raft(id), plan.http(id));

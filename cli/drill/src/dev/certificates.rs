@@ -10,8 +10,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use ledgermq_bootstrap::config::PeerTlsConfig;
-use ledgermq_tools::secrets::Secrets;
-use ledgermq_tools::secrets::authority::{AUTHORITY, sign};
+use ledgermq_commands::secrets::Secrets;
+use ledgermq_commands::secrets::authority::{AUTHORITY, sign};
 
 use super::plan::{Plan, node_dir};
 

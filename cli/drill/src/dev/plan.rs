@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_bootstrap::config::{self, NodeIdentity, NodeSettings, group_name, vip};
+use ledgermq_commands::config::{Sources, broker_shape};
+use ledgermq_commands::secrets::Secrets;
 use ledgermq_security::whole_file::{self, Readers};
-use ledgermq_tools::config::{Sources, broker_shape};
-use ledgermq_tools::secrets::Secrets;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

@@ -9,10 +9,10 @@ use ledgermq_admin::Cluster;
 use ledgermq_admin::nodes::leader;
 use ledgermq_admin::placement::{self, Goal, Order};
 use ledgermq_client::Client;
+use ledgermq_commands::identity;
+use ledgermq_commands::secrets::Secrets;
+use ledgermq_commands::terminal::note;
 use ledgermq_protocol::raft_status::RaftStatus;
-use ledgermq_tools::identity;
-use ledgermq_tools::secrets::Secrets;
-use ledgermq_tools::terminal::note;
 
 use super::cluster_file::ClusterFile;
 use super::control::{self, Reply, Request};

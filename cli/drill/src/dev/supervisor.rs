@@ -14,9 +14,9 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use ledgermq_tools::probe::{self, LeaderProbe};
-use ledgermq_tools::secrets::{FIRST_USER, Secrets};
-use ledgermq_tools::terminal::say;
+use ledgermq_commands::probe::{self, LeaderProbe};
+use ledgermq_commands::secrets::{FIRST_USER, Secrets};
+use ledgermq_commands::terminal::say;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -373,7 +373,7 @@ impl Supervisor {
                 vec![id, pid, node.raft.clone(), node.http.clone(), groups.join(", "), grpc]
             })
             .collect();
-        say(ledgermq_tools::terminal::table(&["NODE", "PID", "RAFT", "HTTP", "CLIENTS", "GRPC"], &rows));
+        say(ledgermq_commands::terminal::table(&["NODE", "PID", "RAFT", "HTTP", "CLIENTS", "GRPC"], &rows));
         say(format_args!(
             "ready after {:.1} s; name server {}; Ctrl-C stops everything",
             self.born.elapsed().as_secs_f64(),

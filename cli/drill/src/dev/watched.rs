@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use ledgermq_tools::probe::{self, LeaderProbe};
+use ledgermq_commands::probe::{self, LeaderProbe};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster_file::{ClusterFile, NodeEntry};

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_admin::Cluster;
 use ledgermq_admin::placement::{self, Order};
-use ledgermq_tools::identity::client_config;
+use ledgermq_commands::identity::client_config;
 use rustix::process::Signal;
 
 use super::census::Census;

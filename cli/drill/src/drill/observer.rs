@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ledgermq_client::{Admin, Client};
+use ledgermq_commands::identity::client_config;
 use ledgermq_protocol::raft_status::RaftStatus;
-use ledgermq_tools::identity::client_config;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::history::{Clock, Event, RecorderHandle};

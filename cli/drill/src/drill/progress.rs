@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ledgermq_tools::terminal::{grouped, note};
+use ledgermq_commands::terminal::{grouped, note};
 
 /// Interval between updates of the bar.
 const BAR_INTERVAL: Duration = Duration::from_millis(100);

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use hdrhistogram::Histogram;
-use ledgermq_tools::terminal::{grouped, say};
+use ledgermq_commands::terminal::{grouped, say};
 use serde::Serialize;
 
 use super::effect::Effect;

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ledgermq_client::{Admin, Client, MessageQueue, ProducerConfig, PullConsumerConfig};
+use ledgermq_commands::identity::client_config;
+use ledgermq_commands::signals::{Ending, Signals};
 use ledgermq_protocol::raft_status::RaftStatus;
-use ledgermq_tools::identity::client_config;
-use ledgermq_tools::signals::{Ending, Signals};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;

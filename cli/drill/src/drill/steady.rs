@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
-use ledgermq_tools::terminal::{grouped, say, table};
+use ledgermq_commands::terminal::{grouped, say, table};
 use serde_json::json;
 
 use super::page::write_page;
@@ -194,13 +194,13 @@ pub(crate) async fn run_all(args: SteadyArgs) -> Result<ExitCode> {
         let name = kind.name();
         let objection = kind.objection(target.dir.is_some()).map(str::to_owned);
         if let Some(objection) = objection.or_else(|| kind.objection_to(&survey)) {
-            ledgermq_tools::terminal::note(format_args!("skipping drill {name}: {objection}"));
+            ledgermq_commands::terminal::note(format_args!("skipping drill {name}: {objection}"));
             continue;
         }
         if !drills.is_empty() && interruption.comes_within(Duration::from_secs_f64(args.rest)).await {
             break;
         }
-        ledgermq_tools::terminal::note(format_args!("=== {name}"));
+        ledgermq_commands::terminal::note(format_args!("=== {name}"));
         let played = args.play(kind, &target, &survey, &mut interruption).await.map(|(_, report)| report);
         rows.push(row(&name, &played));
         drills.push((name, played));

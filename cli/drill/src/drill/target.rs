@@ -9,10 +9,10 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use ledgermq_admin::nodes::{leader, status_at};
 use ledgermq_client::Client;
+use ledgermq_commands::admin::wording::reworded;
+use ledgermq_commands::identity::{IdentityArgs, client_config};
+use ledgermq_commands::terminal::note;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_tools::admin::wording::reworded;
-use ledgermq_tools::identity::{IdentityArgs, client_config};
-use ledgermq_tools::terminal::note;
 use serde_json::json;
 
 use crate::dev::DEFAULT_DIR;

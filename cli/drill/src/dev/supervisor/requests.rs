@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use ledgermq_tools::terminal::say;
+use ledgermq_commands::terminal::say;
 use rustix::process::{Signal, kill_process};
 
 use super::{POLL_INTERVAL, Role, Starting, Supervisor, SupervisorEvent};

@@ -16,7 +16,7 @@ use ledgermq_admin::census::Partial;
 use ledgermq_admin::links;
 use ledgermq_admin::placement::{self, Goal, Order};
 use ledgermq_client::{Admin, Client, ClientConfig};
-use ledgermq_link::{CopyOptions, Link, LinkError, Moved, Obstacle, Report};
+use ledgermq_migrate::{CopyOptions, Link, LinkError, Moved, Obstacle, Report};
 use ledgermq_protocol::link::LinkState;
 use serde_json::json;
 
@@ -205,7 +205,7 @@ async fn check(session: &Session, from: &SourceArgs) -> Result<Report> {
     let config = from.links.source_config(&from.source)?.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let source = Client::new(config.with_deadline(ATTEMPT_TIMEOUT)).context("--source is not valid")?;
     let mut report =
-        ledgermq_link::check(&source, from.namesrvs().len(), &session.cluster.admin, &from.links.broker).await?;
+        ledgermq_migrate::check(&source, from.namesrvs().len(), &session.cluster.admin, &from.links.broker).await?;
     let missing = missing_groups(session, &report).await?;
     if !missing.is_empty()
         && let Err(error) = placement::preview(&session.cluster, Order::AddGroups(missing.clone())).await

@@ -1,6 +1,6 @@
 //! Prints the report of `ledgermq admin link check`.
 
-use ledgermq_link::{BrokerReport, Carried, Obstacle, Report};
+use ledgermq_migrate::{BrokerReport, Carried, Obstacle, Report};
 
 use crate::admin::moves::size;
 use crate::terminal::{grouped, say, show_table};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use futures_util::future::join_all;
-use ledgermq_link::{Change, Ending, Link, Moment, Operator, Relay, RelayAddress};
+use ledgermq_migrate::{Change, Ending, Link, Moment, Operator, Relay, RelayAddress};
 use ledgermq_protocol::link::{LinkState, RelayState, Stage};
 use serde_json::json;
 use tokio::sync::watch;
@@ -84,7 +84,8 @@ async fn import_users(session: &Session, from: &SourceArgs) -> Result<()> {
     if from.links.source_credentials.is_none() {
         return Ok(());
     }
-    let (mut import, notes) = ledgermq_link::users(&super::patient(from.links.source_config(&from.source)?)?).await?;
+    let (mut import, notes) =
+        ledgermq_migrate::users(&super::patient(from.links.source_config(&from.source)?)?).await?;
     let known = HashSet::<String>::from_iter(session.cluster.admin.users().await?.into_iter().map(|it| it.username));
     notes.iter().for_each(|text| note(format_args!("note: {text}")));
     for user in import.users.extract_if(.., |user| known.contains(&user.username)) {

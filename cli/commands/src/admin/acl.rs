@@ -118,7 +118,7 @@ pub(super) async fn run(session: &Session, command: AclCommand) -> Result<()> {
         AclCommand::Import { file: Some(file), dry_run, .. } => import(session, convert(&file)?, dry_run).await,
         AclCommand::Import { file: None, source, source_credentials, dry_run } => {
             let source = Client::new(foreign_config(&source, source_credentials.as_deref())?)?;
-            let (read, notes) = ledgermq_link::users(&source.admin()).await?;
+            let (read, notes) = ledgermq_migrate::users(&source.admin()).await?;
             import(session, Conversion { import: read, notes }, dry_run).await
         }
         AclCommand::Move { group } => move_ordering(session, &group).await,
