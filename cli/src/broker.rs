@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use ledgermq_commands::config::{CheckArgs, Origin, node_sources};
+use ledgermq_commands::check_config::CheckArgs;
+use ledgermq_commands::config::{Origin, node_sources};
 use ledgermq_drill::dev::parent::ParentArgs;
 
 use crate::open_files::raise_files_max;
@@ -65,7 +66,8 @@ pub(crate) fn run(args: BrokerArgs) -> Result<()> {
     if args.check.is_asked() {
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         runtime.block_on(ledgermq_node::check_store(&settings)).map_err(|error| sources.locate(error))?;
-        return sources.check_node(&args.check, &settings);
+        args.check.print(&sources.check_node(&settings)?);
+        return Ok(());
     }
     crate::node::run(settings, files_max)
 }

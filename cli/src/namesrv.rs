@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use ledgermq_commands::config::{CheckArgs, Origin, Sources, check_namesrv_files};
+use ledgermq_commands::check_config::CheckArgs;
+use ledgermq_commands::config::{Origin, Sources, check_namesrv_files};
 use ledgermq_commands::signals::Signals;
 use ledgermq_drill::dev::parent::ParentArgs;
 use ledgermq_namesrv::config::GUESTS_MAX;
@@ -75,7 +76,8 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
     config.validate().map_err(|error| sources.locate(error))?;
     if args.check.is_asked() {
         check_namesrv_files(&config).map_err(|error| sources.locate(error))?;
-        return sources.show(&args.check, &config, &[]);
+        args.check.print(&sources.effective(&config, &[])?);
+        return Ok(());
     }
     let reserved = (config.members_max + GUESTS_MAX + OWN_FILES) as u64;
     config.connections_max = fit_connections(config.connections_max, reserved, raise_files_max());

@@ -7,6 +7,7 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
+//! join_order                the files through which an operator lets an empty node join
 //! birth                     founds a cluster from its seeds, and guards the data folder
 //! data_folder               adds replicas to a running node, and deletes them
 //! blueprint                 the definition of a new replica
@@ -19,6 +20,7 @@ pub mod birth;
 mod blueprint;
 pub mod config;
 mod data_folder;
+pub mod join_order;
 
 pub use self::blueprint::Blueprint;
 pub use self::data_folder::{DataFolder, FolderError};

@@ -30,6 +30,7 @@
 //! members, transactions           changes members and leaders; decides half messages
 //! replicas, member_name           the status of all replicas; a member by its id or address
 //! placement                       nodes, Raft groups and the moves of replicas
+//! as_node, invitation             requests with a node's keys; what a new replica must know
 //! cluster, nodes                  the clients of one cluster; finds a group's leader
 //! checkup                         which members are up, and which one leads
 //! moment, figures                 reads and writes times; writes numbers
@@ -39,6 +40,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod as_node;
 pub mod backup;
 pub mod catalogue;
 pub mod census;
@@ -54,6 +56,7 @@ pub mod existence;
 pub mod figures;
 pub mod health;
 pub mod history;
+pub mod invitation;
 pub mod journey;
 pub mod lag;
 pub mod links;

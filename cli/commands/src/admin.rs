@@ -6,7 +6,6 @@
 
 mod acl;
 pub mod alias;
-pub mod as_node;
 pub mod backup;
 mod balance;
 mod birth;
@@ -28,8 +27,9 @@ mod moves;
 mod namesrv;
 mod node;
 mod offset;
-pub mod order;
+mod order;
 mod own_member;
+pub mod own_node;
 mod progress;
 mod prune;
 mod purge;

@@ -34,7 +34,7 @@ pub use self::node::{load, load_settings, node_sources};
 pub use self::origin::Origin;
 use self::reader::Reader;
 pub(crate) use self::shape::Shape;
-pub use self::show::CheckArgs;
+pub use self::show::Effective;
 pub use self::sources::Sources;
 
 /// Returns all keys of a node's config.

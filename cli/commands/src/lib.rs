@@ -9,6 +9,7 @@
 //! ```text
 //! produce, consume          send and read messages
 //! admin, inspect            manage a running cluster; read the logs of stopped replicas
+//! check_config              prints a config for `--check-config`
 //! config, secrets, probe    reads configs; writes a cluster's secrets; asks a server's HTTP port
 //! identity, interrupt       the user's credentials; a clean end on a signal
 //! completions               scripts for shells
@@ -18,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admin;
+pub mod check_config;
 pub mod completions;
 pub mod config;
 pub mod consume;

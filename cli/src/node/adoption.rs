@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use ledgermq_admin::as_node::NodeClient;
 use ledgermq_admin::nodes::status_at;
 use ledgermq_bootstrap::config::{BrokerConfig, reserve_bytes};
-use ledgermq_commands::admin::as_node::NodeClient;
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::MetaFile;
 

@@ -12,11 +12,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_admin::as_node::NodeClient;
 use ledgermq_bootstrap::birth::{self, ClientAddress, Home, Outcome, Outsider, Record, Settings, Terms};
 use ledgermq_bootstrap::config::{BrokerConfig, History, HostPort, JoinWord, NodeIdentity, SeededConfig, canonical};
-use ledgermq_commands::admin::as_node::NodeClient;
+use ledgermq_bootstrap::join_order::{self, Order};
 use ledgermq_commands::admin::joining::{Joining, Plan};
-use ledgermq_commands::admin::order::{self, Order};
 use ledgermq_commands::admin::survey::{Survey, fingerprint};
 use ledgermq_node::Lobby;
 use ledgermq_security::{Mode, secret};
@@ -41,7 +41,7 @@ pub(super) async fn enter(seeded: &SeededConfig) -> Result<Entered> {
     let (sentence, shown) = watch::channel("this node reads its data folder".to_owned());
     let lobby = Lobby::open(&seeded.shared, shown)?;
     let (name, data_dir) = (seeded.name.clone(), seeded.shared.data_dir.clone());
-    order::discard(&data_dir)?;
+    join_order::discard(&data_dir)?;
     let home = Home { name, data_dir, mark_file: seeded.birth_mark_file.clone() };
     // A cluster on loopback has only one machine, and is not meant to outlive a disk.
     if !seeded.shared.raft_listen.ip().is_loopback() && go_missing_together(&home.data_dir, &home.mark_file) {
@@ -260,7 +260,7 @@ impl Entry<'_> {
             Survey::take(&NodeClient::new(self.lobby.dialer(), clients.clone()), self.seeded, *cluster_id, own).await
         };
         let survey = survey.await;
-        let ordered = order::peek(data_dir)?;
+        let ordered = join_order::peek(data_dir)?;
         let plan_for = |order: &Order| match &survey {
             Ok(survey) => survey.plan(order, ordered.is_some(), *founded_by_seeds),
             Err(error) => bail!("{error:#}"),
@@ -270,7 +270,8 @@ impl Entry<'_> {
             plan.write(data_dir)?;
         }
         if ordered.is_some() {
-            order::answer(data_dir, plan.as_ref().and_then(|plan| plan.as_ref().err()))?;
+            let refusal = plan.as_ref().and_then(|plan| plan.as_ref().err()).map(|error| format!("{error:#}"));
+            join_order::answer(data_dir, refusal.as_deref())?;
         }
         if let (Ok(survey), Some(Ok(plan))) = (&survey, &plan) {
             tokio::time::sleep(survey.time_to_silence(plan)).await;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
+use ledgermq_admin::as_node::NodeClient;
 use ledgermq_admin::moment;
 use ledgermq_admin::nodes::Asker;
 use ledgermq_archive::restore::{Source, is_growing};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::BrokerConfig;
-use ledgermq_commands::admin::as_node::{NodeClient, dialer};
+use ledgermq_commands::admin::own_node::dialer;
 use ledgermq_commands::terminal::note;
 use tokio::task::JoinSet;
 

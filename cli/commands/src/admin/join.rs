@@ -11,16 +11,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
+use ledgermq_admin::invitation::Invitation;
 use ledgermq_admin::nodes::leader;
 use ledgermq_admin::settings::OWN;
-use ledgermq_bootstrap::Blueprint;
 use ledgermq_bootstrap::config::{
-    BrokerConfig, ConfigError, GroupConfig, LIVE_KEYS, MEMBERS_MAX, MemberConfig, NodeIdentity, NodeSettings,
-    SeededConfig, canonical,
+    BrokerConfig, ConfigError, GroupConfig, LIVE_KEYS, MemberConfig, NodeIdentity, NodeSettings, SeededConfig,
 };
 use ledgermq_client::{Admin, CallError};
-use ledgermq_dledger::log::{GroupFormat, Member};
-use ledgermq_protocol::raft_status::{self, RaftStatus};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::settings_text::Settings;
 use ledgermq_security::whole_file::{self, Readers};
@@ -91,38 +88,6 @@ impl NewNode {
     }
 }
 
-/// The part of a leader's status that a new replica needs in order to join the group.
-#[derive(Debug, Clone)]
-pub struct Invitation {
-    pub(crate) group: Uuid,
-    pub(crate) broker_name: String,
-    highest_raft_id: u64,
-    pub(crate) members: Vec<ReportedMember>,
-    /// The Raft ids of the members without a vote.
-    pub(crate) learners: Vec<u64>,
-    /// The Raft address of the preferred leader. Older releases do not report it.
-    pub(crate) preferred_peer: Option<String>,
-    birth: Birth,
-}
-
-#[derive(Debug, Clone)]
-struct Birth {
-    cluster: String,
-    cluster_id: Uuid,
-    segment_size: u64,
-    log_format: u32,
-    members: Vec<ReportedMember>,
-}
-
-/// A member of a Raft group, as a status reports it.
-#[derive(Debug, Clone)]
-pub(crate) struct ReportedMember {
-    pub(crate) raft_id: u64,
-    pub(crate) replica: Uuid,
-    pub(crate) peer: String,
-    pub(crate) client: String,
-}
-
 /// Fetches from the leader of `group` what a new replica needs in order to join.
 pub async fn invitation(admin: &Admin, group: &str) -> Result<Invitation> {
     let (address, status) = leader(admin, group).await?;
@@ -132,118 +97,40 @@ pub async fn invitation(admin: &Admin, group: &str) -> Result<Invitation> {
     })
 }
 
-impl Invitation {
-    /// Reads a replica's status. Returns `None` if the group does not serve yet, or an id is bad.
-    pub(crate) fn of(status: &RaftStatus) -> Option<Invitation> {
-        let member = |raft_status::Member { raft_id, replica, peer, client }| {
-            Some(ReportedMember { raft_id, replica: replica.parse().ok()?, peer, client })
-        };
-        let raft_status::Birth { cluster, cluster_id, segment_size, log_format, members } = status.birth.clone()?;
-        let members = members.into_iter().map(member).collect::<Option<_>>()?;
-        Some(Invitation {
-            group: status.group.parse().ok()?,
-            broker_name: status.broker_name.clone(),
-            highest_raft_id: status.highest_raft_id,
-            members: status.members.iter().cloned().map(member).collect::<Option<_>>()?,
-            learners: status.learners.clone(),
-            preferred_peer: status.preferred_peer.clone(),
-            birth: Birth { cluster, cluster_id: cluster_id.parse().ok()?, segment_size, log_format, members },
-        })
-    }
-
-    /// Returns the id and name of the cluster.
-    pub(crate) fn cluster(&self) -> (Uuid, &str) {
-        (self.birth.cluster_id, &self.birth.cluster)
-    }
-
-    /// Refuses a further member in a full group.
-    pub(super) fn check_room(&self) -> Result<()> {
-        ensure!(
-            self.members.len() < MEMBERS_MAX,
-            "{} has {MEMBERS_MAX} members, which is the limit: run `ledgermq admin balance resume`, so that a node \
-             joins without a replica of every group",
-            self.broker_name
-        );
-        Ok(())
-    }
-
-    /// Returns the group's format level.
-    pub(super) fn level(&self) -> u32 {
-        self.birth.log_format
-    }
-
-    /// Returns the size of the group's log segments, in bytes.
-    pub(super) fn segment_size(&self) -> u64 {
-        self.birth.segment_size
-    }
-
-    /// Creates the replica in the config's data folder and adds the group to the config. Returns
-    /// the new replica's Raft id.
-    pub fn accept(
-        &self,
-        config: &mut BrokerConfig,
-        listen: SocketAddr,
-        advertise: Option<String>,
-        peer: String,
-    ) -> Result<u64> {
-        let name = &self.broker_name;
-        ensure!(
-            config.cluster_id == self.birth.cluster_id,
-            "the config belongs to another cluster, not to the cluster of group {name}: the cluster ids differ"
-        );
-        ensure!(config.groups.iter().all(|group| group.name != *name), "the config already contains group {name}");
-        let raft_id = self.highest_raft_id + 1;
-        let replica = Uuid::new_v4();
-        let own = MemberConfig {
-            raft_id,
-            replica,
-            raft: peer,
-            broker: advertise.clone().unwrap_or_else(|| listen.to_string()),
-        };
-        let group = GroupConfig {
-            name: name.clone(),
-            id: self.group,
-            raft_id,
-            listen,
-            advertise,
-            preferred_leader: None,
-            flush: None,
-            listeners: BTreeMap::new(),
-            members: self.member_configs().into_iter().chain([own]).collect(),
-        };
-        config.groups.push(group);
-        validate_with_new_group(config)?;
-        self.blueprint(raft_id, replica).create(&config.data_dir)?;
-        Ok(raft_id)
-    }
-
-    /// Returns the group's members as a config lists them.
-    pub(crate) fn member_configs(&self) -> Vec<MemberConfig> {
-        let of_config = |it: &ReportedMember| MemberConfig {
-            raft_id: it.raft_id,
-            replica: it.replica,
-            raft: it.peer.clone(),
-            broker: it.client.clone(),
-        };
-        self.members.iter().map(of_config).collect()
-    }
-
-    /// Returns the definition of the joining replica with these ids.
-    pub(crate) fn blueprint(&self, raft_id: u64, replica: Uuid) -> Blueprint {
-        // The newest member at the preferred address may be this replica.
-        let preferred = self.preferred_peer.as_deref().map(canonical);
-        let there = self.members.iter().filter(|member| Some(canonical(&member.peer)) == preferred);
-        Blueprint {
-            cluster_id: self.birth.cluster_id,
-            name: self.broker_name.clone(),
-            id: self.group,
-            format: GroupFormat { segment_size: self.birth.segment_size, level: self.birth.log_format },
-            founders: self.birth.members.iter().map(|it| Member { raft_id: it.raft_id, replica: it.replica }).collect(),
-            members: self.member_configs(),
-            own: Member { raft_id, replica },
-            preferred_leader: there.map(|member| member.raft_id).max(),
-        }
-    }
+/// Creates the replica in the config's data folder and adds the group to the config. Returns
+/// the new replica's Raft id.
+pub fn accept(
+    invitation: &Invitation,
+    config: &mut BrokerConfig,
+    listen: SocketAddr,
+    advertise: Option<String>,
+    peer: String,
+) -> Result<u64> {
+    let name = &invitation.broker_name;
+    ensure!(
+        config.cluster_id == invitation.cluster().0,
+        "the config belongs to another cluster, not to the cluster of group {name}: the cluster ids differ"
+    );
+    ensure!(config.groups.iter().all(|group| group.name != *name), "the config already contains group {name}");
+    let raft_id = invitation.highest_raft_id + 1;
+    let replica = Uuid::new_v4();
+    let own =
+        MemberConfig { raft_id, replica, raft: peer, broker: advertise.clone().unwrap_or_else(|| listen.to_string()) };
+    let group = GroupConfig {
+        name: name.clone(),
+        id: invitation.group,
+        raft_id,
+        listen,
+        advertise,
+        preferred_leader: None,
+        flush: None,
+        listeners: BTreeMap::new(),
+        members: invitation.member_configs().into_iter().chain([own]).collect(),
+    };
+    config.groups.push(group);
+    validate_with_new_group(config)?;
+    invitation.blueprint(raft_id, replica).create(&config.data_dir)?;
+    Ok(raft_id)
 }
 
 /// Validates a node's config after a Raft group was added to it. If the config would expose an
@@ -297,7 +184,7 @@ pub(super) async fn join(admin: &Admin, namesrv: &[String], args: JoinArgs, as_j
     let known = Some(config.own_raft_address()).filter(|it| !it.is_empty() && config.raft_listen.ip().is_unspecified());
     let peer = args.raft_advertise.clone().or(known).unwrap_or_else(|| config.raft_listen.to_string());
     args.new.number(&mut config, invitation.highest_raft_id + 1);
-    let raft_id = invitation.accept(&mut config, args.listen, args.advertise.clone(), peer)?;
+    let raft_id = accept(&invitation, &mut config, args.listen, args.advertise.clone(), peer)?;
     save_groups(&args.config, &config)?;
     Listeners::of_configs([&config]).warn();
     if as_json {

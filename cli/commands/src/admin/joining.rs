@@ -19,26 +19,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_admin::as_node::NodeClient;
+use ledgermq_admin::invitation::Invitation;
 use ledgermq_admin::members::{self, Seat};
 use ledgermq_admin::nodes::leader;
 use ledgermq_bootstrap::Blueprint;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupIdentity, History, NodeIdentity, SeededConfig};
+use ledgermq_bootstrap::join_order::{JoinFile, note_withdrawn};
 use ledgermq_dledger::log::meta::MetaError;
 use ledgermq_security::tls::Dialer;
-use ledgermq_security::whole_file::{self, Readers};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use uuid::Uuid;
-
-use super::as_node::NodeClient;
-use super::join::Invitation;
-use super::order::{read_if_there, remove_if_there};
-
-/// Name of the plan's file in the data folder.
-pub(crate) const FILE: &str = "joining.toml";
-
-/// The file that lists the replicas that have left their groups in step 4, one id in each line.
-const WITHDRAWN_FILE: &str = "join-withdrawn";
 
 /// Time after which the node logs why a learner has not caught up, and goes on waiting.
 const CATCH_UP_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -89,15 +81,15 @@ impl fmt::Display for Plan {
 impl Plan {
     /// Reads the plan in a data folder, if there is one.
     pub fn read(data_dir: &Path) -> Result<Option<Plan>> {
-        let path = data_dir.join(FILE);
-        let plan = read_if_there(&path)?.map(|text| toml::from_str(&text)).transpose();
+        let path = JoinFile::Plan.path(data_dir);
+        let plan = JoinFile::Plan.read(data_dir)?.map(|text| toml::from_str(&text)).transpose();
         plan.with_context(|| format!("{} is damaged: empty the data folder, and join again", path.display()))
     }
 
     /// Stores the plan durably in a data folder.
     pub fn write(&self, data_dir: &Path) -> Result<()> {
-        let (path, text) = (data_dir.join(FILE), toml::to_string(self).context("cannot encode the plan to join")?);
-        whole_file::replace(&path, text, Readers::Anybody).with_context(|| format!("cannot write {}", path.display()))
+        let text = toml::to_string(self).context("cannot encode the plan to join")?;
+        Ok(JoinFile::Plan.write(data_dir, &text)?)
     }
 
     /// Makes each planned replica a learner, and creates its folder, unless the group no longer
@@ -194,7 +186,7 @@ impl Joining {
         let seats = self.learners.into_iter().map(|(planned, raft_id, client)| seat(planned, raft_id, client));
         let outcomes = JoinSet::from_iter(seats).join_all().await;
         let withdrawn = Vec::from_iter(outcomes.iter().filter_map(Seated::withdrawn_replica));
-        if let Err(error) = note_withdrawn(&self.data_dir, &withdrawn) {
+        if let Err(error) = note_withdrawn(&self.data_dir, &withdrawn).map_err(anyhow::Error::from) {
             tracing::warn!("`admin join` may name a group that this node has left: {error:#}");
         }
         if let Some(namesrv) = self.only_namesrv {
@@ -203,7 +195,7 @@ impl Joining {
                  machines, as \"Grow from one seed\" in the manual says"
             );
         }
-        match remove_if_there(&self.data_dir.join(FILE)) {
+        match JoinFile::Plan.remove(&self.data_dir).map_err(anyhow::Error::from) {
             Ok(()) if outcomes.contains(&Seated::Voter) => {
                 tracing::info!("this node has joined, and votes in all its groups")
             }
@@ -222,27 +214,12 @@ enum Seated {
 }
 
 impl Seated {
-    fn withdrawn_replica(&self) -> Option<String> {
+    fn withdrawn_replica(&self) -> Option<Uuid> {
         match self {
             Seated::Voter => None,
-            Seated::Withdrawn(replica) => Some(replica.to_string()),
+            Seated::Withdrawn(replica) => Some(*replica),
         }
     }
-}
-
-fn note_withdrawn(data_dir: &Path, replicas: &[String]) -> Result<()> {
-    if replicas.is_empty() {
-        return Ok(());
-    }
-    let path = data_dir.join(WITHDRAWN_FILE);
-    whole_file::replace(&path, replicas.join("\n"), Readers::Anybody)
-        .with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Returns the replicas that the last join has withdrawn. The node deletes them only later.
-pub(super) fn withdrawn_replicas(data_dir: &Path) -> Result<Vec<Uuid>> {
-    let text = read_if_there(&data_dir.join(WITHDRAWN_FILE))?.unwrap_or_default();
-    Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
 }
 
 async fn seat(planned: PlannedReplica, raft_id: u64, client: NodeClient) -> Seated {

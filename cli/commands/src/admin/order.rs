@@ -1,27 +1,15 @@
 //! `ledgermq admin join`: tells the empty node that waits on this machine to join its cluster.
-//!
-//! The command and the node talk through two files in the data folder. The right to write there is
-//! the permission, so the command needs neither a password nor a restart of the node.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use ledgermq_bootstrap::config::{GroupIdentity, HostPort, JoinWord, NodeIdentity, NodeSettings, RAFT_PORT};
-use ledgermq_security::whole_file::{self, Readers};
+use ledgermq_bootstrap::config::{GroupIdentity, NodeIdentity, NodeSettings};
+use ledgermq_bootstrap::join_order::{self, JoinFile, Order};
 use serde_json::json;
 
-use super::joining;
 use crate::terminal::{note, say};
-
-/// The file with the operator's order. The node deletes it once it has answered.
-const ORDER_FILE: &str = "join-order";
-
-/// The file with the node's reason for refusing the last order.
-const REFUSAL_FILE: &str = "join-refusal";
 
 /// Bounds of the time that a waiting node gets to take an order. The node looks for one twice a
 /// second, but each silent member costs it some seconds.
@@ -47,30 +35,6 @@ pub(crate) struct OrderArgs {
     timeout: u64,
 }
 
-/// An operator's permission to join.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Order {
-    /// A word that the config key `join` may hold too.
-    Word(JoinWord),
-    /// Replace the member at the node's own Raft address.
-    ReplaceSelf,
-    /// Replace the member at this Raft address.
-    ReplaceAt(String),
-}
-
-impl FromStr for Order {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let order = match text.strip_prefix("replace:") {
-            Some(address) => HostPort::parse(address).map(|address| Order::ReplaceAt(address.or_port(RAFT_PORT))),
-            None if text == "replace" => Some(Order::ReplaceSelf),
-            None => text.parse().ok().map(Order::Word),
-        };
-        order.ok_or("expected add, replace, replace:HOST[:RAFT_PORT], or a token such as replace-1a2b3c4d")
-    }
-}
-
 fn parse_order(text: &str) -> Result<String, &'static str> {
     text.parse::<Order>().map(|_| text.to_owned())
 }
@@ -82,7 +46,7 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
         bail!("this config lists its groups, and has no seeds: use `ledgermq admin group join`");
     };
     let (dir, began, timeout) = (&seeded.shared.data_dir, Instant::now(), Duration::from_secs(args.timeout));
-    let is_joining = || read_if_there(&dir.join(joining::FILE)).map(|plan| plan.is_some());
+    let is_joining = || anyhow::Ok(JoinFile::Plan.read(dir)?.is_some());
     if is_joining()? {
         note("this node is joining already");
     } else {
@@ -99,7 +63,7 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
         args.timeout
     );
     let identity = NodeIdentity::read(dir)?.context("the node has not joined: read its log")?;
-    let withdrawn = joining::withdrawn_replicas(dir)?;
+    let withdrawn = join_order::withdrawn_replicas(dir)?;
     let groups = identity.groups.iter().filter(|group| group.replica().is_none_or(|it| !withdrawn.contains(&it)));
     // The balancer's replicas may not vote yet.
     let is_balanced = groups.clone().filter_map(GroupIdentity::replica).all(ledgermq_placement::is_ordered);
@@ -119,17 +83,15 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
 
 /// Hands an order to the node, and waits until the node has accepted it.
 fn place(dir: &Path, order: &str, timeout: Duration) -> Result<()> {
-    let path = dir.join(ORDER_FILE);
-    remove_if_there(&dir.join(REFUSAL_FILE))?;
-    whole_file::replace(&path, order, Readers::Anybody)
-        .with_context(|| format!("cannot write {}: start the node, and run this as its user", path.display()))?;
-    if !holds_within(timeout, || Ok(read_if_there(&path)?.is_none()))? {
-        remove_if_there(&path)?;
+    JoinFile::Refusal.remove(dir)?;
+    JoinFile::Order.write(dir, order).context("start the node, and run this as its user")?;
+    if !holds_within(timeout, || Ok(JoinFile::Order.read(dir)?.is_none()))? {
+        JoinFile::Order.remove(dir)?;
         bail!(
             "no node has taken the order, which is withdrawn: the node must run and see its cluster. Its log says what it waits for"
         );
     }
-    match read_if_there(&dir.join(REFUSAL_FILE))? {
+    match JoinFile::Refusal.read(dir)? {
         Some(reason) => bail!("the node does not join: {reason}"),
         None => Ok(()),
     }
@@ -144,41 +106,4 @@ fn holds_within(timeout: Duration, condition: impl Fn() -> Result<bool>) -> Resu
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(true)
-}
-
-/// Returns the order that waits in the data folder.
-pub fn peek(data_dir: &Path) -> Result<Option<Order>> {
-    Ok(read_if_there(&data_dir.join(ORDER_FILE))?.and_then(|text| text.trim().parse().ok()))
-}
-
-/// Tells the waiting command that its order is accepted, or why it is refused.
-pub fn answer(data_dir: &Path, refusal: Option<&anyhow::Error>) -> Result<()> {
-    if let Some(refusal) = refusal {
-        let path = data_dir.join(REFUSAL_FILE);
-        whole_file::replace(&path, format!("{refusal:#}"), Readers::Anybody)
-            .with_context(|| format!("cannot write {}", path.display()))?;
-    }
-    remove_if_there(&data_dir.join(ORDER_FILE))
-}
-
-/// Refuses an order from before the node's start. Its reason may be long gone.
-pub fn discard(data_dir: &Path) -> Result<()> {
-    match read_if_there(&data_dir.join(ORDER_FILE))? {
-        Some(_) => answer(data_dir, Some(&anyhow::anyhow!("it has only just started: repeat the command"))),
-        None => Ok(()),
-    }
-}
-
-pub(crate) fn read_if_there(path: &Path) -> Result<Option<String>> {
-    match std::fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
-    }
-}
-
-pub(crate) fn remove_if_there(path: &Path) -> Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| format!("cannot delete {}", path.display())),
-    }
 }

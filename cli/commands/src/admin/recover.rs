@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use ledgermq_admin::as_node::NodeClient;
 use ledgermq_admin::nodes::status_at;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig, NodeIdentity, NodeSettings};
 use ledgermq_dledger::salvage::{Recovered, Survivor};
@@ -14,7 +15,7 @@ use ledgermq_security::tls::Dialer;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::as_node::{NodeClient, dialer};
+use super::own_node::dialer;
 use crate::terminal;
 
 /// Arguments of `admin raft unsafe-recover`.

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ledgermq_admin::as_node::{NodeClient, without_timing};
+use ledgermq_admin::invitation::{Invitation, ReportedMember};
 use ledgermq_admin::members::Seat;
 use ledgermq_admin::nodes::Asker;
-use ledgermq_bootstrap::config::{GROUPS_MAX, JoinWord, SeededConfig, canonical, slots_of};
+use ledgermq_bootstrap::config::{GROUPS_MAX, JoinWord, MEMBERS_MAX, SeededConfig, canonical, slots_of};
+use ledgermq_bootstrap::join_order::Order;
 use ledgermq_placement::GroupState::Retired;
 use ledgermq_placement::{Balancing, LAYOUT_LEVEL, Layout, Overview, Reports, SILENT_AFTER_MS, is_ordered};
 use uuid::Uuid;
 
-use super::as_node::{NodeClient, without_timing};
-use super::join::{Invitation, ReportedMember};
 use super::joining::{Plan, PlannedReplica};
-use super::order::Order;
 
 /// Maximum number of addresses that one survey asks.
 const ASKED_MAX: usize = 2_048;
@@ -42,6 +42,17 @@ pub struct Survey {
 /// Returns the fingerprint of a node's replicas, which does not depend on their order.
 pub fn fingerprint(replicas: impl Iterator<Item = Uuid>) -> u32 {
     replicas.fold(0, |sum, replica| sum ^ replica.as_fields().0)
+}
+
+/// Refuses a further member in a full group.
+fn check_room(group: &Invitation) -> Result<()> {
+    ensure!(
+        group.members.len() < MEMBERS_MAX,
+        "{} has {MEMBERS_MAX} members, which is the limit: run `ledgermq admin balance resume`, so that a node \
+             joins without a replica of every group",
+        group.broker_name
+    );
+    Ok(())
 }
 
 impl Survey {
@@ -263,7 +274,7 @@ impl Survey {
         let replaces_in = |group: &Invitation| !self.seat_in(group, lost.as_ref()).replaces.is_empty();
         let groups = self.groups.values().filter(|group| replaces_in(group) || (lost.is_none() && is_wanted(group)));
         let groups: Vec<&Invitation> = groups.collect();
-        groups.iter().filter(|group| !replaces_in(group)).try_for_each(|group| group.check_room())?;
+        groups.iter().filter(|group| !replaces_in(group)).try_for_each(|group| check_room(group))?;
         let names: Vec<&str> = groups.iter().map(|group| group.broker_name.as_str()).collect();
         let slots = slots_of(&names).with_context(|| {
             format!("a node holds at most {GROUPS_MAX} groups: choose them with `ledgermq admin group join`")

@@ -14,7 +14,7 @@ use ledgermq_security::{UserStatus, UserType, secret};
 use serde_json::{Value, json};
 
 use super::acl::entries;
-use super::as_node::AsNode;
+use super::own_node;
 use super::session::Session;
 use crate::identity;
 use crate::terminal::{confirm, say, show_table};
@@ -233,7 +233,7 @@ async fn save(
     as_node: Option<PathBuf>,
 ) -> Result<()> {
     let node = match as_node {
-        Some(config) => Some(AsNode::connect(&config).await?),
+        Some(config) => Some(own_node::connect(&config).await?),
         None => None,
     };
     user.password = new.as_ref().map(|new| new.password.clone());

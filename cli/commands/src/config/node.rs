@@ -8,7 +8,7 @@ use toml::{Table, Value};
 use uuid::Uuid;
 
 use super::key_files::check_files;
-use super::show::CheckArgs;
+use super::show::Effective;
 use super::sources::{Sources, place};
 use super::variables::{CONFIG_VARIABLE, Server};
 
@@ -66,8 +66,8 @@ impl Sources {
         self.parse_table::<BrokerConfig>(shared).map(drop)
     }
 
-    /// Checks the files that a node's settings name, and prints the effective values.
-    pub fn check_node(&self, args: &CheckArgs, settings: &NodeSettings) -> Result<()> {
+    /// Checks the files that a node's settings name, and lists the effective values.
+    pub fn check_node(&self, settings: &NodeSettings) -> Result<Effective<'_>> {
         check_files(settings.shared()).map_err(|error| self.locate(error))?;
         let mut effective = Value::from(settings.to_table().context("cannot encode the config")?);
         let mut born = Vec::new();
@@ -81,7 +81,7 @@ impl Sources {
             born.extend((0..config.groups.len()).flat_map(|n| BORN_GROUP_KEYS.map(|key| format!("groups[{n}].{key}"))));
         }
         add_derived_defaults(settings.shared(), &mut effective)?;
-        self.show(args, &effective, &born.iter().map(String::as_str).collect::<Vec<_>>())
+        self.effective(&effective, &born.iter().map(String::as_str).collect::<Vec<_>>())
     }
 }
 

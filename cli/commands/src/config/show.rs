@@ -1,7 +1,6 @@
-//! `--check-config`: prints each effective value with its origin.
+//! Lists each effective value of a config with its origin, for `--check-config`.
 
 use anyhow::{Context, Result};
-use clap::Args;
 use ledgermq_bootstrap::config::{GrpcConfig, Limits};
 use ledgermq_namesrv::NamesrvAclConfig;
 use ledgermq_security::{AclConfig, AuditConfig};
@@ -13,29 +12,9 @@ use super::origin::{Origin, lies_in};
 use super::shape::{Shape, join};
 use super::sources::Sources;
 use super::units;
-use crate::terminal::{padded, say, width};
 
 /// The text that replaces a secret.
 const HIDDEN: &str = "<secret>";
-
-/// The options that check a config instead of starting the server.
-#[derive(Debug, Args)]
-pub struct CheckArgs {
-    /// Check the config, print each value with its origin, and exit. Opens no port and changes no
-    /// file. A node also reads from its store, if it has one
-    #[arg(long)]
-    check_config: bool,
-    /// Print the result of --check-config as JSON
-    #[arg(long, requires = "check_config")]
-    json: bool,
-}
-
-impl CheckArgs {
-    /// Whether `--check-config` was given.
-    pub fn is_asked(&self) -> bool {
-        self.check_config
-    }
-}
 
 /// One effective value.
 pub(super) struct Row<'a> {
@@ -46,24 +25,29 @@ pub(super) struct Row<'a> {
     pub(super) origin: Origin,
 }
 
+/// All values that a server would run with. Secrets are hidden.
+pub struct Effective<'a> {
+    rows: Vec<Row<'a>>,
+    warnings: &'a [String],
+}
+
+impl Effective<'_> {
+    /// Returns the values and the warnings as JSON.
+    pub fn to_json(&self) -> serde_json::Value {
+        let settings: serde_json::Map<_, _> = self.rows.iter().map(|row| (row.key.clone(), row.to_json())).collect();
+        json!({ "settings": settings, "warnings": self.warnings })
+    }
+
+    /// Returns the key, the origin and the text of each value.
+    pub fn lines(&self) -> impl Iterator<Item = [String; 3]> {
+        self.rows.iter().map(|row| [row.key.clone(), row.origin.to_string(), row.text()])
+    }
+}
+
 impl Sources {
-    /// Prints the values of `effective`. `born` names the keys and tables that birth has decided.
-    pub fn show(&self, args: &CheckArgs, effective: &impl Serialize, born: &[&str]) -> Result<()> {
-        let rows = self.rows(effective, born)?;
-        if args.json {
-            let settings: serde_json::Map<_, _> = rows.iter().map(|row| (row.key.clone(), row.to_json())).collect();
-            say(json!({ "settings": settings, "warnings": self.warnings }));
-        } else {
-            // The value comes last, because a list of addresses would widen its whole column. The
-            // usual table would also move each plain number to that column's far end.
-            let mut lines = vec![["KEY", "FROM", "VALUE"].map(str::to_owned)];
-            lines.extend(rows.iter().map(|row| [row.key.clone(), row.origin.to_string(), row.text()]));
-            let [keys, origins] = [0, 1].map(|n| lines.iter().map(|line| width(&line[n])).max().unwrap_or(0));
-            for [key, origin, value] in &lines {
-                say(format_args!("{}  {}  {value}", padded(key, keys), padded(origin, origins)));
-            }
-        }
-        Ok(())
+    /// Lists the values of `config`. `born` names the keys and tables that birth has decided.
+    pub fn effective(&self, config: &impl Serialize, born: &[&str]) -> Result<Effective<'_>> {
+        Ok(Effective { rows: self.rows(config, born)?, warnings: &self.warnings })
     }
 
     pub(super) fn rows(&self, effective: &impl Serialize, born: &[&str]) -> Result<Vec<Row<'_>>> {

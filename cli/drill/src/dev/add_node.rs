@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ledgermq_admin::{Cluster, placement};
 use ledgermq_bootstrap::config::GrpcConfig;
 use ledgermq_client::Client;
-use ledgermq_commands::admin::join::{invitation, write_config};
+use ledgermq_commands::admin::join::{accept, invitation, write_config};
 use ledgermq_commands::identity;
 
 use super::cluster_file::ClusterFile;
@@ -86,7 +86,7 @@ async fn start(
             continue;
         }
         let invited = invitation(&admin, &group.name).await?;
-        let raft_id = invited.accept(&mut config, plan.client(id, n), None, plan.raft(id).to_string())?;
+        let raft_id = accept(&invited, &mut config, plan.client(id, n), None, plan.raft(id).to_string())?;
         joined.push((group.name.clone(), raft_id, plan.client(id, n)));
     }
     plan.reserve_vip_ports(id, &config.data_dir)?;

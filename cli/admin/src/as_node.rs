@@ -4,15 +4,9 @@
 //! password of the last Super user, and a joining node can make itself a member.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use bytes::Bytes;
-use ledgermq_admin::nodes::Asker;
-use ledgermq_bootstrap::config::BrokerConfig;
 use ledgermq_client::{CallError, Cause, RequestError};
 use ledgermq_net::link::Connection;
 use ledgermq_placement::Overview;
@@ -27,11 +21,12 @@ use ledgermq_protocol::remoting::headers::acl::UserName;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::ClusterInfo;
-use ledgermq_security::secret;
-use ledgermq_security::tls::{Dialer, Fallback, NodeKeys};
+use ledgermq_security::tls::{Dialer, Fallback};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
+
+use crate::nodes::Asker;
 
 /// Timeout for connecting to the node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,33 +39,21 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection on which this program authenticates to a node as if it were another node.
-pub(super) struct AsNode {
+pub struct AsNode {
     address: String,
     connection: Connection,
 }
 
 impl AsNode {
-    /// Connects to the running node that has this config file, with that node's own keys.
-    pub(super) async fn connect(path: &Path) -> Result<AsNode> {
-        // This command opens no ports, so it accepts a config that needs `broker --insecure`.
-        let config = crate::config::load(path, true)?;
-        let group = config.groups.first().with_context(|| {
-            format!("the node of {} holds no replica: run this beside a node that does", path.display())
-        })?;
-        let address = reachable(group.listen).to_string();
-        AsNode::open(&address, &dialer(&config)?, Fallback::Never).await.with_context(|| {
-            format!("cannot connect to the node of {} at {address}: it must run on this machine", path.display())
-        })
-    }
-
-    async fn open(address: &str, dialer: &Dialer, fallback: Fallback) -> io::Result<AsNode> {
+    /// Connects to the node at `address`.
+    pub async fn open(address: &str, dialer: &Dialer, fallback: Fallback) -> io::Result<AsNode> {
         let connection =
             Connection::open(address, dialer, fallback, CONNECT_TIMEOUT, FrameLimits::for_answers()).await?;
         Ok(AsNode { address: address.to_owned(), connection })
     }
 
     /// Sends AUTH_CREATE_USER or AUTH_UPDATE_USER once.
-    pub(super) async fn save_user(self, code: i32, user: &UserInfo) -> Result<(), CallError> {
+    pub async fn save_user(self, code: i32, user: &UserInfo) -> Result<(), CallError> {
         let header = UserName { username: Some(user.username.clone()) };
         let request = RemotingCommand::request(code, 1).with_header(&header).with_body(user.to_json());
         self.request(request, RESPONSE_TIMEOUT).await.map(drop)
@@ -94,20 +77,13 @@ impl AsNode {
     }
 }
 
-/// Returns a dialer with the keys of the node that has this config.
-pub fn dialer(config: &BrokerConfig) -> Result<Dialer> {
-    let secret = secret::cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
-    let keys = NodeKeys::new(config.peer_tls.as_ref(), secret.as_ref().map(|it| it.expose().as_bytes()))?;
-    Ok(Dialer::new(keys, Arc::default()))
-}
-
 fn lost(addr: String, error: &io::Error, started: Instant, outcome_unknown: bool) -> CallError {
     let cause = Cause::Request(RequestError::Lost { addr, why: error.to_string().into() });
     CallError::GaveUp { cause, attempts: 1, elapsed_ms: started.elapsed().as_millis() as u64, outcome_unknown }
 }
 
 /// Returns an error's text without its durations, so that a repeated failure reads the same.
-pub(crate) fn without_timing(error: CallError) -> String {
+pub fn without_timing(error: CallError) -> String {
     match error {
         CallError::GaveUp { cause, .. } => cause.to_string(),
         other => other.to_string(),
@@ -126,13 +102,14 @@ impl NodeClient {
         NodeClient { dialer: dialer.clone(), contacts }
     }
 
-    pub(crate) fn contacts(&self) -> &[String] {
+    /// Returns the client addresses at which the client looks for members.
+    pub fn contacts(&self) -> &[String] {
         &self.contacts
     }
 
     /// Returns the address that the name server `namesrv` lists as the leader of `group`, if the
     /// name server answers.
-    pub(super) async fn listed_leader(&self, namesrv: &str, group: &str) -> Option<String> {
+    pub async fn listed_leader(&self, namesrv: &str, group: &str) -> Option<String> {
         self.listing(namesrv).await?.broker_addr_table.get(group)?.leader_addr().map(str::to_owned)
     }
 
@@ -156,7 +133,7 @@ impl NodeClient {
     }
 
     /// Reads the balancer's layout and reports through the member at `address`.
-    pub(super) async fn overview(&self, address: &str) -> Result<Overview, CallError> {
+    pub async fn overview(&self, address: &str) -> Result<Overview, CallError> {
         self.ask(address, RemotingCommand::request(code::LEDGER_PLACEMENT, 1), STATUS_TIMEOUT).await
     }
 
@@ -192,14 +169,5 @@ impl Asker for NodeClient {
         let request =
             RemotingCommand::request(code::LEDGER_CHANGE_MEMBERS, 1).with_body(json!(change).to_string().into_bytes());
         self.ask(address, request, RESPONSE_TIMEOUT).await
-    }
-}
-
-/// Returns the address at which a listener is reached from its own machine.
-fn reachable(listen: SocketAddr) -> SocketAddr {
-    match listen {
-        _ if !listen.ip().is_unspecified() => listen,
-        SocketAddr::V4(_) => (Ipv4Addr::LOCALHOST, listen.port()).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::LOCALHOST, listen.port()).into(),
     }
 }
