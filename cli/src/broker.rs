@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use ledgermq_commands::check_config::CheckArgs;
-use ledgermq_commands::config::{Origin, node_sources};
 use ledgermq_drill::dev::parent::ParentArgs;
+use ledgermq_loader::{Origin, node_sources};
 
 use crate::open_files::raise_files_max;
 

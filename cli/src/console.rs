@@ -62,7 +62,7 @@ pub(crate) fn run(args: ConsoleArgs) -> Result<()> {
 fn settings(args: ConsoleArgs) -> Result<Settings> {
     // The console opens none of the node's ports, so it accepts a config that needs `--insecure`.
     let load = |file: Option<PathBuf>| {
-        let load = |insecure| ledgermq_commands::config::load_settings(file.as_deref(), insecure);
+        let load = |insecure| ledgermq_loader::load_settings(file.as_deref(), insecure);
         load(false).map(|it| (it.shared().insecure, it)).or_else(|_| load(true).map(|it| (false, it)))
     };
     let (is_node_insecure, node) = args.node_config.map(load).transpose()?.unzip();

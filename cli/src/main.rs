@@ -30,8 +30,9 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use ledgermq_commands::{admin, completions, consume, identity, inspect, produce, spelling, terminal};
+use ledgermq_commands::{admin, completions, consume, identity, inspect, produce, terminal};
 use ledgermq_drill::{bench, dev, drill};
+use ledgermq_loader::spelling;
 use tikv_jemallocator::Jemalloc;
 
 /// Use jemalloc: the system allocator keeps the memory of every burst of delayed messages, while

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::Args;
 use ledgermq_commands::check_config::CheckArgs;
-use ledgermq_commands::config::{Origin, Sources, check_namesrv_files};
 use ledgermq_commands::signals::Signals;
 use ledgermq_drill::dev::parent::ParentArgs;
+use ledgermq_loader::{Origin, Sources, check_namesrv_files};
 use ledgermq_namesrv::config::GUESTS_MAX;
 use ledgermq_namesrv::{Namesrv, NamesrvConfig};
 
@@ -67,7 +67,7 @@ pub(crate) fn run(args: NamesrvArgs) -> Result<()> {
         sources.set_flag("insecure", true, "--insecure");
     }
     if let Some(file) = &args.node_config {
-        let node = ledgermq_commands::config::load_settings(file.as_deref(), args.insecure)?;
+        let node = ledgermq_loader::load_settings(file.as_deref(), args.insecure)?;
         for (key, value) in crate::node::namesrv_keys(&node)? {
             sources.set_if_unset(&key, value, Origin::NodeConfig);
         }

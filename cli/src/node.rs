@@ -5,10 +5,6 @@
 //! seeded config --> entry: restart, birth, adoption or joining -+
 //! ```
 
-mod adoption;
-mod agent;
-mod entry;
-mod mounts;
 mod namesrv;
 mod salvage;
 
@@ -18,6 +14,7 @@ use anyhow::{Context, Result};
 use ledgermq_bootstrap::birth;
 use ledgermq_bootstrap::config::NodeSettings;
 use ledgermq_commands::signals::{Ending, Signals};
+use ledgermq_joining::{agent, entry};
 use ledgermq_node::{BrokerNode, FILES_PER_GROUP, Host};
 use tokio::task::JoinSet;
 

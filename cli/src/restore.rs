@@ -25,9 +25,9 @@ use ledgermq_archive::restore::{Source, find_sources};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, NodeSettings, SeededConfig};
 use ledgermq_commands::admin::backup;
-use ledgermq_commands::config::load_settings;
 use ledgermq_commands::terminal::{note, say};
 use ledgermq_dledger::GroupId;
+use ledgermq_loader::load_settings;
 use ledgermq_node::restore::EmptyFolder;
 
 use self::plan::Plan;

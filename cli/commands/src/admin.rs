@@ -8,19 +8,16 @@ mod acl;
 pub mod alias;
 pub mod backup;
 mod balance;
-mod birth;
 mod client;
 mod cluster;
 mod config;
-pub(crate) mod create;
 mod dead_letters;
 mod delayed;
 mod groups;
 mod health;
 mod history;
-pub mod join;
-pub mod joining;
 mod link;
+pub mod listed;
 mod members;
 mod message;
 mod moves;
@@ -28,7 +25,6 @@ mod namesrv;
 mod node;
 mod offset;
 mod order;
-mod own_member;
 pub mod own_node;
 mod progress;
 mod prune;
@@ -44,13 +40,11 @@ mod shown;
 mod stable;
 mod stats;
 mod subscription;
-pub mod survey;
 mod topic;
 mod trace;
 mod transaction;
 mod upgrade;
 mod user;
-mod vip_clashes;
 mod watch;
 pub mod wording;
 
@@ -139,7 +133,7 @@ struct CommonArgs {
 enum AdminCommand {
     /// Create the config files and data folders of a new cluster from a plan file. After changing
     /// the plan's settings, run the command again to update the config files
-    Birth(birth::BirthArgs),
+    Birth(listed::birth::BirthArgs),
     /// Draw a cluster secret, a CA and the password of the user admin into a folder that all
     /// servers can read, and write a certificate for the servers
     Secrets(secrets::SecretsArgs),
@@ -305,11 +299,11 @@ enum GroupCommand {
     Placed(groups::GroupsCommand),
     /// Write the definition of a new Raft group to a file, which `group create` then reads on each
     /// node
-    Draw(create::DrawArgs),
+    Draw(listed::create::DrawArgs),
     /// Create this node's replica of a new Raft group, and add the group to the node's config
-    Create(create::CreateArgs),
+    Create(listed::create::CreateArgs),
     /// Create this node's replica of a running Raft group, and add the group to the node's config
-    Join(join::JoinArgs),
+    Join(listed::join::JoinArgs),
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -364,7 +358,7 @@ fn carry_out(args: AdminArgs, salvage: &dyn Salvage) -> Result<()> {
         AdminCommand::Raft { command: RaftCommand::UnsafeRecover(recover) } => {
             return recover::run(recover, yes, salvage);
         }
-        AdminCommand::Birth(birth) => return birth::run(birth),
+        AdminCommand::Birth(birth) => return listed::birth::run(birth),
         AdminCommand::Secrets(secrets) => return secrets::run(secrets),
         AdminCommand::Join(join) => return order::run(join, json),
         _ => {}
@@ -422,9 +416,9 @@ async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
         AdminCommand::StableAddress { command } => stable::run(session, command).await,
         AdminCommand::Group { command } => match command {
             GroupCommand::Placed(command) => groups::run(session, command).await,
-            GroupCommand::Draw(of) => create::draw(admin, namesrv, &of, *json).await,
-            GroupCommand::Create(of) => create::create(session, &of).await,
-            GroupCommand::Join(of) => join::join(admin, namesrv, of, *json).await,
+            GroupCommand::Draw(of) => listed::create::draw(admin, namesrv, &of, *json).await,
+            GroupCommand::Create(of) => listed::create::create(session, &of).await,
+            GroupCommand::Join(of) => listed::join::join(admin, namesrv, of, *json).await,
         },
         AdminCommand::Raft { command } => match command {
             RaftCommand::Status => raft::status(session).await,

@@ -1,8 +1,8 @@
 //! `--check-config`: prints each effective value with its origin.
 
 use clap::Args;
+use ledgermq_loader::Effective;
 
-use crate::config::Effective;
 use crate::terminal::{padded, say, width};
 
 /// The options that check a config instead of starting the server.

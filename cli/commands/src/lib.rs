@@ -1,4 +1,4 @@
-//! The commands of `ledgermq` that operators and developers run by hand, and the config loader.
+//! The commands of `ledgermq` that operators and developers run by hand.
 //!
 //! The crate links neither the broker nor RocksDB.
 //!
@@ -10,10 +10,10 @@
 //! produce, consume          send and read messages
 //! admin, inspect            manage a running cluster; read the logs of stopped replicas
 //! check_config              prints a config for `--check-config`
-//! config, secrets, probe    reads configs; writes a cluster's secrets; asks a server's HTTP port
+//! secrets, probe            writes a cluster's secrets; asks a server's HTTP port
 //! identity, interrupt       the user's credentials; a clean end on a signal
 //! completions               scripts for shells
-//! terminal, signals, spelling  tables and questions; SIGINT and SIGTERM; suggestions
+//! terminal, signals         tables and questions; SIGINT and SIGTERM
 //! ```
 
 #![forbid(unsafe_code)]
@@ -21,7 +21,6 @@
 pub mod admin;
 pub mod check_config;
 pub mod completions;
-pub mod config;
 pub mod consume;
 pub mod identity;
 pub mod inspect;
@@ -30,5 +29,4 @@ pub mod probe;
 pub mod produce;
 pub mod secrets;
 pub mod signals;
-pub mod spelling;
 pub mod terminal;

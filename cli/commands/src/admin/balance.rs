@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ledgermq_admin::placement::{self, Balancing, Goal, Order, Overview};
+use ledgermq_loader::units;
 use serde_json::json;
 
 use super::moves::{self, size};
 use super::session::Session;
-use crate::config::units;
 use crate::terminal::{confirm, say};
 
 /// Arguments of `admin balance`.

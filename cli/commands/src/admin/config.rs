@@ -5,12 +5,12 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use ledgermq_admin::settings::{self, Change};
 use ledgermq_admin::{Error, topics};
+use ledgermq_loader::plain_setting;
+use ledgermq_loader::spelling::nearest;
 use ledgermq_protocol::retention::Forecast;
 use serde_json::json;
 
 use super::session::Session;
-use crate::config::plain_setting;
-use crate::spelling::nearest;
 use crate::terminal::{Spare, confirm, note, say, show_narrow};
 
 /// Maximum number of topics that one warning names.

@@ -42,7 +42,7 @@ fn parse_order(text: &str) -> Result<String, &'static str> {
 /// Runs the subcommand.
 pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
     // This command opens no ports, so it accepts a config that needs `broker --insecure`.
-    let NodeSettings::Seeded(seeded) = crate::config::load_settings(args.config.as_deref(), true)? else {
+    let NodeSettings::Seeded(seeded) = ledgermq_loader::load_settings(args.config.as_deref(), true)? else {
         bail!("this config lists its groups, and has no seeds: use `ledgermq admin group join`");
     };
     let (dir, began, timeout) = (&seeded.shared.data_dir, Instant::now(), Duration::from_secs(args.timeout));

@@ -13,7 +13,7 @@ use ledgermq_security::tls::{Dialer, Fallback, NodeKeys};
 /// Connects to the running node that has this config file, with that node's own keys.
 pub(super) async fn connect(path: &Path) -> Result<AsNode> {
     // This command opens no ports, so it accepts a config that needs `broker --insecure`.
-    let config = crate::config::load(path, true)?;
+    let config = ledgermq_loader::load(path, true)?;
     let group = config.groups.first().with_context(|| {
         format!("the node of {} holds no replica: run this beside a node that does", path.display())
     })?;

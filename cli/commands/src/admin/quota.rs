@@ -3,11 +3,11 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ledgermq_admin::quotas::{self, Set};
+use ledgermq_loader::units;
 use ledgermq_protocol::acl::{Quota, QuotaSubject, Rates};
 use serde_json::{Value, json};
 
 use super::session::Session;
-use crate::config::units;
 use crate::terminal::{grouped, note, say, show_table};
 
 /// Subcommands of `admin quota`.

@@ -50,7 +50,7 @@ pub trait Salvage {
 pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Result<()> {
     // Load the config as if `--insecure` were given. This command opens no ports, so unprotected
     // addresses in the config do no harm.
-    let settings = crate::config::load_settings(Some(&args.config), true)?;
+    let settings = ledgermq_loader::load_settings(Some(&args.config), true)?;
     let file_with_ids = match &settings {
         NodeSettings::Listed(_) => args.config.clone(),
         NodeSettings::Seeded(seeded) => seeded.shared.data_dir.join(NodeIdentity::FILE),
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Resul
     let config = settings.into_config()?;
     let group = config.groups.iter().find(|group| group.name == args.group);
     let group = group.with_context(|| format!("{} has no group {}", args.config.display(), args.group))?;
-    let text = crate::config::read_text(&file_with_ids)?;
+    let text = ledgermq_loader::read_text(&file_with_ids)?;
     let old_id = group.id.to_string();
     ensure!(
         text.contains(&old_id),
@@ -119,7 +119,8 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Resul
     let mut kept = file_with_ids.clone().into_os_string();
     kept.push(format!(".before-{new_id}"));
     std::fs::copy(&file_with_ids, &kept).context("cannot back up the config")?;
-    let write = super::join::write_config_text(&file_with_ids, &config, &text.replace(&old_id, &new_id.to_string()));
+    let write =
+        super::listed::join::write_config_text(&file_with_ids, &config, &text.replace(&old_id, &new_id.to_string()));
     write.with_context(|| {
         format!(
             "cannot update the config; set the id of group {} to {new_id} in {} by hand",

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use ledgermq_loader;
 use ledgermq_security::whole_file::{self, Readers};
 
-use super::birth::check_may_get_secrets;
-use crate::config;
+use super::listed::birth::check_may_get_secrets;
 use crate::secrets::{FIRST_USER, Secrets};
 use crate::terminal::say;
 
@@ -45,7 +45,7 @@ pub(super) fn run(args: &SecretsArgs) -> Result<()> {
         }
         for path in &args.adopted {
             if path.try_exists().with_context(|| format!("cannot read {}", path.display()))? {
-                check_may_get_secrets(&config::read(path)?)?;
+                check_may_get_secrets(&ledgermq_loader::read(path)?)?;
             }
         }
         secrets.draw()?;

@@ -3,7 +3,7 @@
 use ledgermq_admin::Cluster;
 
 /// The cluster's clients, and the options that apply to every command.
-pub(super) struct Session {
+pub(crate) struct Session {
     pub(super) cluster: Cluster,
     /// Whether `--json` was given.
     pub(super) json: bool,

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ledgermq_admin::{Cluster, placement};
 use ledgermq_bootstrap::config::GrpcConfig;
 use ledgermq_client::Client;
-use ledgermq_commands::admin::join::{accept, invitation, write_config};
+use ledgermq_commands::admin::listed::join::{accept, invitation, write_config};
 use ledgermq_commands::identity;
 
 use super::cluster_file::ClusterFile;
@@ -71,7 +71,7 @@ async fn start(
     let namesrvs: Vec<String> = file.namesrv.split(';').map(str::to_owned).collect();
     let admin = Client::new(identity::client_config(namesrvs))?.admin();
     // Start from node 1's config: settings such as retention must not depend on which node leads.
-    let mut config = ledgermq_commands::config::listed(&config_path(dir, 1))?;
+    let mut config = ledgermq_loader::listed(&config_path(dir, 1))?;
     config.node_id = id;
     config.data_dir = data_dir(dir, id);
     (config.raft_listen, config.http_listen) = (plan.raft(id), plan.http(id));

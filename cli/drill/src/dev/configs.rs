@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_bootstrap::config::{BrokerConfig, MEMBERS_MAX, NodeIdentity};
-use ledgermq_commands::admin::join::write_config;
+use ledgermq_commands::admin::listed::join::write_config;
 use ledgermq_commands::secrets::{Secrets, authority};
 use ledgermq_security::Mode;
 use ledgermq_security::tls::TlsMode;
@@ -329,7 +329,7 @@ mod tests {
         std::fs::rename(&old, &new).unwrap();
         plan.settle(&new).unwrap();
 
-        let config = ledgermq_commands::config::listed(&config_path(&new, 1)).unwrap();
+        let config = ledgermq_loader::listed(&config_path(&new, 1)).unwrap();
         assert!(!config.insecure, "a reachable address must not make a secure cluster open");
         let key = config.tls.unwrap().key;
         for file in [config.cluster_secret_file, config.acl.first_password_file, key].map(Option::unwrap) {
@@ -349,19 +349,19 @@ mod tests {
         std::fs::create_dir(&old).unwrap();
         let mut plan = Plan::new(1, 2, 1, 20_000).unwrap();
         create(&old, &mut plan, Protection::PeerTls);
-        let mut elsewhere = ledgermq_commands::config::listed(&config_path(&old, 2)).unwrap();
+        let mut elsewhere = ledgermq_loader::listed(&config_path(&old, 2)).unwrap();
         elsewhere.data_dir = "/mnt/large/data".into();
         write_config(&config_path(&old, 2), &elsewhere).unwrap();
 
         std::fs::rename(&old, &new).unwrap();
         plan.settle(&new).unwrap();
-        let config = ledgermq_commands::config::listed(&config_path(&new, 1)).unwrap();
+        let config = ledgermq_loader::listed(&config_path(&new, 1)).unwrap();
         assert_eq!(config.data_dir, data_dir(&new, 1));
         let tls = config.peer_tls.unwrap();
         for file in [tls.cert, tls.key, tls.ca] {
             assert!(file.starts_with(&new) && file.is_file(), "{}", file.display());
         }
-        assert_eq!(ledgermq_commands::config::listed(&config_path(&new, 2)).unwrap(), elsewhere);
+        assert_eq!(ledgermq_loader::listed(&config_path(&new, 2)).unwrap(), elsewhere);
     }
 
     /// A node that joins a balancing cluster needs the founders' settings, but its own addresses

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_bootstrap::config::{self, NodeIdentity, NodeSettings, group_name, vip};
-use ledgermq_commands::config::{Sources, broker_shape};
 use ledgermq_commands::secrets::Secrets;
+use ledgermq_loader::{Sources, broker_shape};
 use ledgermq_security::whole_file::{self, Readers};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

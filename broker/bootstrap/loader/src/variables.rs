@@ -4,13 +4,13 @@
 
 use toml::Value;
 
-use super::shape::{ANY_NAME, Shape, join};
-use super::{broker_shape, namesrv_shape};
+use crate::shape::{ANY_NAME, Shape, join};
+use crate::{broker_shape, namesrv_shape};
 
 const PREFIX: &str = "LEDGERMQ_";
 
 /// The variable that names a node's config file.
-pub(super) const CONFIG_VARIABLE: &str = "LEDGERMQ_CONFIG";
+pub(crate) const CONFIG_VARIABLE: &str = "LEDGERMQ_CONFIG";
 
 /// The variables of the command-line tools. `LEDGERMQ_TLS_CERT` names a client's certificate, so it
 /// must not set a server's `tls.cert`.
@@ -41,22 +41,22 @@ const SIMILARITY_MIN: f64 = 0.72;
 
 /// The server that reads the variables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Server {
+pub(crate) enum Server {
     Broker,
     Namesrv,
 }
 
 /// The key that a variable sets.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Target<'a> {
-    pub(super) key: String,
-    pub(super) shape: &'a Shape,
+pub(crate) struct Target<'a> {
+    pub(crate) key: String,
+    pub(crate) shape: &'a Shape,
     /// Whether the variable applies only if the key has no value yet.
-    pub(super) is_fallback: bool,
+    pub(crate) is_fallback: bool,
 }
 
 impl Server {
-    pub(super) fn shape(self) -> Shape {
+    pub(crate) fn shape(self) -> Shape {
         match self {
             Server::Broker => broker_shape(),
             Server::Namesrv => namesrv_shape(),
@@ -64,7 +64,7 @@ impl Server {
     }
 
     /// The prefix that addresses this server alone. A broker also takes the plain [`PREFIX`].
-    pub(super) fn own_prefix(self) -> &'static str {
+    pub(crate) fn own_prefix(self) -> &'static str {
         match self {
             Server::Broker => "LEDGERMQ_BROKER_",
             Server::Namesrv => "LEDGERMQ_NAMESRV_",
@@ -72,7 +72,7 @@ impl Server {
     }
 
     /// Returns the name of the variable for a key.
-    pub(super) fn variable(self, key: &str) -> String {
+    pub(crate) fn variable(self, key: &str) -> String {
         let name = in_capitals(key);
         let plain = format!("{PREFIX}{name}");
         let is_free = self == Server::Broker && !OF_TOOLS.contains(&plain.as_str());
@@ -81,7 +81,7 @@ impl Server {
 
     /// Finds the key that the variable `name` sets. `known` holds the values so far. They tell
     /// whether a listener is named `a-b` or `a_b`.
-    pub(super) fn target<'a>(self, shape: &'a Shape, name: &str, known: Option<&Value>) -> Option<Target<'a>> {
+    pub(crate) fn target<'a>(self, shape: &'a Shape, name: &str, known: Option<&Value>) -> Option<Target<'a>> {
         let fallback = FALLBACKS.iter().find(|(variable, _)| *variable == name).map(|(_, key)| in_capitals(key));
         let plain = name.strip_prefix(PREFIX).filter(|_| self == Server::Broker && !OF_TOOLS.contains(&name));
         let rest = fallback.as_deref().or(name.strip_prefix(self.own_prefix())).or(plain)?;
@@ -130,7 +130,7 @@ fn find<'a>(shape: &'a Shape, key: &str, rest: &str, known: Option<&Value>) -> O
 }
 
 /// Converts the text of a variable. A table or a list may be written as in TOML.
-pub(super) fn value(shape: &Shape, text: &str) -> Value {
+pub(crate) fn value(shape: &Shape, text: &str) -> Value {
     if *shape == Shape::Secret {
         return text.into();
     }
@@ -144,7 +144,7 @@ pub(super) fn value(shape: &Shape, text: &str) -> Value {
 }
 
 /// Returns a warning for each of `names` that nothing reads, but that resembles a known variable.
-pub(super) fn misspelt<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+pub(crate) fn misspelt<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     let servers = [Server::Broker, Server::Namesrv].map(|server| (server, server.shape()));
     let mut known: Vec<String> = Vec::new();
     for (server, shape) in &servers {

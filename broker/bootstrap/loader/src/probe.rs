@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Map
 
 /// The kind of data that a `Deserialize` implementation requests.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Request {
+pub(crate) enum Request {
     /// A struct with these fields.
     Struct(&'static [&'static str]),
     /// An enum with these variants.
@@ -26,15 +26,15 @@ pub(super) enum Request {
 
 /// What the probe found at the end of its path.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seen {
-    pub(super) request: Request,
+pub(crate) struct Seen {
+    pub(crate) request: Request,
     /// The name of the value's Rust type.
-    pub(super) type_name: &'static str,
-    pub(super) is_optional: bool,
+    pub(crate) type_name: &'static str,
+    pub(crate) is_optional: bool,
 }
 
 /// Probes `T` at `path`. Any name leads into an entry of a map, or into an item of a list.
-pub(super) fn probe<T: DeserializeOwned>(path: &[&'static str]) -> Seen {
+pub(crate) fn probe<T: DeserializeOwned>(path: &[&'static str]) -> Seen {
     let seen = Cell::new(Seen { request: Request::Other, type_name: type_name::<T>(), is_optional: false });
     let result = T::deserialize(Probe { path, seen: &seen });
     assert!(result.is_err(), "{} ignores an error at {path:?}", type_name::<T>());

@@ -29,7 +29,7 @@ pub enum Origin {
 
 impl Origin {
     /// Returns the error for a value from this source.
-    pub(super) fn refuse(&self, problem: impl fmt::Display) -> anyhow::Error {
+    pub(crate) fn refuse(&self, problem: impl fmt::Display) -> anyhow::Error {
         match self {
             Origin::File { path, line } => anyhow!("config {} is not valid: line {line}: {problem}", path.display()),
             Origin::Variable(_) | Origin::Flag(_) => anyhow!("{self} is not valid: {problem}"),
@@ -52,6 +52,6 @@ impl fmt::Display for Origin {
 }
 
 /// Whether `key` is `outer`, or lies in the table or list `outer`.
-pub(super) fn lies_in(key: &str, outer: &str) -> bool {
+pub(crate) fn lies_in(key: &str, outer: &str) -> bool {
     key.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }

@@ -3,6 +3,23 @@
 //! A value comes from the last of these sources that sets it: the default, the file, the
 //! environment, a command-line option. [`Sources`] merges them and remembers each value's origin,
 //! so that an error names the line or the variable. The keys come from the types (`Shape`).
+//!
+//! # Layers
+//!
+//! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
+//!
+//! ```text
+//! node                a node's settings
+//! show, key_files     the effective values; the secrets and certificates that a config names
+//! parse               builds a config type from its sources
+//! sources             merges the file, the environment and the options
+//! unknown, reader     advice for an unknown key; values as people write them
+//! variables, file     the environment; a TOML file
+//! shape, probe        the keys of a config type
+//! origin, units, spelling  where a value came from; durations and sizes; suggestions
+//! ```
+
+#![forbid(unsafe_code)]
 
 mod file;
 mod key_files;
@@ -14,9 +31,10 @@ mod reader;
 mod shape;
 mod show;
 mod sources;
+pub mod spelling;
 #[cfg(test)]
 mod tests;
-pub(crate) mod units;
+pub mod units;
 mod unknown;
 mod variables;
 
@@ -28,12 +46,12 @@ use ledgermq_bootstrap::config::{BrokerConfig, SeedKeys};
 use ledgermq_namesrv::NamesrvConfig;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::file::read_text;
+pub use self::file::read_text;
 pub use self::key_files::check_namesrv_files;
 pub use self::node::{load, load_settings, node_sources};
 pub use self::origin::Origin;
 use self::reader::Reader;
-pub(crate) use self::shape::Shape;
+pub use self::shape::Shape;
 pub use self::show::Effective;
 pub use self::sources::Sources;
 
@@ -60,14 +78,14 @@ pub fn listed(path: &Path) -> Result<BrokerConfig> {
 }
 
 /// Converts the units and repairs the spelling in some keys of a node's config.
-pub(crate) fn settings(table: toml::Table) -> Result<toml::Table> {
+pub fn settings(table: toml::Table) -> Result<toml::Table> {
     let (root, origins, warnings) = (&broker_shape(), &mut BTreeMap::new(), &mut Vec::new());
     Reader { root, origin_of: &|_| Origin::Default, origins, warnings }.table("", "", root, table)
 }
 
 /// Returns a top-level key of a node's config and its value as a broker expects them: the key in
 /// its right spelling, and the value without a unit. Anything else is returned unchanged.
-pub(crate) fn plain_setting(key: &str, text: &str) -> Result<(String, String)> {
+pub fn plain_setting(key: &str, text: &str) -> Result<(String, String)> {
     let Shape::Table(fields) = broker_shape() else { unreachable!("a config is a table") };
     let Some(field) = reader::find_field(&fields, key.trim()) else { return Ok((key.to_owned(), text.to_owned())) };
     let mut plain = text.to_owned();

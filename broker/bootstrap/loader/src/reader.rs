@@ -8,24 +8,24 @@ use std::net::SocketAddr;
 use anyhow::Result;
 use toml::{Table, Value};
 
-use super::origin::Origin;
-use super::shape::{Field, Shape, join};
-use super::{units, unknown};
+use crate::origin::Origin;
+use crate::shape::{Field, Shape, join};
+use crate::{units, unknown};
 
 /// Reads the values of one source.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     /// The whole config, in which the reader searches for a key that stands in the wrong table.
-    pub(super) root: &'a Shape,
+    pub(crate) root: &'a Shape,
     /// Returns the origin of a key, given its full name as the source spells it.
-    pub(super) origin_of: &'a dyn Fn(&str) -> Origin,
+    pub(crate) origin_of: &'a dyn Fn(&str) -> Origin,
     /// Receives the origin of each key that was read.
-    pub(super) origins: &'a mut BTreeMap<String, Origin>,
-    pub(super) warnings: &'a mut Vec<String>,
+    pub(crate) origins: &'a mut BTreeMap<String, Origin>,
+    pub(crate) warnings: &'a mut Vec<String>,
 }
 
 impl Reader<'_> {
     /// Reads the value of `key`, which the source spells as `written`.
-    pub(super) fn value(&mut self, key: &str, written: &str, shape: &Shape, value: Value) -> Result<Value> {
+    pub(crate) fn value(&mut self, key: &str, written: &str, shape: &Shape, value: Value) -> Result<Value> {
         let origin = (self.origin_of)(written);
         self.origins.insert(key.to_owned(), origin.clone());
         match (shape, value) {
@@ -60,7 +60,7 @@ impl Reader<'_> {
     }
 
     /// Reads the table `key`, which is empty for the top level.
-    pub(super) fn table(&mut self, key: &str, written: &str, shape: &Shape, table: Table) -> Result<Table> {
+    pub(crate) fn table(&mut self, key: &str, written: &str, shape: &Shape, table: Table) -> Result<Table> {
         let mut read = Table::new();
         for (spelt, value) in table {
             let written = join(written, &spelt);
@@ -88,17 +88,17 @@ impl Reader<'_> {
 }
 
 /// Finds a key whatever its letter case, and whether `_`, `-` or nothing separates its words.
-pub(super) fn find_field<'a>(fields: &'a [Field], spelt: &str) -> Option<&'a Field> {
+pub(crate) fn find_field<'a>(fields: &'a [Field], spelt: &str) -> Option<&'a Field> {
     fields.iter().find(|field| letters(field.name) == letters(spelt))
 }
 
 /// Returns a key in lower case, without the marks between its words.
-pub(super) fn letters(key: &str) -> String {
+pub(crate) fn letters(key: &str) -> String {
     key.replace(['_', '-'], "").to_lowercase()
 }
 
 /// Reads a value that is neither a table nor a list. The error is advice for the operator.
-pub(super) fn single(shape: &Shape, value: &Value) -> Result<Value, String> {
+pub(crate) fn single(shape: &Shape, value: &Value) -> Result<Value, String> {
     let written = match value {
         Value::String(text) => text.trim().to_owned(),
         Value::Integer(number) => number.to_string(),

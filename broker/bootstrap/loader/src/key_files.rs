@@ -9,7 +9,7 @@ use ledgermq_security::tls::{Acceptor, NodeKeys};
 use ledgermq_security::{PasswordKeys, secret};
 
 /// Fails if a node could not use the files that its config names.
-pub(super) fn check_files(config: &BrokerConfig) -> Result<()> {
+pub(crate) fn check_files(config: &BrokerConfig) -> Result<()> {
     config.load_keys()?;
     // A node creates a missing password file, and a check must not.
     if config.acl.first_password_file.as_deref().is_some_and(|path| matches!(path.try_exists(), Ok(true))) {

@@ -10,20 +10,20 @@ use anyhow::{Context, Result, anyhow};
 use ledgermq_security::encoding::Text;
 use toml::de::{DeTable, DeValue};
 
-use super::shape::join;
+use crate::shape::join;
 
 /// Maximum size of a config file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The contents of a TOML file.
-pub(super) struct Document {
-    pub(super) table: toml::Table,
+pub(crate) struct Document {
+    pub(crate) table: toml::Table,
     /// The line of each key and list item, by its full name as the file spells it.
-    pub(super) lines: BTreeMap<String, usize>,
+    pub(crate) lines: BTreeMap<String, usize>,
 }
 
 impl Document {
-    pub(super) fn read(path: &Path) -> Result<Document> {
+    pub(crate) fn read(path: &Path) -> Result<Document> {
         let text = read_text(path)?;
         let line_at = |offset: usize| text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
         let table = text.parse().map_err(|error: toml::de::Error| {
@@ -37,7 +37,7 @@ impl Document {
 }
 
 /// Reads the text of a config file.
-pub(crate) fn read_text(path: &Path) -> Result<String> {
+pub fn read_text(path: &Path) -> Result<String> {
     let text =
         Text::read(path, FILE_BYTES_MAX).with_context(|| format!("cannot read the config {}", path.display()))?;
     Ok(text.decoded())
@@ -70,15 +70,15 @@ fn advice(line: &str, parser_message: &str) -> String {
 }
 
 /// The place of one key or list item in a TOML text.
-pub(super) struct Span {
+pub(crate) struct Span {
     /// The full name, such as `groups[0].listen`.
-    pub(super) key: String,
-    pub(super) name: Range<usize>,
-    pub(super) value: Range<usize>,
+    pub(crate) key: String,
+    pub(crate) name: Range<usize>,
+    pub(crate) value: Range<usize>,
 }
 
 /// Returns the places of all keys and list items in a valid TOML text. A table precedes its keys.
-pub(super) fn spans(text: &str) -> Vec<Span> {
+pub(crate) fn spans(text: &str) -> Vec<Span> {
     let mut spans = Vec::new();
     if let Ok(table) = DeTable::parse(text) {
         collect_spans("", &DeValue::Table(table.into_inner()), &mut spans);

@@ -13,7 +13,7 @@ use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::MetaFile;
 
 /// Fails if a node with the config `new` must not continue with the data of `old`.
-pub(super) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {
+pub(crate) fn check_successor(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {
     ensure!(
         old.data_dir.is_relative() || std::path::absolute(&new.data_dir)? == old.data_dir,
         "its data_dir is {}, and this node's is {}: two nodes must never run copies of one folder. If you have moved \
@@ -68,7 +68,7 @@ fn check_reserve(old: &BrokerConfig, new: &BrokerConfig) -> Result<()> {
 
 /// Fails if the node of the config `old` still runs at its address. Its data folder is then a copy,
 /// although it may have the same path on another machine.
-pub(super) async fn refuse_twin(old: &BrokerConfig, client: &NodeClient) -> Result<()> {
+pub(crate) async fn refuse_twin(old: &BrokerConfig, client: &NodeClient) -> Result<()> {
     let Some(group) = old.groups.first() else { return Ok(()) };
     let Some(own) = group.member(group.raft_id) else { return Ok(()) };
     let there = status_at(client, &group.name, &own.broker).await;

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use ledgermq_security::Secret;
 use serde::de::DeserializeOwned;
 
-use super::probe::{Request, probe};
+use crate::probe::{Request, probe};
 
 /// The deepest nesting of tables and lists. Only a recursive type would exceed it.
 const DEPTH_MAX: usize = 8;
 
 /// Stands for the name of a map's entry in [`Shape::keys`].
-pub(super) const ANY_NAME: &str = "NAME";
+pub(crate) const ANY_NAME: &str = "NAME";
 
 /// The kind of a value in a config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,11 +24,13 @@ pub enum Shape {
     Table(Vec<Field>),
     /// A table whose keys are names that the operator chooses.
     Map(Box<Shape>),
+    /// A list of values of one kind.
     List(Box<Shape>),
     /// One of some words.
     Choice(&'static [&'static str]),
     /// `true` or `false`.
     Switch,
+    /// A number without a unit.
     Number,
     /// A number of milliseconds, which may be written with a unit.
     Millis,
@@ -36,9 +38,11 @@ pub enum Shape {
     Bytes,
     /// An IP address with a port.
     Address,
+    /// The path of a file or folder.
     Path,
     /// A text that must never be shown.
     Secret,
+    /// Any text.
     Text,
     /// A value that the loader passes on unchecked.
     Any,
@@ -47,10 +51,10 @@ pub enum Shape {
 /// One key of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Field {
-    pub(super) name: &'static str,
-    pub(super) shape: Shape,
+    pub(crate) name: &'static str,
+    pub(crate) shape: Shape,
     /// Whether the field is an `Option`, and thus may have no value at all.
-    pub(super) is_optional: bool,
+    pub(crate) is_optional: bool,
 }
 
 impl Shape {
@@ -77,7 +81,7 @@ impl Shape {
 
     /// Returns the full name and the kind of each key that is no table. A list of tables appears
     /// with its first item, as in `groups[0].name`, and a map with the entry [`ANY_NAME`].
-    pub(super) fn keys(&self) -> Vec<(String, &Shape)> {
+    pub(crate) fn keys(&self) -> Vec<(String, &Shape)> {
         let mut keys = Vec::new();
         self.collect_keys(String::new(), &mut keys);
         keys
@@ -92,13 +96,13 @@ impl Shape {
         }
     }
 
-    pub(super) fn is_table(&self) -> bool {
+    pub(crate) fn is_table(&self) -> bool {
         matches!(self, Shape::Table(_) | Shape::Map(_))
     }
 }
 
 /// Returns the full name of the key `name` in the table `table`, which is empty for the top level.
-pub(super) fn join(table: &str, name: &str) -> String {
+pub(crate) fn join(table: &str, name: &str) -> String {
     if table.is_empty() { name.to_owned() } else { format!("{table}.{name}") }
 }
 

@@ -6,10 +6,10 @@ use std::ffi::OsString;
 use tempfile::NamedTempFile;
 use toml::Value;
 
-use super::shape::ANY_NAME;
-use super::sources::place;
-use super::variables::Server;
 use super::*;
+use crate::shape::ANY_NAME;
+use crate::sources::place;
+use crate::variables::Server;
 
 const SEEDED: &str = "name = \"mq-1\"\nseeds = [\"127.0.0.1\"]\ndata_dir = \"/data\"\n";
 const SECRET: &str = "a-secret-of-more-than-24-bytes";

@@ -145,7 +145,12 @@ impl Plan {
 
 /// Returns the definition of the learner `replica`, which the balancer has added to a group.
 /// `contacts` are the client addresses of the group's members.
-pub async fn learner_blueprint(dialer: &Dialer, name: &str, contacts: Vec<String>, replica: Uuid) -> Result<Blueprint> {
+pub(crate) async fn learner_blueprint(
+    dialer: &Dialer,
+    name: &str,
+    contacts: Vec<String>,
+    replica: Uuid,
+) -> Result<Blueprint> {
     let (_, status) = leader(&NodeClient::new(dialer, contacts), name).await?;
     let invitation = Invitation::of(&status).context("the leader is not serving")?;
     // A voter has stored a vote and entries, so its folder must not be created again.

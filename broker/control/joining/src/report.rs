@@ -10,19 +10,18 @@ use ledgermq_broker_control::handler::placement::hear;
 use ledgermq_broker_control::placement::leading::Leading;
 use ledgermq_broker_control::placement::view;
 use ledgermq_net::beat;
+use ledgermq_node::Host;
 use ledgermq_placement::{LAYOUT_LEVEL, Layout, NodeReport, Progress, ReplicaReport};
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use tokio::sync::watch;
 
-use crate::Host;
-
 /// Interval between two reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends a node's reports.
-pub struct Reporter {
+pub(crate) struct Reporter {
     host: Host,
     started: Instant,
     stored: StoredLayout,
@@ -32,13 +31,13 @@ pub struct Reporter {
 
 impl Reporter {
     /// Creates the reporter of the node `host`.
-    pub fn new(host: Host) -> Self {
+    pub(crate) fn new(host: Host) -> Self {
         Self { host, started: Instant::now(), stored: StoredLayout::default(), leading: BTreeMap::new() }
     }
 
     /// Reports until the task is aborted. `own` has the parts of the report that come from the
     /// node's config and files. Each new layout goes to `layouts`.
-    pub async fn run(mut self, own: watch::Receiver<NodeReport>, layouts: watch::Sender<Option<Arc<Layout>>>) {
+    pub(crate) async fn run(mut self, own: watch::Receiver<NodeReport>, layouts: watch::Sender<Option<Arc<Layout>>>) {
         let mut turns = beat::every(REPORT_INTERVAL);
         loop {
             turns.tick().await;

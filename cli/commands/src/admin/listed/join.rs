@@ -30,7 +30,7 @@ use crate::terminal::say;
 
 /// Arguments of `admin group join`.
 #[derive(Debug, Clone, Args)]
-pub(super) struct JoinArgs {
+pub(crate) struct JoinArgs {
     /// Raft group to join
     #[arg(short, long, value_name = "BROKER_NAME")]
     group: String,
@@ -54,34 +54,34 @@ pub(super) struct JoinArgs {
 
 /// Node settings that are needed when the config file does not exist yet.
 #[derive(Debug, Clone, Args)]
-pub(super) struct NewNode {
+pub(crate) struct NewNode {
     /// Number of this node (used only if the config file does not exist yet). Defaults to the new
     /// replica's Raft id
     #[arg(long)]
-    pub(super) node_id: Option<u64>,
+    pub(crate) node_id: Option<u64>,
     /// Data folder of this node (used only if the config file does not exist yet)
     #[arg(long)]
-    pub(super) data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// Address to listen on for Raft traffic from other nodes (used only if the config file does
     /// not exist yet)
     #[arg(long)]
-    pub(super) raft_listen: Option<SocketAddr>,
+    pub(crate) raft_listen: Option<SocketAddr>,
     /// Address to listen on for health checks and metrics (used only if the config file does not
     /// exist yet)
     #[arg(long)]
-    pub(super) http_listen: Option<SocketAddr>,
+    pub(crate) http_listen: Option<SocketAddr>,
     /// File with the secret that all servers of the cluster share (only for a new config file)
     #[arg(long, value_name = "FILE")]
-    pub(super) cluster_secret_file: Option<PathBuf>,
+    pub(crate) cluster_secret_file: Option<PathBuf>,
     /// Allow listening on addresses that other machines can reach, even if the cluster does not
     /// enforce access rights
     #[arg(long)]
-    pub(super) insecure: bool,
+    pub(crate) insecure: bool,
 }
 
 impl NewNode {
     /// Gives a new config, which has no group yet, the number of its node.
-    pub(super) fn number(&self, config: &mut BrokerConfig, raft_id: u64) {
+    pub(crate) fn number(&self, config: &mut BrokerConfig, raft_id: u64) {
         if config.groups.is_empty() {
             config.node_id = self.node_id.unwrap_or(raft_id);
         }
@@ -136,7 +136,7 @@ pub fn accept(
 /// Validates a node's config after a Raft group was added to it. If the config would expose an
 /// unprotected address to other machines, the error also names the command-line options that secure
 /// a new cluster.
-pub(super) fn validate_with_new_group(config: &BrokerConfig) -> Result<()> {
+pub(crate) fn validate_with_new_group(config: &BrokerConfig) -> Result<()> {
     config.validate().map_err(|error| {
         let is_exposed = matches!(&error, ConfigError::Conflict { second, .. } if second == "insecure");
         let options = "For a new cluster, --cluster-secret-file and --first-password-file write those lines";
@@ -147,9 +147,9 @@ pub(super) fn validate_with_new_group(config: &BrokerConfig) -> Result<()> {
 
 /// Stores the groups of `config` for the node whose config file is `path`: in the identity file of
 /// a seeded node, or else in the config file.
-pub(super) fn save_groups(path: &Path, config: &BrokerConfig) -> Result<()> {
+pub(crate) fn save_groups(path: &Path, config: &BrokerConfig) -> Result<()> {
     let is_there = path.try_exists().context("cannot check whether the config file exists")?;
-    match is_there.then(|| crate::config::load_settings(Some(path), true)).transpose()? {
+    match is_there.then(|| ledgermq_loader::load_settings(Some(path), true)).transpose()? {
         Some(NodeSettings::Seeded(seeded)) => save_identity(&seeded, config),
         _ => write_config(path, config),
     }
@@ -170,13 +170,13 @@ pub fn write_config(path: &Path, config: &BrokerConfig) -> Result<()> {
 
 /// Like [`write_config`], but writes `text`, so that the operator's comments are kept. `text` must
 /// have the same secrets as `config`.
-pub(super) fn write_config_text(path: &Path, config: &BrokerConfig, text: &str) -> Result<()> {
+pub(crate) fn write_config_text(path: &Path, config: &BrokerConfig, text: &str) -> Result<()> {
     let readers = if *config == config.without_secrets() { Readers::Anybody } else { Readers::Owner };
     whole_file::replace(path, text, readers).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Runs the subcommand.
-pub(super) async fn join(admin: &Admin, namesrv: &[String], args: JoinArgs, as_json: bool) -> Result<()> {
+pub(crate) async fn join(admin: &Admin, namesrv: &[String], args: JoinArgs, as_json: bool) -> Result<()> {
     let invitation = invitation(admin, &args.group).await?;
     let inherited = Inherited::from_group(admin, &args.group).await?;
     let mut config = load_or_make(&args.config, &args.new, invitation.cluster(), namesrv, &inherited)?;
@@ -206,19 +206,19 @@ pub(super) async fn join(admin: &Admin, namesrv: &[String], args: JoinArgs, as_j
 
 /// The settings that a new node's config copies from the running cluster.
 #[derive(Debug, Default)]
-pub(super) struct Inherited {
+pub(crate) struct Inherited {
     /// The cluster's runtime settings, such as retention. They are copied so that they do not
     /// change when the new node becomes the leader.
-    pub(super) settings: Settings,
+    pub(crate) settings: Settings,
     /// The `[acl]` table with the cluster's ACL mode. If the cluster enforces rights, the new node
     /// can then listen on a public address without the `insecure` setting.
-    pub(super) acl: AclConfig,
+    pub(crate) acl: AclConfig,
 }
 
 impl Inherited {
     /// Fetches the settings that a new node inherits from the leader of the running Raft group
     /// `group`.
-    pub(super) async fn from_group(admin: &Admin, group: &str) -> Result<Inherited> {
+    pub(crate) async fn from_group(admin: &Admin, group: &str) -> Result<Inherited> {
         let settings = admin.settings(group).await?;
         let initial_mode = mode_or_off(admin.acl_mode().await)?;
         Ok(Inherited { settings, acl: AclConfig { initial_mode, ..AclConfig::default() } })
@@ -237,7 +237,7 @@ fn mode_or_off(asked: Result<Mode, CallError>) -> Result<Mode> {
 
 /// Loads the node's config. If the file does not exist, builds a new config from `args`, the
 /// settings inherited from the cluster, and the defaults. [`NewNode::number`] completes it.
-pub(super) fn load_or_make(
+pub(crate) fn load_or_make(
     path: &Path,
     args: &NewNode,
     (cluster_id, cluster): (Uuid, &str),
@@ -245,11 +245,11 @@ pub(super) fn load_or_make(
     inherited: &Inherited,
 ) -> Result<BrokerConfig> {
     if path.try_exists().context("cannot check whether the config file exists")? {
-        if let NodeSettings::Seeded(_) = crate::config::load_settings(Some(path), true)? {
-            return crate::config::load(path, args.insecure);
+        if let NodeSettings::Seeded(_) = ledgermq_loader::load_settings(Some(path), true)? {
+            return ledgermq_loader::load(path, args.insecure);
         }
         // A listed config is written back, so values from the environment must stay out of it.
-        let mut config: BrokerConfig = crate::config::read(path)?;
+        let mut config: BrokerConfig = ledgermq_loader::read(path)?;
         config.insecure |= args.insecure;
         config.validate()?;
         return Ok(config);

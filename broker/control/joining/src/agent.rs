@@ -9,10 +9,9 @@ use ledgermq_bootstrap::config::{
     BrokerConfig, GroupIdentity, HostPort, MemberConfig, NodeIdentity, SeededConfig, canonical,
 };
 use ledgermq_bootstrap::{Blueprint, DataFolder, FolderError};
-use ledgermq_commands::admin::joining::{Joining, learner_blueprint};
 use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::log::{GroupFormat, Member};
-use ledgermq_node::{Host, Reporter, StartError};
+use ledgermq_node::{Host, StartError};
 use ledgermq_placement::{
     Balancing, Duty, Entrance, FreeSlot, Group, GroupState, LAYOUT_LEVEL, Layout, Newcomer, NodeReport, ReplicaReport,
     duties,
@@ -21,6 +20,9 @@ use ledgermq_security::tls::TlsMode;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use uuid::Uuid;
+
+use crate::plan::{Joining, learner_blueprint};
+use crate::report::Reporter;
 
 /// Interval at which the node looks at its duties, besides each change of the layout.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +37,7 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(12);
 const REFUSALS_MAX: usize = 16;
 
 /// Runs until the future is dropped. `seeded` is `None` for a config that lists its groups.
-pub(super) async fn run(host: Host, config: BrokerConfig, seeded: Option<SeededConfig>, joining: Option<Joining>) {
+pub async fn run(host: Host, config: BrokerConfig, seeded: Option<SeededConfig>, joining: Option<Joining>) {
     let (publish, layouts) = watch::channel(None);
     let joined = finish_join(joining, canonical(&config.own_raft_address()), layouts);
     tokio::join!(Box::pin(joined), Box::pin(report_and_follow(host, config, seeded, publish)));

@@ -8,13 +8,13 @@ use bytesize::ByteSize;
 const NUMBER_MAX: u64 = i64::MAX as u64;
 
 /// Parses a whole number. Underscores may group its digits, as in TOML.
-pub(crate) fn number(text: &str) -> Result<u64, String> {
+pub fn number(text: &str) -> Result<u64, String> {
     let parsed = text.replace('_', "").parse().ok().filter(|number| *number <= NUMBER_MAX);
     parsed.ok_or_else(|| "expected a whole number of 0 or higher".to_owned())
 }
 
 /// Parses a number of milliseconds, or a duration such as `500ms` or `1h 30m`.
-pub(super) fn millis(text: &str) -> Result<u64, String> {
+pub(crate) fn millis(text: &str) -> Result<u64, String> {
     if let Ok(plain) = number(text) {
         return Ok(plain);
     }
@@ -32,7 +32,7 @@ pub(super) fn millis(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a number of bytes, or a size such as `64MiB` (powers of 1024) or `1GB` (powers of 1000).
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
+pub fn bytes(text: &str) -> Result<u64, String> {
     if let Ok(plain) = number(text) {
         return Ok(plain);
     }
@@ -50,12 +50,12 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
 }
 
 /// Writes milliseconds with the largest unit that divides them.
-pub(super) fn millis_with_unit(millis: u64) -> Option<String> {
+pub(crate) fn millis_with_unit(millis: u64) -> Option<String> {
     with_unit(millis, &[("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)])
 }
 
 /// Writes bytes with the largest binary unit that divides them.
-pub(crate) fn bytes_with_unit(bytes: u64) -> Option<String> {
+pub fn bytes_with_unit(bytes: u64) -> Option<String> {
     with_unit(bytes, &[("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)])
 }
 

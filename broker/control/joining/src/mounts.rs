@@ -5,7 +5,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 /// Whether both paths are on one mount that can be missing. The root is there while the node runs.
-pub(super) fn go_missing_together(first: &Path, second: &Path) -> bool {
+pub(crate) fn go_missing_together(first: &Path, second: &Path) -> bool {
     let mount = mount_of(first);
     mount.is_some() && mount == mount_of(second) && mount != mount_of(Path::new("/"))
 }

@@ -4,10 +4,10 @@ use anyhow::{Context, Result, anyhow};
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
-use super::file::spans;
-use super::origin::{Origin, lies_in};
-use super::shape::join;
-use super::sources::Sources;
+use crate::file::spans;
+use crate::origin::{Origin, lies_in};
+use crate::shape::join;
+use crate::sources::Sources;
 
 impl Sources {
     /// Builds a config from all values that were given.

@@ -16,28 +16,30 @@ use ledgermq_admin::as_node::NodeClient;
 use ledgermq_bootstrap::birth::{self, ClientAddress, Home, Outcome, Outsider, Record, Settings, Terms};
 use ledgermq_bootstrap::config::{BrokerConfig, History, HostPort, JoinWord, NodeIdentity, SeededConfig, canonical};
 use ledgermq_bootstrap::join_order::{self, Order};
-use ledgermq_commands::admin::joining::{Joining, Plan};
-use ledgermq_commands::admin::survey::{Survey, fingerprint};
 use ledgermq_node::Lobby;
 use ledgermq_security::{Mode, secret};
 use tokio::sync::watch;
 
-use super::adoption::{check_successor, refuse_twin};
-use super::mounts::go_missing_together;
+use crate::adoption::{check_successor, refuse_twin};
+use crate::mounts::go_missing_together;
+use crate::plan::{Joining, Plan};
+use crate::survey::{Survey, fingerprint};
 
 /// Pause between two attempts of a node that cannot enter yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A node that has its identity.
-pub(super) struct Entered {
-    pub(super) config: BrokerConfig,
-    pub(super) birth: Settings,
+pub struct Entered {
+    /// The config with which the node starts.
+    pub config: BrokerConfig,
+    /// What the node needs to call the other seeds.
+    pub birth: Settings,
     /// The rest of a join, which the running node must finish.
-    pub(super) joining: Option<Joining>,
+    pub joining: Option<Joining>,
 }
 
 /// Waits until the node has an identity.
-pub(super) async fn enter(seeded: &SeededConfig) -> Result<Entered> {
+pub async fn enter(seeded: &SeededConfig) -> Result<Entered> {
     let (sentence, shown) = watch::channel("this node reads its data folder".to_owned());
     let lobby = Lobby::open(&seeded.shared, shown)?;
     let (name, data_dir) = (seeded.name.clone(), seeded.shared.data_dir.clone());
@@ -167,7 +169,7 @@ impl Entry<'_> {
         if !exists(path)? {
             return Ok(false);
         }
-        let (old, data_dir): (BrokerConfig, _) = (ledgermq_commands::config::read(path)?, &self.home.data_dir);
+        let (old, data_dir): (BrokerConfig, _) = (ledgermq_loader::read(path)?, &self.home.data_dir);
         let identity =
             self.seeded.identity_of(&old, None).with_context(|| format!("cannot adopt {}", path.display()))?;
         if !exists(&data_dir.join(&identity.groups[0].name))? {

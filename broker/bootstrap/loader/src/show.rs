@@ -8,21 +8,21 @@ use serde::Serialize;
 use serde_json::json;
 use toml::Value;
 
-use super::origin::{Origin, lies_in};
-use super::shape::{Shape, join};
-use super::sources::Sources;
-use super::units;
+use crate::origin::{Origin, lies_in};
+use crate::shape::{Shape, join};
+use crate::sources::Sources;
+use crate::units;
 
 /// The text that replaces a secret.
 const HIDDEN: &str = "<secret>";
 
 /// One effective value.
-pub(super) struct Row<'a> {
-    pub(super) key: String,
-    pub(super) shape: &'a Shape,
+pub(crate) struct Row<'a> {
+    pub(crate) key: String,
+    pub(crate) shape: &'a Shape,
     /// `None` if the key is not set. A secret is already hidden.
-    pub(super) value: Option<Value>,
-    pub(super) origin: Origin,
+    pub(crate) value: Option<Value>,
+    pub(crate) origin: Origin,
 }
 
 /// All values that a server would run with. Secrets are hidden.
@@ -50,7 +50,7 @@ impl Sources {
         Ok(Effective { rows: self.rows(config, born)?, warnings: &self.warnings })
     }
 
-    pub(super) fn rows(&self, effective: &impl Serialize, born: &[&str]) -> Result<Vec<Row<'_>>> {
+    pub(crate) fn rows(&self, effective: &impl Serialize, born: &[&str]) -> Result<Vec<Row<'_>>> {
         let effective = Value::try_from(effective).context("cannot encode the config")?;
         let mut rows = Vec::new();
         collect_rows("", &self.shape, Some(&effective), Some(&self.values), &mut rows);

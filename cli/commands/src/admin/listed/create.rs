@@ -32,8 +32,8 @@ use uuid::Uuid;
 
 use super::join::{Inherited, NewNode, invitation, load_or_make, save_groups, validate_with_new_group};
 use super::own_member;
-use super::session::Session;
 use super::vip_clashes::Listeners;
+use crate::admin::session::Session;
 use crate::terminal::{confirm, note, say};
 
 /// Maximum size of the file written by `admin group draw`, in bytes.
@@ -41,7 +41,7 @@ const BIRTH_LEN_MAX: u64 = 64 << 10;
 
 /// Arguments of `admin group draw`.
 #[derive(Debug, Clone, Args)]
-pub(super) struct DrawArgs {
+pub(crate) struct DrawArgs {
     /// Name of the new Raft group
     #[arg(short, long, value_name = "BROKER_NAME")]
     group: String,
@@ -67,7 +67,7 @@ pub(super) struct DrawArgs {
 
 /// Arguments of `admin group create`.
 #[derive(Debug, Clone, Args)]
-pub(super) struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// File with the group's definition, as written by `ledgermq admin group draw`
     #[arg(long, value_name = "FILE")]
     birth: PathBuf,
@@ -248,7 +248,7 @@ pub(crate) fn create_replica(config: &BrokerConfig, group: &GroupConfig, format:
 }
 
 /// Generates the definition of a new group and writes it to a file.
-pub(super) async fn draw(admin: &Admin, namesrv: &[String], args: &DrawArgs, as_json: bool) -> Result<()> {
+pub(crate) async fn draw(admin: &Admin, namesrv: &[String], args: &DrawArgs, as_json: bool) -> Result<()> {
     let mut listeners = Listeners::default();
     let (cluster, cluster_id, level) = match &args.new_cluster {
         Some(name) => (name.clone(), Uuid::new_v4(), LEVEL),
@@ -278,7 +278,7 @@ pub(super) async fn draw(admin: &Admin, namesrv: &[String], args: &DrawArgs, as_
 }
 
 /// Creates this node's replica of the group defined in the file.
-pub(super) async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
+pub(crate) async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     let (admin, namesrv) = (&session.cluster.admin, &session.cluster.namesrvs);
     let birth = Birth::read(&args.birth)?;
     let inherited = match (birth.refuse_served(admin).await?, &args.first_password_file) {

@@ -17,7 +17,7 @@ use ledgermq_placement::GroupState::Retired;
 use ledgermq_placement::{Balancing, LAYOUT_LEVEL, Layout, Overview, Reports, SILENT_AFTER_MS, is_ordered};
 use uuid::Uuid;
 
-use super::joining::{Plan, PlannedReplica};
+use crate::plan::{Plan, PlannedReplica};
 
 /// Maximum number of addresses that one survey asks.
 const ASKED_MAX: usize = 2_048;
@@ -27,7 +27,7 @@ const LAYOUT_WAIT_MAX: Duration = Duration::from_secs(10);
 const LAYOUT_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The groups of a cluster, as their leaders report them.
-pub struct Survey {
+pub(crate) struct Survey {
     /// The Raft address of the empty node.
     own: String,
     groups: BTreeMap<String, Invitation>,
@@ -40,7 +40,7 @@ pub struct Survey {
 }
 
 /// Returns the fingerprint of a node's replicas, which does not depend on their order.
-pub fn fingerprint(replicas: impl Iterator<Item = Uuid>) -> u32 {
+pub(crate) fn fingerprint(replicas: impl Iterator<Item = Uuid>) -> u32 {
     replicas.fold(0, |sum, replica| sum ^ replica.as_fields().0)
 }
 
@@ -58,7 +58,12 @@ fn check_room(group: &Invitation) -> Result<()> {
 impl Survey {
     /// Asks the client's contacts, and then every member that an answer or the layout names. Fails
     /// unless every group has a serving leader.
-    pub async fn take(client: &NodeClient, seeded: &SeededConfig, cluster_id: Uuid, own: String) -> Result<Survey> {
+    pub(crate) async fn take(
+        client: &NodeClient,
+        seeded: &SeededConfig,
+        cluster_id: Uuid,
+        own: String,
+    ) -> Result<Survey> {
         let mut first = Survey::of_members(client, client.contacts().to_vec(), cluster_id, &own).await;
         if first.is_err() {
             // The seeds may hold no replica any more, and then have no client port.
@@ -160,7 +165,7 @@ impl Survey {
     }
 
     /// Says how the empty node can join.
-    pub fn advice(&self) -> String {
+    pub(crate) fn advice(&self) -> String {
         let nodes = self.nodes();
         let is_learner = |group: &Invitation| {
             group.members.iter().any(|it| canonical(&it.peer) == self.own && group.learners.contains(&it.raft_id))
@@ -232,7 +237,7 @@ impl Survey {
 
     /// Returns the time until the balancer counts the node that `plan` replaces as silent. Before
     /// that, the balancer would take the replacement for an operator's change, and would pause.
-    pub fn time_to_silence(&self, plan: &Plan) -> Duration {
+    pub(crate) fn time_to_silence(&self, plan: &Plan) -> Duration {
         let has_died = |node: &&String| **node != self.own && !self.running().contains(*node);
         let heard = plan.replaces.as_ref().filter(has_died).and_then(|node| self.reports.nodes.get(node));
         Duration::from_millis(heard.map_or(0, |heard| SILENT_AFTER_MS.saturating_sub(heard.age_ms)))
@@ -265,7 +270,7 @@ impl Survey {
     /// for each group, or none if the cluster balances.
     /// Members at this node's own address leave in any case. `is_command` is false for the config
     /// key `join`.
-    pub fn plan(&self, order: &Order, is_command: bool, founded_by_seeds: bool) -> Result<Plan> {
+    pub(crate) fn plan(&self, order: &Order, is_command: bool, founded_by_seeds: bool) -> Result<Plan> {
         let lost = self.lost_node(order, is_command)?;
         // A group with few voters must not wait for a paused balancer.
         let is_wanted = |group: &Invitation| {

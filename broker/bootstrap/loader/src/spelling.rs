@@ -4,7 +4,7 @@
 const SIMILARITY_MIN: f64 = 0.8;
 
 /// Returns the known name that is most similar to `wrong`, if any is similar enough.
-pub(crate) fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wrong = wrong.to_lowercase();
     let rated = known.into_iter().map(|name| (strsim::jaro(&wrong, &name.to_lowercase()), name));
     let best = rated.max_by(|a, b| a.0.total_cmp(&b.0));

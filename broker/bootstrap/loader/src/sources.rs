@@ -8,26 +8,26 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow};
 use toml::{Table, Value};
 
-use super::file::Document;
-use super::origin::{Origin, lies_in};
-use super::reader::Reader;
-use super::shape::Shape;
-use super::variables::{self, Server};
+use crate::file::Document;
+use crate::origin::{Origin, lies_in};
+use crate::reader::Reader;
+use crate::shape::Shape;
+use crate::variables::{self, Server};
 
 /// The values that the operator gave, in the form that the config types expect. The type does not
 /// implement `Debug`, because the values include secrets.
 pub struct Sources {
-    pub(super) shape: Shape,
+    pub(crate) shape: Shape,
     /// The server whose variables apply. `None` for a file alone.
-    pub(super) server: Option<Server>,
+    pub(crate) server: Option<Server>,
     path: Option<PathBuf>,
     /// Always a table.
-    pub(super) values: Value,
+    pub(crate) values: Value,
     /// The origin of each key, table and list item, by its full name.
-    pub(super) origins: BTreeMap<String, Origin>,
+    pub(crate) origins: BTreeMap<String, Origin>,
     /// The keys that a variable has set only because no other source did.
     fallbacks: BTreeSet<String>,
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Sources {
@@ -47,7 +47,7 @@ impl Sources {
         Sources::of_file(Some(path), shape).map(Sources::logged)
     }
 
-    pub(super) fn of(
+    pub(crate) fn of(
         server: Server,
         path: Option<&Path>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -160,7 +160,7 @@ impl Sources {
     }
 
     /// Returns the error for a config that lacks a required key.
-    pub(super) fn lacks(&self, key: &str) -> anyhow::Error {
+    pub(crate) fn lacks(&self, key: &str) -> anyhow::Error {
         let variable = self.server.map(|server| server.variable(key));
         match (&self.path, variable) {
             (Some(path), None) => anyhow!("config {} lacks the key {key}: add it", path.display()),
@@ -181,7 +181,7 @@ fn twin(key: &str) -> String {
 }
 
 /// Returns the value with the full name `key`. Missing tables and list items are created empty.
-pub(super) fn place<'a>(mut value: &'a mut Value, key: &str) -> &'a mut Value {
+pub(crate) fn place<'a>(mut value: &'a mut Value, key: &str) -> &'a mut Value {
     for step in key.split(['.', '[']).filter(|step| !step.is_empty()) {
         let item = step.strip_suffix(']').and_then(|number| number.parse::<u8>().ok()).map(usize::from);
         match item {

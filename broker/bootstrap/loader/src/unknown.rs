@@ -1,7 +1,7 @@
 //! Advice for an unknown key or word: what the operator probably meant.
 
-use super::reader::letters;
-use super::shape::{Field, Shape, join};
+use crate::reader::letters;
+use crate::shape::{Field, Shape, join};
 use crate::spelling::nearest;
 
 /// Keys of RocketMQ's `broker.conf`, each with the key that has its role here.
@@ -21,7 +21,7 @@ const ROCKETMQ_KEYS: [(&str, &str); 12] = [
 ];
 
 /// Describes the unknown key `spelt`. It stands in the table `table` of `root`, which has `fields`.
-pub(super) fn key(root: &Shape, fields: &[Field], table: &str, spelt: &str) -> String {
+pub(crate) fn key(root: &Shape, fields: &[Field], table: &str, spelt: &str) -> String {
     let unknown = format!("unknown key `{}`", join(table, &spelt.escape_debug().to_string()));
     let keys: Vec<String> = root.keys().into_iter().map(|(key, _)| key).collect();
     let last_name = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
@@ -48,7 +48,7 @@ pub(super) fn key(root: &Shape, fields: &[Field], table: &str, spelt: &str) -> S
 }
 
 /// Returns the advice for a value that is none of `words`.
-pub(super) fn word(words: &[&str], written: &str) -> String {
+pub(crate) fn word(words: &[&str], written: &str) -> String {
     let expected = format!("expected one of {}", words.join(", "));
     match nearest(written, words.iter().copied()) {
         Some(meant) => format!("{expected}; did you mean `{meant}`?"),

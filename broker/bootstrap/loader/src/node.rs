@@ -7,10 +7,10 @@ use ledgermq_bootstrap::config::{BrokerConfig, ConfigError, NodeSettings, SeedKe
 use toml::{Table, Value};
 use uuid::Uuid;
 
-use super::key_files::check_files;
-use super::show::Effective;
-use super::sources::{Sources, place};
-use super::variables::{CONFIG_VARIABLE, Server};
+use crate::key_files::check_files;
+use crate::show::Effective;
+use crate::sources::{Sources, place};
+use crate::variables::{CONFIG_VARIABLE, Server};
 
 /// The keys of a group that birth decides.
 const BORN_GROUP_KEYS: [&str; 5] = ["name", "id", "raft_id", "preferred_leader", "members"];

@@ -27,13 +27,13 @@ use ledgermq_bootstrap::config::{
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::GroupFormat;
 use ledgermq_dledger::log::meta::{LEVEL, MetaFile};
+use ledgermq_loader;
 use serde::Deserialize;
 use uuid::Uuid;
 
 use super::create::create_replica;
 use super::join::write_config;
 use super::vip_clashes::Listeners;
-use crate::config;
 use crate::secrets::{FIRST_USER, Secrets};
 use crate::terminal::{note, say};
 
@@ -54,7 +54,7 @@ const USERS_LEVEL: u32 = 2;
 
 /// Arguments of `admin birth`.
 #[derive(Debug, Clone, Args)]
-pub(super) struct BirthArgs {
+pub(crate) struct BirthArgs {
     /// TOML file that describes the new cluster. It has `groups` (the broker names), `segment_mib`,
     /// `[settings]` (copied into every broker.toml), and one `[[nodes]]` table per node with
     /// `folder`, `host` and `listeners`
@@ -114,7 +114,7 @@ enum NodeFolder {
 }
 
 /// Runs the subcommand.
-pub(super) fn run(args: &BirthArgs) -> Result<()> {
+pub(crate) fn run(args: &BirthArgs) -> Result<()> {
     let mut plan = Plan::read(&args.plan)?;
     plan.secrets = args
         .secrets
@@ -160,7 +160,7 @@ pub(super) fn run(args: &BirthArgs) -> Result<()> {
 
 /// Fails if an existing node, whose config is `old`, could not work with newly generated cluster
 /// secrets.
-pub(super) fn check_may_get_secrets(old: &BrokerConfig) -> Result<()> {
+pub(crate) fn check_may_get_secrets(old: &BrokerConfig) -> Result<()> {
     if let Some(file) = &old.cluster_secret_file {
         bail!(
             "the cluster already uses the secret {}, and a newly generated secret could not decrypt the stored \
@@ -182,7 +182,7 @@ pub(super) fn check_may_get_secrets(old: &BrokerConfig) -> Result<()> {
 
 impl Plan {
     fn read(path: &Path) -> Result<Plan> {
-        let plan: Plan = config::read(path)?;
+        let plan: Plan = ledgermq_loader::read(path)?;
         let (nodes, groups) = (plan.nodes.len(), plan.groups.len());
         ensure!((1..=MEMBERS_MAX).contains(&nodes), "the plan has {nodes} nodes: expected 1 to {MEMBERS_MAX}");
         ensure!((1..=GROUPS_MAX).contains(&groups), "the plan has {groups} groups: expected 1 to {GROUPS_MAX}");
@@ -306,7 +306,7 @@ impl Plan {
         let data_dir = node.folder.join("data");
         let data_dir =
             data_dir.to_str().with_context(|| format!("the path {} is not valid UTF-8", node.folder.display()))?;
-        let mut keys = config::settings(self.settings.clone()).context("cannot use [settings]")?;
+        let mut keys = ledgermq_loader::settings(self.settings.clone()).context("cannot use [settings]")?;
         for (key, value) in [
             ("cluster_id", cluster_id.to_string().into()),
             ("node_id", toml::Value::Integer(n as i64 + 1)),
@@ -351,7 +351,7 @@ impl NodePlan {
     fn look(&self) -> Result<NodeFolder> {
         let path = self.folder.join("broker.toml");
         if path.try_exists().with_context(|| format!("cannot read {}", path.display()))? {
-            return Ok(NodeFolder::Node(Box::new(config::read(&path)?)));
+            return Ok(NodeFolder::Node(Box::new(ledgermq_loader::read(&path)?)));
         }
         if self.folder.join("data").try_exists().with_context(|| format!("cannot read {}", self.folder.display()))? {
             bail!(
@@ -456,9 +456,9 @@ mod tests {
     /// network and from its host. That cluster also adopts the volumes of this plan.
     #[test]
     fn the_compose_cluster_has_room_for_each_vip_port_and_maps_it() {
-        let plan: Plan = toml::from_str(include_str!("../../../../tests/data/birth-plan.toml")).unwrap();
-        let compose = include_str!("../../../../docker-compose.yml");
-        let public = include_str!("../../../../docker/public.yml").replace("${LEDGERMQ_HOST}", "127.0.0.1");
+        let plan: Plan = toml::from_str(include_str!("../../../../../tests/data/birth-plan.toml")).unwrap();
+        let compose = include_str!("../../../../../docker-compose.yml");
+        let public = include_str!("../../../../../docker/public.yml").replace("${LEDGERMQ_HOST}", "127.0.0.1");
         let config = |n: usize| {
             let groups = (0..plan.groups.len()).map(|at| GroupConfig { raft_id: n as u64 + 1, ..plan.draw(at) });
             plan.config(n, Uuid::nil(), plan.with_listeners(n, groups.collect())).unwrap()
