@@ -8,6 +8,7 @@
 //! http, link                the port for probes and scrapes; Remoting requests to other servers
 //! metrics, traces           the figures of a scrape, and their text; spans for export
 //! beat, blocking, log_gate  timers that share their wake-ups; threads that may wait; a limit on log lines
+//! wait                      polling with a deadline and a reason
 //! ```
 
 #![forbid(unsafe_code)]
@@ -19,3 +20,4 @@ pub mod link;
 pub mod log_gate;
 pub mod metrics;
 pub mod traces;
+pub mod wait;

@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use ledgermq_client::Admin;
+use ledgermq_net::wait::Wait;
 use ledgermq_protocol::membership::{MembershipChange, Newcomer};
 use ledgermq_protocol::raft_status::{Member, RaftStatus};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::member_name::MemberName;
-use crate::nodes::{Asker, LEADER_TIMEOUT, POLL_INTERVAL, leader, status_at};
+use crate::nodes::{Asker, LEADER_TIMEOUT, leader, status_at};
 
 /// Lag, in bytes of log, that a learner must stay below to be promoted.
 const LAG_MAX: u64 = 4 << 20;
@@ -24,7 +25,7 @@ const CAUGHT_UP_FOR: Duration = Duration::from_secs(3);
 
 /// Maximum number of consecutive status polls in which a learner may appear inactive. A healthy
 /// learner can appear so briefly, because the leader resets its followers' "recently active" flags
-/// twice a second.
+/// twice a second. The number assumes the usual pause of a [`Wait`].
 const INACTIVE_POLLS_MAX: u32 = 4;
 
 /// Returns the Raft id of each named member.
@@ -40,7 +41,7 @@ fn ids_in(status: &RaftStatus, names: &[MemberName]) -> Result<Vec<u64>> {
 pub async fn hand_over(admin: &Admin, group: &str, to: Option<u64>) -> Result<RaftStatus> {
     let (address, RaftStatus { term: before, .. }) = leader(admin, group).await?;
     admin.transfer_leadership(&address, to).await.map_err(Error::of_order)?;
-    let until = Instant::now() + LEADER_TIMEOUT;
+    let mut wait = Wait::up_to(LEADER_TIMEOUT, format!("the new leader of {group}"));
     loop {
         let (_, status) = leader(admin, group).await?;
         // Wait for a new term only if no target was named: the term does not change if `to` is
@@ -48,10 +49,9 @@ pub async fn hand_over(admin: &Admin, group: &str, to: Option<u64>) -> Result<Ra
         if to.map_or(status.term > before, |to| status.raft_id == to) {
             return Ok(status);
         }
-        if Instant::now() >= until {
+        if wait.pause().await.is_err() {
             return Err(Error::NotHandedOver { group: group.to_owned(), leader: status.raft_id });
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -251,7 +251,7 @@ async fn change(
     asked: &MembershipChange,
     done: impl Fn(&RaftStatus) -> bool,
 ) -> Result<RaftStatus> {
-    let until = Instant::now() + LEADER_TIMEOUT;
+    let mut wait = Wait::up_to(LEADER_TIMEOUT, format!("the change of the members of {group}"));
     let mut is_proposed = false;
     let error = loop {
         let (address, status) = match leader(admin, group).await {
@@ -265,20 +265,18 @@ async fn change(
             is_proposed = true;
             continue;
         };
-        // Retrying cannot fix an invalid parameter.
-        let is_final = error.code() == Some(ResponseCode::INVALID_PARAMETER) || Instant::now() >= until;
         is_proposed |= error.outcome_unknown() || error.code() == Some(ResponseCode::SYSTEM_ERROR);
-        if is_final {
+        // Retrying cannot fix an invalid parameter.
+        if error.code() == Some(ResponseCode::INVALID_PARAMETER) || wait.pause().await.is_err() {
             break Error::of_order(error);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     };
     Err(if is_proposed { Error::MembersUnconfirmed(Box::new(error)) } else { error })
 }
 
 /// Waits until the learners have stayed within `LAG_MAX` of the leader for `CAUGHT_UP_FOR`.
 async fn wait_until_caught_up(admin: &impl Asker, group: &str, learners: &[u64], timeout: Duration) -> Result<()> {
-    let until = Instant::now() + timeout;
+    let mut wait = Wait::up_to(timeout, format!("the learners of {group} to catch up"));
     let mut near_since = None;
     let mut silent = 0;
     loop {
@@ -311,11 +309,10 @@ async fn wait_until_caught_up(admin: &impl Asker, group: &str, learners: &[u64],
             }
             Some(_) => near_since = None,
         }
-        if Instant::now() >= until {
+        if wait.pause().await.is_err() {
             let why = why.unwrap_or_else(|| "the lag has not stayed low for long enough".to_owned());
             return Err(Error::NotCaughtUp { waited: timeout, why });
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -1,8 +1,9 @@
 //! Asks single nodes for their status, and finds the leader of a Raft group by asking its members.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ledgermq_client::{Admin, CallError};
+use ledgermq_net::wait::Wait;
 use ledgermq_protocol::membership::{MembershipChange, NewMembership};
 use ledgermq_protocol::raft_status::{NodeStatus, RaftStatus};
 
@@ -10,9 +11,6 @@ use crate::error::{Error, Result};
 
 /// Timeout for finding a serving leader, and for completing a change.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Interval between two status polls.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A way to ask the nodes of a cluster: as a user, or with the keys of a node.
 #[allow(async_fn_in_trait, reason = "every caller knows the implementing type")]
@@ -50,7 +48,7 @@ pub async fn status_at(admin: &impl Asker, group: &str, address: &str) -> Result
 
 /// Waits until `group` has a serving leader, and returns its address and status.
 pub async fn leader(admin: &impl Asker, group: &str) -> Result<(String, RaftStatus)> {
-    let until = Instant::now() + LEADER_TIMEOUT;
+    let mut wait = Wait::up_to(LEADER_TIMEOUT, format!("a leader of {group}"));
     loop {
         let mut asked = admin.members_of(group).await?;
         let mut n = 0;
@@ -68,9 +66,8 @@ pub async fn leader(admin: &impl Asker, group: &str) -> Result<(String, RaftStat
                 asked.push(told);
             }
         }
-        if Instant::now() >= until {
+        if wait.pause().await.is_err() {
             return Err(Error::NoLeader { group: group.to_owned(), waited: LEADER_TIMEOUT });
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -9,6 +9,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use ledgermq_client::{CallError, Cause};
+use ledgermq_net::wait::Wait;
 pub use ledgermq_placement::{
     Balancing, Finding, FindingKind, GroupState, Layout, Order, Overview, Reason, Refusal, Settings, Transfer,
     find_node, findings, forecast,
@@ -23,7 +24,7 @@ pub use self::rows::{GroupRow, NodeRow, NodeState, groups, nodes};
 use crate::checkup::{Checkup, Group};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-use crate::nodes::{POLL_INTERVAL, status_at};
+use crate::nodes::status_at;
 
 /// Time for which a request waits for a balancer. An election and a first layout take less.
 const BALANCER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -59,7 +60,8 @@ pub async fn free_group_names(cluster: &Cluster, count: usize) -> Result<Vec<Str
 /// leader's last report may lack a new topic, or still list a deleted one.
 async fn await_holdings(cluster: &Cluster, order: &Order) -> Result<()> {
     let Order::RetireGroup { group, .. } = order else { return Ok(()) };
-    let (began, mut wanted_index) = (Instant::now(), None);
+    let mut wait = Wait::up_to(HOLDINGS_TIMEOUT, format!("a report of what {group} holds"));
+    let mut wanted_index = None;
     loop {
         let Overview { layout, reports, .. } = overview(cluster).await?;
         // The order itself deals with a group that has no leader.
@@ -76,10 +78,7 @@ async fn await_holdings(cluster: &Cluster, order: &Order) -> Result<()> {
         if wanted_index.is_some_and(|index| index <= view.holds_index) {
             return Ok(());
         }
-        if began.elapsed() >= HOLDINGS_TIMEOUT {
-            return Err(Error::HoldingsUnknown(group.clone()));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait.pause().await.map_err(|_| Error::HoldingsUnknown(group.clone()))?;
     }
 }
 
@@ -133,7 +132,9 @@ fn body(request: &Request) -> Value {
 
 /// Sends the request to one listed member after the other, until a balancer answers.
 async fn ask(cluster: &Cluster, request: &Request) -> Result<Overview> {
-    let (began, body) = (Instant::now(), body(request));
+    let mut for_balancer = Wait::up_to(BALANCER_TIMEOUT, "a balancer");
+    let mut for_broker = Wait::up_to(2 * BALANCER_TIMEOUT, "a listed broker");
+    let body = body(request);
     let changes = request.order.is_some() && !request.is_dry_run;
     loop {
         let mut listed: Vec<_> = cluster.brokers().await?.into_values().flat_map(|it| it.broker_addrs).collect();
@@ -152,14 +153,10 @@ async fn ask(cluster: &Cluster, request: &Request) -> Result<Overview> {
                 }
                 Err(error) if error.is_denied() || error.outcome_unknown() => return Err(error.into()),
                 Err(error) if !may_pass(&error) => return Err(Error::of_order(error)),
-                Err(error) if began.elapsed() >= BALANCER_TIMEOUT => return Err(Error::NoBalancer(error)),
-                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+                Err(error) => for_balancer.pause().await.map_err(|_| Error::NoBalancer(error))?,
             }
         }
-        if began.elapsed() >= 2 * BALANCER_TIMEOUT {
-            return Err(Error::NoBroker);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        for_broker.pause().await.map_err(|_| Error::NoBroker)?;
     }
 }
 

@@ -3,9 +3,10 @@
 
 mod survey;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ledgermq_client::Admin;
+use ledgermq_net::wait::Wait;
 
 pub use self::survey::{Group, Member};
 use crate::error::{Error, Result};
@@ -18,8 +19,6 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for raising the data format level of one Raft group.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A planned rise of the data format level. Older releases cannot run the cluster afterwards.
 #[derive(Debug)]
@@ -50,7 +49,8 @@ impl Raise {
                 on_raised(&group, level);
             }
         }
-        poll_until(admin, STEP_TIMEOUT, Group::is_settled).await.map_err(|error| Error::LevelRaised(Box::new(error)))
+        let wait = Wait::up_to(STEP_TIMEOUT, "all members to apply the level");
+        poll_until(admin, wait, Group::is_settled).await.map_err(|error| Error::LevelRaised(Box::new(error)))
     }
 }
 
@@ -71,21 +71,20 @@ pub fn holds(groups: &[Group]) -> Vec<String> {
 }
 
 /// Polls until every group satisfies `good` or the timeout expires, and returns the last result.
-async fn poll_until(admin: &Admin, patience: Duration, good: fn(&Group) -> bool) -> Result<Vec<Group>> {
-    let until = Instant::now() + patience;
+async fn poll_until(admin: &Admin, mut wait: Wait, good: fn(&Group) -> bool) -> Result<Vec<Group>> {
     loop {
         let groups = look(admin).await?;
-        if groups.iter().all(good) || Instant::now() >= until {
+        if groups.iter().all(good) || wait.pause().await.is_err() {
             return Ok(groups);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the Raft groups, or fails if any is not ready for the next data format level. Raising
 /// even one group's level would prevent all its nodes from being downgraded.
 async fn ready_groups(admin: &Admin) -> Result<Vec<Group>> {
-    let groups = poll_until(admin, HOLD_TIMEOUT, |group| group.holds.is_empty()).await?;
+    let wait = Wait::up_to(HOLD_TIMEOUT, "the groups to be ready for the next level");
+    let groups = poll_until(admin, wait, |group| group.holds.is_empty()).await?;
     let holds = holds(&groups);
     if holds.is_empty() { Ok(groups) } else { Err(Error::UpgradeHeld(holds)) }
 }
@@ -100,7 +99,7 @@ async fn step(admin: &Admin, group: &str, level: u32) -> Result<()> {
 /// level is applied. One request may not suffice, because a leader change can discard its log
 /// entry. Repeating is safe: a leader rejects the request while an earlier one is in progress.
 async fn propose_until_applied(admin: &Admin, group: &str, level: u32, is_proposed: &mut bool) -> Result<()> {
-    let until = Instant::now() + STEP_TIMEOUT;
+    let mut wait = Wait::up_to(STEP_TIMEOUT, format!("level {level} in {group}"));
     loop {
         let (address, status) = leader(admin, group).await?;
         if status.level >= level {
@@ -108,10 +107,9 @@ async fn propose_until_applied(admin: &Admin, group: &str, level: u32, is_propos
         }
         let answer = admin.raise_level(&address, level).await;
         *is_proposed |= answer.as_ref().err().is_none_or(|error| error.outcome_unknown());
-        if Instant::now() >= until {
+        if wait.pause().await.is_err() {
             answer.map_err(Error::of_order)?;
             return Err(Error::LevelNotApplied(STEP_TIMEOUT));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

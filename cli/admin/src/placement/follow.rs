@@ -3,14 +3,12 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use ledgermq_net::wait::Wait;
 use ledgermq_placement::{FindingKind, GroupState, Overview, Transfer, find_node, findings, forecast, plan};
 
 use super::rows::{NodeState, forwards, nodes};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-
-/// Pause between two looks. Nodes report once a second.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
 
 /// Time without any progress after which the wait fails. The cluster itself keeps trying.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -63,12 +61,15 @@ impl Pending {
 /// Waits until `goal` is reached, and calls `on_progress` after each look until then. The wait
 /// outlasts a change of the balancer, and fails after five minutes without progress.
 pub async fn follow(cluster: &Cluster, goal: &Goal, mut on_progress: impl FnMut(&Pending)) -> Result<Overview> {
-    let (mut meter, mut last, mut changed_at) = (Meter::default(), Pending::default(), Instant::now());
+    // Nodes report once a second, so more looks would show nothing new.
+    let mut wait = Wait::up_to(STALL_TIMEOUT, "the order to make progress").every(Duration::from_millis(500));
+    let mut meter = Meter::default();
+    let mut last = Pending::default();
     loop {
         let overview = match super::overview(cluster).await {
             Ok(overview) => overview,
-            Err(Error::NoBalancer(_) | Error::NoBroker) if changed_at.elapsed() < STALL_TIMEOUT => {
-                tokio::time::sleep(LOOK_PAUSE).await;
+            Err(error @ (Error::NoBalancer(_) | Error::NoBroker)) => {
+                wait.pause().await.map_err(|_| error)?;
                 continue;
             }
             Err(error) => return Err(error),
@@ -76,8 +77,12 @@ pub async fn follow(cluster: &Cluster, goal: &Goal, mut on_progress: impl FnMut(
         let Some(pending) = goal.pending(&overview)? else { return Ok(overview) };
         // A stuck copy of a busy group lacks ever more bytes, which is no progress.
         if pending.work != last.work || pending.missing_bytes < last.missing_bytes {
-            (last, changed_at) = (pending.clone(), Instant::now());
-        } else if changed_at.elapsed() >= STALL_TIMEOUT {
+            last = pending.clone();
+            wait.restart();
+        }
+        let bytes_per_second = meter.rate(Instant::now(), pending.missing_bytes);
+        on_progress(&Pending { bytes_per_second, ..pending.clone() });
+        if wait.pause().await.is_err() {
             let causes = findings(&overview.layout, &overview.reports).into_iter().map(|finding| finding.text);
             return Err(Error::PlacementStalled {
                 work: pending.work,
@@ -85,8 +90,6 @@ pub async fn follow(cluster: &Cluster, goal: &Goal, mut on_progress: impl FnMut(
                 causes: causes.collect(),
             });
         }
-        on_progress(&Pending { bytes_per_second: meter.rate(Instant::now(), pending.missing_bytes), ..pending });
-        tokio::time::sleep(LOOK_PAUSE).await;
     }
 }
 

@@ -5,18 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::time::Duration;
 
+use ledgermq_net::wait::Wait;
 use ledgermq_protocol::route::PERM_WRITE;
 use ledgermq_protocol::topic::TopicConfig;
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
 
 use super::copies::{self, Copies, Groups, message_type};
 use super::readers::{Readers, listed};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-
-/// Pause between two looks at the consumer groups that a command waits for.
-pub(super) const LOOK_PAUSE: Duration = Duration::from_millis(250);
 
 /// The keys that a change moves, and the consumer groups that may then get them out of order.
 #[derive(Debug, Clone, Serialize)]
@@ -126,16 +123,15 @@ impl KeyMoves {
         if let Some(group) = self.deferred_until.clone() {
             return Err(Error::KeysMoveLater { topic: self.topic.clone(), group });
         }
-        let began = Instant::now();
+        let mut wait = Wait::up_to(time, format!("the consumers of {}", self.topic));
         loop {
             self.look(cluster).await;
             if self.lagging.is_empty() && self.silent.is_empty() {
                 return Ok(());
             }
-            if began.elapsed() >= time {
+            if wait.pause().await.is_err() {
                 return Err(Error::StillLagging { topic: self.topic.clone(), waited: time, lag: self.lag() });
             }
-            sleep(LOOK_PAUSE).await;
         }
     }
 

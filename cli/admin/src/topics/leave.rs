@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ledgermq_net::wait::Wait;
 use ledgermq_protocol::route::PERM_WRITE;
 use ledgermq_protocol::topic::TopicConfig;
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::copies::{self, Copies, Groups, if_prompt};
-use super::key_moves::{KeyMoves, LOOK_PAUSE};
+use super::key_moves::KeyMoves;
 use super::readers::{self, Readers, listed};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -125,7 +126,8 @@ impl Leave {
         wait: Option<Duration>,
         on_pause: impl FnOnce(Duration),
     ) -> Result<()> {
-        let (closed, began) = (TopicConfig { perm: self.copy.perm & !PERM_WRITE, ..self.copy.clone() }, Instant::now());
+        let mut wait = wait.map(|timeout| Wait::up_to(timeout, "the consumers of the leaving queues"));
+        let closed = TopicConfig { perm: self.copy.perm & !PERM_WRITE, ..self.copy.clone() };
         copies::write(cluster, &self.topic, &Copies::from([(self.broker.clone(), closed)]), &copies::Intent::default())
             .await?
             .check()?;
@@ -133,16 +135,15 @@ impl Leave {
             on_pause(ROUTE_AGE_MAX);
             sleep(ROUTE_AGE_MAX).await;
         }
-        while let Some(wait) = wait {
+        while let Some(wait) = &mut wait {
             let unread = self.look(cluster).await;
             if unread.is_empty() {
                 break;
             }
-            if began.elapsed() >= wait {
+            if wait.pause().await.is_err() {
                 let (topic, broker) = (self.topic.clone(), self.broker.clone());
                 return Err(Error::NotLeftYet { topic, broker, unread: unread.to_string() });
             }
-            sleep(LOOK_PAUSE).await;
         }
         copies::delete(cluster, &self.topic, &self.broker).await
     }

@@ -7,12 +7,13 @@
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_admin::health::{Findings, StatefulSet};
 use ledgermq_admin::problem::Problem;
+use ledgermq_net::wait::Wait;
 use serde_json::json;
 
 use super::revision::RevisionArgs;
@@ -20,9 +21,6 @@ use super::session::Session;
 use super::wording::described;
 use crate::probe::http_get;
 use crate::terminal::{note, say};
-
-/// Pause between two checks of `--wait`.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Arguments of `admin health`.
 #[derive(Debug, Clone, Args)]
@@ -95,12 +93,14 @@ pub(super) async fn check_cluster(session: &Session, args: &HealthArgs) -> Resul
 /// Prints the warnings, and fails unless each group has a serving leader and, if asked, all its
 /// members.
 async fn report(session: &Session, args: &HealthArgs) -> Result<()> {
-    let (began, mut noted) = (Instant::now(), Vec::new());
+    // Each check asks every node and name server, so the checks are rarer than other looks.
+    let mut wait = Wait::up_to(args.wait.unwrap_or_default(), "a healthy cluster").every(Duration::from_secs(1));
+    let mut noted = Vec::new();
     let texts = |problems: &[Problem]| problems.iter().map(described).collect::<Vec<_>>();
     let findings = loop {
         let mut findings = Findings::examine(&session.cluster.checkup, args.all_members).await?;
         args.kept_pods.iter().for_each(|pods| findings.judge_shrinking(pods));
-        if findings.errors.is_empty() || began.elapsed() >= args.wait.unwrap_or_default() {
+        if findings.errors.is_empty() || wait.is_over() {
             break findings;
         }
         let errors = texts(&findings.errors);
@@ -108,7 +108,9 @@ async fn report(session: &Session, args: &HealthArgs) -> Result<()> {
             note(format_args!("waiting: {error}"));
         }
         noted = errors;
-        tokio::time::sleep(RETRY_PAUSE).await;
+        if wait.pause().await.is_err() {
+            break findings;
+        }
     };
     let Findings { errors, warnings, has_all_members, groups, replicas, .. } = findings;
     let (errors, warnings) = (texts(&errors), texts(&warnings));

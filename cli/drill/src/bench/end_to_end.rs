@@ -13,6 +13,7 @@ use bytes::Bytes;
 use clap::Args;
 use ledgermq_client::{MessageQueue, PullConsumer, PullConsumerConfig};
 use ledgermq_commands::terminal::{note, say};
+use ledgermq_net::wait::Wait;
 use tokio::task::JoinSet;
 
 use super::load::{Load, LoadArgs};
@@ -37,9 +38,6 @@ const PULL_WAIT: Duration = Duration::from_secs(15);
 
 /// Maximum time to wait for the last messages to reach their readers.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Interval between two checks whether all messages have arrived.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Upper limit of `--consumer-groups`.
 const CONSUMER_GROUPS_MAX: i64 = 1_000;
@@ -188,12 +186,11 @@ impl Readers {
     /// Waits until `count` messages were read or `ARRIVAL_TIMEOUT` has passed. Readers end only on
     /// an error, which is returned.
     async fn until_received(&self, count: u64, reading: &mut JoinSet<Result<()>>) -> Result<()> {
-        let until = Instant::now() + ARRIVAL_TIMEOUT;
-        while self.received.load(Ordering::Relaxed) < count && Instant::now() < until {
+        let mut wait = Wait::up_to(ARRIVAL_TIMEOUT, "the last messages");
+        while self.received.load(Ordering::Relaxed) < count && wait.pause().await.is_ok() {
             if let Some(ended) = reading.try_join_next() {
                 ended.context("a reader task failed")?.context("a reader could not get messages")?;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

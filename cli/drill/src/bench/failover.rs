@@ -24,7 +24,7 @@ use super::silences::{Kill, KillReport, QueueHistory, median_and_worst, of_kills
 use super::target::{GROUP, Target, TargetArgs};
 use crate::dev::cluster_file::NodeEntry;
 use crate::dev::control::Drill;
-use crate::dev::watched::{self, LocalCluster, PATIENCE, led_by, wait};
+use crate::dev::watched::{self, LocalCluster, led_by, wait_for};
 use crate::drill::history::{Clock, Event, FaultAction};
 use crate::failure::Outcome;
 use crate::grpc::GrpcArgs;
@@ -384,9 +384,9 @@ impl Script {
     /// Waits until every queue has acknowledged two more messages: the one in flight at the fault,
     /// and one sent after it.
     async fn until_all_serve(&self, before: &[u64]) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let mut wait = wait_for("every queue to be served again");
         while self.acknowledged().iter().zip(before).any(|(now, before)| *now < before + 2) {
-            wait(until, "every queue to be served again").await?;
+            wait.pause().await?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_admin::{Cluster, placement};
@@ -16,6 +16,7 @@ use ledgermq_bootstrap::config::GrpcConfig;
 use ledgermq_client::Client;
 use ledgermq_commands::admin::listed::join::{accept, invitation, write_config};
 use ledgermq_commands::identity;
+use ledgermq_net::wait::Wait;
 
 use super::cluster_file::ClusterFile;
 use super::control::{self, Reply, Request};
@@ -24,9 +25,6 @@ use super::{certificates, configs};
 
 /// Longest wait for the balancer to list a node that runs.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Pause between two looks at the layout.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Adds a node with a replica of each of `groups`, or of all groups if that is empty. Returns its
 /// id, its pid, and each replica's broker name, Raft id and client address.
@@ -98,13 +96,13 @@ async fn start(
 /// Waits until the balancer counts the node, so that the next command can rely on it.
 async fn await_layout(plan: &Plan, id: u64) -> Result<()> {
     let cluster = Cluster::new(&identity::client_config([plan.namesrv_list()]))?;
-    let (address, began) = (plan.raft(id).to_string(), Instant::now());
+    let address = plan.raft(id).to_string();
+    let mut wait = Wait::up_to(JOIN_TIMEOUT, format!("the balancer to list node {id}"));
     while !placement::overview(&cluster).await.is_ok_and(|overview| overview.layout.nodes.contains_key(&address)) {
         ensure!(
-            began.elapsed() < JOIN_TIMEOUT,
+            wait.pause().await.is_ok(),
             "node {id} runs, but the balancer does not list it yet: see `ledgermq admin health`"
         );
-        tokio::time::sleep(LOOK_PAUSE).await;
     }
     Ok(())
 }

@@ -3,16 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use ledgermq_commands::probe::{self, LeaderProbe};
+use ledgermq_net::wait::{TimedOut, Wait};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster_file::{ClusterFile, NodeEntry};
-
-/// Interval between two polls of the cluster.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Timeout of every wait. If it expires, the cluster counts as failed.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
@@ -37,7 +35,7 @@ impl LocalCluster {
     /// Waits until the name server lists a leader for each of these broker names, and returns their
     /// nodes.
     pub(crate) async fn leaders(&self, broker_names: &[&str]) -> Result<BTreeMap<String, NodeEntry>> {
-        let until = Instant::now() + PATIENCE;
+        let mut wait = wait_for("a leader of every broker name");
         loop {
             if let Ok(addresses) = self.probe.leaders().await {
                 let cluster = ClusterFile::read(&self.dir)?;
@@ -50,18 +48,19 @@ impl LocalCluster {
                     return Ok(leaders);
                 }
             }
-            wait(until, "a leader of every broker name").await?;
+            wait.pause().await?;
         }
     }
 
     /// Waits until every node except `dead` reports on `/readyz` that it takes part in its Raft
     /// groups and that their leaders serve.
     pub(crate) async fn until_ready(&self, dead: Option<u64>) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let mut wait = wait_for("the nodes to take part");
         for node in self.nodes()?.into_iter().filter(|node| Some(node.id) != dead) {
             let address = node.http.parse().with_context(|| format!("{} is not a valid address", node.http))?;
             while !probe::http_ok(address, "/readyz").await {
-                wait(until, &format!("node {} to take part", node.id)).await?;
+                let of_node = |late| TimedOut { reason: format!("node {} to take part", node.id), ..late };
+                wait.pause().await.map_err(of_node)?;
             }
         }
         Ok(())
@@ -69,9 +68,9 @@ impl LocalCluster {
 
     /// Restarts a killed node and returns its pid.
     pub(crate) async fn restart(&self, node: u64) -> Result<u32> {
-        let until = Instant::now() + PATIENCE;
+        let mut wait = wait_for("the supervisor to notice the kill");
         while self.nodes()?.iter().any(|entry| entry.id == node && entry.pid != 0) {
-            wait(until, "the supervisor to notice the kill").await?;
+            wait.pause().await?;
         }
         super::restart_node(&self.dir, node).await
     }
@@ -98,11 +97,7 @@ pub(crate) fn signal<T>(node: &NodeEntry, signal: Signal, before: impl FnOnce() 
     Ok(noted)
 }
 
-/// Sleeps for one poll interval. Fails if the deadline `until` has passed.
-pub(crate) async fn wait(until: Instant, what: &str) -> Result<()> {
-    if Instant::now() > until {
-        bail!("timed out after {} s waiting for {what}", PATIENCE.as_secs());
-    }
-    tokio::time::sleep(POLL_INTERVAL).await;
-    Ok(())
+/// Begins a wait of [`PATIENCE`]. Its pauses are short, because they blur the measured times.
+pub(crate) fn wait_for(reason: impl Into<String>) -> Wait {
+    Wait::up_to(PATIENCE, reason).every(Duration::from_millis(20))
 }

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ledgermq_admin::Cluster;
 use ledgermq_admin::placement::{self, Order};
 use ledgermq_commands::identity::client_config;
+use ledgermq_net::wait::Wait;
 use rustix::process::Signal;
 
 use super::census::Census;
@@ -31,9 +32,6 @@ use crate::dev::{add_node, remove_node};
 
 /// Number of zones, of the nodes at the start, and of each group's voters.
 const ZONES: usize = 3;
-
-/// Interval between two looks at the groups' members.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time without a change of members after which the cluster counts as stuck. It covers the copy of
 /// a replica, and the time for which a removed replica forwards requests.
@@ -160,7 +158,9 @@ impl Growth {
     /// Watches the groups until `is_reached` holds. Fails as soon as a group depends on one zone,
     /// or a node has ended that the drill did not kill.
     async fn until(&mut self, what: &str, is_reached: impl Fn(&Census) -> bool) -> Result<Census> {
-        let (mut members, mut changes, mut changed_at) = (None, 0, Instant::now());
+        let mut wait = Wait::up_to(STUCK_AFTER, what);
+        let mut members = None;
+        let mut changes = 0;
         loop {
             let nodes = self.cluster.nodes()?;
             if let Some(node) = nodes.iter().find(|node| self.pids.get(&node.id).is_some_and(|pid| *pid != node.pid)) {
@@ -175,7 +175,8 @@ impl Growth {
                         return Ok(census);
                     }
                     if members.replace(census.members.clone()).is_some_and(|before| before != census.members) {
-                        (changes, changed_at) = (changes + 1, Instant::now());
+                        changes += 1;
+                        wait.restart();
                         if self.kill_balancer {
                             self.restart_balancer(&census).await?;
                         }
@@ -186,8 +187,7 @@ impl Growth {
                 Err(error) => format!("{error:#}"),
             };
             ensure!(changes <= CHANGES_PER_GROUP_MAX * self.groups.len(), "the moves do not end in {what}: {seen}");
-            ensure!(changed_at.elapsed() < STUCK_AFTER, "timed out waiting for {what}: {seen}");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            ensure!(wait.pause().await.is_ok(), "timed out waiting for {what}: {seen}");
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use ledgermq_admin::members::hand_over;
 use ledgermq_admin::nodes::leader;
+use ledgermq_net::wait::Wait;
 
 use super::history::{Event, FaultAction, RecorderHandle};
 use super::load;
@@ -24,9 +25,6 @@ const KILL_SPAN: Duration = Duration::from_secs(60);
 
 /// Interval at which the drill raises the number of messages that its senders may send.
 const STEP: Duration = Duration::from_millis(2);
-
-/// Interval between two checks whether a process is gone.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Number of consecutive unanswered checks after which a process counts as gone.
 const UNANSWERED_MIN: u32 = 2;
@@ -91,12 +89,12 @@ impl HandOverScript {
     }
 
     async fn until_gone(&self, address: &str) -> Result<()> {
-        let until = Instant::now() + KILL_SPAN;
+        // The kill is noticed only after several looks, so their pauses are short.
+        let mut wait = Wait::up_to(KILL_SPAN, "the kill of the leader").every(Duration::from_millis(50));
         let mut unanswered = 0;
         while unanswered < UNANSWERED_MIN {
-            ensure!(Instant::now() < until, "the leader at {address} still answers: it was not killed in time");
+            ensure!(wait.pause().await.is_ok(), "the leader at {address} still answers: it was not killed in time");
             unanswered = if self.stage.admin.raft_status(address).await.is_ok() { 0 } else { unanswered + 1 };
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

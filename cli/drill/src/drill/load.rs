@@ -6,13 +6,12 @@
 //! left to show that the broker name has recovered.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use anyhow::Result;
 use ledgermq_client::MessageQueue;
 use tokio::sync::Semaphore;
 
-use crate::dev::watched::{PATIENCE, wait};
+use crate::dev::watched::wait_for;
 
 /// Counts the messages that a drill has sent, and limits how many it may send so far.
 pub(crate) struct Load {
@@ -144,7 +143,7 @@ impl Part {
 /// for a long time.
 pub(crate) async fn until_acknowledged(part: &Part, count: u64) -> Result<()> {
     let mut seen = 0;
-    let mut until = Instant::now() + PATIENCE;
+    let mut wait = wait_for(format!("the next acknowledgement of {}", part.broker_name));
     loop {
         let now = part.acknowledged();
         if now >= count {
@@ -152,9 +151,9 @@ pub(crate) async fn until_acknowledged(part: &Part, count: u64) -> Result<()> {
         }
         if now > seen {
             seen = now;
-            until = Instant::now() + PATIENCE;
+            wait.restart();
         }
-        wait(until, &format!("the next acknowledgement of {}", part.broker_name)).await?;
+        wait.pause().await?;
     }
 }
 

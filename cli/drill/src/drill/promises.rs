@@ -19,6 +19,7 @@ use ledgermq_client::{
     Client, Decision, Message, MessageQueue, NewTopic, ProducerConfig, PullConsumer, PullConsumerConfig,
     ReceivedMessage, SendError, SendReceipt, TransactionProducer,
 };
+use ledgermq_net::wait::Wait;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -49,9 +50,6 @@ const ASKED_AFTER: &str = "1";
 
 /// Timeout at the end of a drill, for outstanding messages and for a last successful send.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Interval between two checks for outstanding messages.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Inputs of the tasks that exercise offsets, delayed messages and transactions.
 pub(crate) struct Promises {
@@ -183,10 +181,8 @@ impl Running {
         while let Some(ended) = self.senders.join_next().await {
             ended.context("a sender task failed")??;
         }
-        let until = Instant::now() + FINISH_TIMEOUT;
-        while Instant::now() < until && !self.awaited.is_over() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let mut wait = Wait::up_to(FINISH_TIMEOUT, "the outstanding messages");
+        while !self.awaited.is_over() && wait.pause().await.is_ok() {}
         let _ = self.all_sent.send(true);
         (&mut self.reader).await.context("a reader task failed")?
     }

@@ -48,9 +48,6 @@ const EFFECT_GRACE: Duration = Duration::from_secs(1);
 /// Amount by which a clock is set forward or back.
 const CLOCK_STEP_MS: i64 = 3_600_000;
 
-/// Interval between two checks whether a process has exited.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
@@ -445,9 +442,9 @@ impl Strikes {
             // The drill cannot restart a node of a remote cluster, so wait until a container
             // runtime or the operator does.
             None => {
-                let until = Instant::now() + PATIENCE;
+                let mut wait = watched::wait_for("the node to be restarted");
                 while status_at(&self.stage.admin, name, &victim.address).await.is_err() {
-                    watched::wait(until, "the node to be restarted").await?;
+                    wait.pause().await?;
                 }
                 self.note(history, FaultAction::Restart, victim.number, Vec::new()).await?;
             }
@@ -481,9 +478,9 @@ impl Strikes {
         kill_process(pid, Signal::KILL).context("cannot kill a name server")?;
         self.say(format_args!("kill -9 of name server {number}, for {} s", self.lasts.as_secs_f32()));
         let (seen, ()) = tokio::join!(sees_refusal(address, EFFECT_TIMEOUT), tokio::time::sleep(self.lasts));
-        let until = Instant::now() + PATIENCE;
+        let mut wait = watched::wait_for("a name server to start again");
         while restart_namesrv(dir, number).await.is_err() {
-            watched::wait(until, "a name server to start again").await?;
+            wait.pause().await?;
         }
         self.note(history, FaultAction::RestartNamesrv, number, Vec::new()).await?;
         Ok(seen)
@@ -499,10 +496,9 @@ impl Strikes {
             self.note(history, FaultAction::Terminate, node.id, led).await?;
             watched::signal(node, Signal::TERM, || ())?;
             self.say(format_args!("node {} is told to stop", node.id));
-            let until = Instant::now() + PATIENCE;
+            let mut wait = watched::wait_for(format!("node {} to stop", node.id));
             while cluster.nodes()?.iter().any(|it| it.id == node.id && it.pid != 0) {
-                ensure!(Instant::now() < until, "node {} did not stop in time", node.id);
-                tokio::time::sleep(POLL_INTERVAL).await;
+                ensure!(wait.pause().await.is_ok(), "node {} did not stop in time", node.id);
             }
             self.restart(node.id, history).await?;
             self.until_service().await?;

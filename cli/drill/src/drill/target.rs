@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
@@ -12,6 +12,7 @@ use ledgermq_client::Client;
 use ledgermq_commands::admin::wording::reworded;
 use ledgermq_commands::identity::{IdentityArgs, client_config};
 use ledgermq_commands::terminal::note;
+use ledgermq_net::wait::Wait;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde_json::json;
 
@@ -23,9 +24,6 @@ use crate::grpc::{AccessPoints, GrpcArgs};
 /// Timeout for the last node of a local cluster to start. `ledgermq dev` reports ready as soon as a
 /// majority runs.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Interval between two polls of a starting cluster.
-const START_POLL: Duration = Duration::from_millis(200);
 
 /// Timeout for a response from a node or a name server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -97,14 +95,13 @@ impl Target {
     /// Counts the responding voters of each group. With `for_faults`, also checks whether each node
     /// allows simulated faults.
     pub(crate) async fn survey(&self, for_faults: bool) -> Result<Survey> {
-        let deadline = Instant::now() + START_TIMEOUT;
+        let mut wait = Wait::up_to(START_TIMEOUT, "all voters to answer");
         loop {
             let survey = self.survey_once(for_faults).await?;
             let is_complete = survey.groups.values().all(|voters| voters.answering == voters.all);
-            if is_complete || self.dir.is_none() || Instant::now() >= deadline {
+            if is_complete || self.dir.is_none() || wait.pause().await.is_err() {
                 return Ok(survey);
             }
-            tokio::time::sleep(START_POLL).await;
         }
     }
 

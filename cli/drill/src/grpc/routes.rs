@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ledgermq_grpc::pb;
+use ledgermq_net::wait::Wait;
 use parking_lot::Mutex;
 use rand::seq::IteratorRandom;
 
@@ -21,9 +22,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Longest wait for a topic's first route. A node may need a moment to learn of a new topic.
 const FIRST_ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Pause between two rounds of queries for a topic's first route.
-const FIRST_ROUTE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Shortest interval between two route queries after failed calls.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -46,11 +44,11 @@ struct State {
 impl Routes {
     /// Asks the access points for a route of `topic` that has all of `broker_names`.
     pub(super) async fn fetch(access_points: &AccessPoints, topic: &str, broker_names: &[&str]) -> Result<Routes> {
-        let began = Instant::now();
+        let mut wait = Wait::up_to(FIRST_ROUTE_TIMEOUT, format!("the gRPC route of {topic}"));
         let routes = Routes {
             topic: pb::Resource::named(topic),
             client_id: format!("ledgermq@{}@{:08x}", std::process::id(), rand::random::<u32>()),
-            state: Mutex::new(State { nodes: BTreeMap::new(), members: BTreeMap::new(), queried_at: began }),
+            state: Mutex::new(State { nodes: BTreeMap::new(), members: BTreeMap::new(), queried_at: Instant::now() }),
         };
         let nodes = access_points.addresses.iter().map(|address| routes.node_at(&mut routes.state.lock(), address));
         let nodes: Vec<Arc<Node>> = nodes.collect::<Result<_>>()?;
@@ -72,10 +70,9 @@ impl Routes {
                     Err(failure) => last = failure.error,
                 }
             }
-            if began.elapsed() > FIRST_ROUTE_TIMEOUT {
+            if wait.pause().await.is_err() {
                 return Err(last).with_context(|| format!("cannot get the gRPC route of topic {topic}"));
             }
-            tokio::time::sleep(FIRST_ROUTE_PAUSE).await;
         }
     }
 
