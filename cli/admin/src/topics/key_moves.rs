@@ -62,14 +62,10 @@ impl KeyMoves {
         before: &Copies,
         after: &Copies,
     ) -> Option<KeyMoves> {
-        let percent = |takes: fn(&TopicConfig) -> bool, staying: fn(&[Queue<'_>], &[Queue<'_>]) -> f64| {
-            let (before, after) = (queues(before, &groups.closed, takes), queues(after, &groups.closed, takes));
-            let moving = if before == after || after.is_empty() { 0.0 } else { 1.0 - staying(&before, &after) };
-            (!before.is_empty()).then(|| if moving > 0.0 { (moving * 100.0).round().max(1.0) as u32 } else { 0 })
-        };
-        let remoting_percent = percent(|_| true, staying_by_remainder)?;
-        let grpc_percent = percent(|copy| matches!(message_type(copy), "FIFO" | "MIXED"), staying_by_jumps);
-        if remoting_percent == 0 && grpc_percent.unwrap_or(0) == 0 {
+        let remoting_percent = Producers::Remoting.moving_percent(before, after, &groups.closed)?;
+        let grpc_percent = Producers::Grpc.moving_percent(before, after, &groups.closed);
+        let moves_grpc_keys = grpc_percent.is_some_and(|percent| percent > 0);
+        if remoting_percent == 0 && !moves_grpc_keys {
             return None;
         }
         let mut moves = KeyMoves {
@@ -79,8 +75,8 @@ impl KeyMoves {
             lagging: BTreeMap::new(),
             silent: Vec::new(),
             unordered: BTreeMap::new(),
-            deferred_until: groups.missing_orderer.clone().filter(|_| grpc_percent.is_some_and(|percent| percent > 0)),
-            is_declared: before.values().any(|copy| copy.order || message_type(copy) == "FIFO"),
+            deferred_until: if moves_grpc_keys { groups.missing_orderer.clone() } else { None },
+            is_declared: before.values().any(declares_order),
             is_ordered: false,
             brokers: before.keys().cloned().collect(),
         };
@@ -90,7 +86,9 @@ impl KeyMoves {
         if !added.is_empty() {
             moves.find_unordered(cluster, &readers, &added).await;
         }
-        (moves.is_ordered || !moves.silent.is_empty()).then_some(moves)
+        // A silent Raft group may have the only consumer group that reads in order.
+        let may_be_ordered = moves.is_ordered || !moves.silent.is_empty();
+        may_be_ordered.then_some(moves)
     }
 
     /// Finds the `readers` that lose their order in the `added` Raft groups. A consumer group that
@@ -182,12 +180,58 @@ async fn ordered_in(cluster: &Cluster, broker: &str, groups: &BTreeSet<String>) 
 /// A broker name and a queue id.
 type Queue<'a> = (&'a str, i32);
 
-/// Returns the queues over which producers hash their keys, in the producers' order.
-fn queues<'a>(copies: &'a Copies, closed: &BTreeSet<String>, takes: fn(&TopicConfig) -> bool) -> Vec<Queue<'a>> {
-    let open = copies.iter().filter(|(broker, copy)| !closed.contains(*broker) && copy.perm & PERM_WRITE != 0);
-    let of_copy =
-        |(broker, copy): (&'a String, &TopicConfig)| (0..copy.write_queue_nums).map(|id| (broker.as_str(), id));
-    open.filter(|(_, copy)| takes(copy)).flat_map(of_copy).collect()
+/// Whether a topic's settings say that it is ordered, in the words of either protocol.
+fn declares_order(copy: &TopicConfig) -> bool {
+    copy.order || message_type(copy) == "FIFO"
+}
+
+/// The two kinds of producers. They spread their keys over different queues, by different hashes.
+#[derive(Debug, Clone, Copy)]
+enum Producers {
+    Remoting,
+    Grpc,
+}
+
+impl Producers {
+    /// Returns the share of keys that go to another queue, or `None` if these producers had none.
+    fn moving_percent(self, before: &Copies, after: &Copies, closed: &BTreeSet<String>) -> Option<u32> {
+        let before = self.queues(before, closed);
+        let after = self.queues(after, closed);
+        if before.is_empty() {
+            return None;
+        }
+        // A topic that is left without queues takes no message that could overtake another.
+        if before == after || after.is_empty() {
+            return Some(0);
+        }
+        let moving = match self {
+            Producers::Remoting => 1.0 - staying_by_remainder(&before, &after),
+            Producers::Grpc => 1.0 - staying_by_jumps(&before, &after),
+        };
+        // A tiny share counts as 1 %, because 0 % promises that no key moves.
+        Some(if moving > 0.0 { (moving * 100.0).round().max(1.0) as u32 } else { 0 })
+    }
+
+    /// Returns the queues over which these producers hash their keys, in the producers' order.
+    fn queues<'a>(self, copies: &'a Copies, closed: &BTreeSet<String>) -> Vec<Queue<'a>> {
+        let mut queues = Vec::new();
+        for (broker, copy) in copies {
+            let is_open = !closed.contains(broker) && copy.perm & PERM_WRITE != 0;
+            if is_open && self.send_keys_to(copy) {
+                queues.extend((0..copy.write_queue_nums).map(|id| (broker.as_str(), id)));
+            }
+        }
+        queues
+    }
+
+    fn send_keys_to(self, copy: &TopicConfig) -> bool {
+        match self {
+            // The key is the application's own affair, so any topic may get one.
+            Producers::Remoting => true,
+            // Only these types of topic take a message that has a message group.
+            Producers::Grpc => matches!(message_type(copy), "FIFO" | "MIXED"),
+        }
+    }
 }
 
 /// Returns both positions of each queue that is in both lists.
