@@ -64,48 +64,79 @@ pub async fn is_growing(store: &Store, now_ms: u64) -> Result<bool, StoreError> 
     Ok(list_heads(store).await? != before)
 }
 
+/// Chooses one backup for each broker name that the cluster had at `time_ms`.
 fn choose(mut found: Vec<Source>, time_ms: u64, without: &[String]) -> Result<Vec<Source>, RestoreError> {
-    if found.iter().any(|it| it.card.cluster_id != found[0].card.cluster_id) {
-        return Err(RestoreError::TwoClusters);
-    }
-    let is_known = |name: &String| {
-        found.iter().any(|it| it.card.name == *name || it.id.to_string() == *name || it.card.living.contains(name))
-    };
-    if let Some(unknown) = without.iter().find(|name| !is_known(name)) {
-        return Err(RestoreError::GroupUnknown(unknown.clone()));
-    }
+    check_one_cluster(&found)?;
+    check_known(without, &found)?;
     found.retain(|it| !without.contains(&it.id.to_string()));
     found.sort_by_key(|it| (it.card.recovered_ms, it.last_ms, it.id));
-    let mut chosen = BTreeMap::<String, Source>::new();
-    for next in found.clone() {
-        let source = chosen.entry(next.card.name.clone()).or_insert_with(|| next.clone());
+    let by_name = choose_by_name(&found, time_ms);
+    let wanted = Vec::from_iter(by_name.values().filter(|it| !without.contains(&it.card.name)));
+    for source in &wanted {
+        check_no_rival(source, &found, time_ms)?;
+    }
+    check_none_missing(&by_name, without)?;
+    let living = Vec::from_iter(wanted.into_iter().filter(|it| !was_retired(it, &by_name, time_ms)).cloned());
+    if living.is_empty() { Err(RestoreError::Empty) } else { Ok(living) }
+}
+
+fn check_one_cluster(found: &[Source]) -> Result<(), RestoreError> {
+    let is_one = found.iter().all(|it| it.card.cluster_id == found[0].card.cluster_id);
+    if is_one { Ok(()) } else { Err(RestoreError::TwoClusters) }
+}
+
+/// Refuses a mistyped name or id, which would restore a group that the operator has left out.
+fn check_known(without: &[String], found: &[Source]) -> Result<(), RestoreError> {
+    for word in without {
+        let names_it =
+            |it: &Source| it.card.name == *word || it.id.to_string() == *word || it.card.living.contains(word);
+        if !found.iter().any(names_it) {
+            return Err(RestoreError::GroupUnknown(word.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Returns for each broker name the last group that had begun by `time_ms`, or else its first one.
+/// Each source gets the ids and addresses of all groups of its name.
+fn choose_by_name(oldest_first: &[Source], time_ms: u64) -> BTreeMap<String, Source> {
+    let mut by_name = BTreeMap::<String, Source>::new();
+    for next in oldest_first.iter().cloned() {
+        let source = by_name.entry(next.card.name.clone()).or_insert_with(|| next.clone());
         for id in next.card.replaces.iter().chain([&next.id]) {
             if !source.all_ids.contains(id) {
                 source.all_ids.push(*id);
             }
         }
         source.all_clients.extend(next.card.clients.iter().cloned());
+        let has_begun = next.card.recovered_ms <= time_ms;
         // A wrong clock must not put a group after its own successor.
-        if next.card.recovered_ms <= time_ms && !source.card.replaces.contains(&next.id) {
-            (source.id, source.card, source.last_ms) = (next.id, next.card, next.last_ms);
+        let is_replaced = source.card.replaces.contains(&next.id);
+        if has_begun && !is_replaced {
+            source.id = next.id;
+            source.card = next.card;
+            source.last_ms = next.last_ms;
         }
     }
-    let mut wanted = chosen.values().filter(|it| !without.contains(&it.card.name));
-    wanted.try_for_each(|source| check_no_rival(source, &found, time_ms))?;
-    let newest = chosen.values().max_by_key(|it| it.last_ms).ok_or(RestoreError::Empty)?;
-    if let Some(name) = newest.card.living.iter().find(|name| !chosen.contains_key(*name) && !without.contains(name)) {
-        return Err(RestoreError::GroupMissing(name.clone()));
+    by_name
+}
+
+/// Refuses a backup that lacks a group. The newest card names the groups that lived at its time.
+fn check_none_missing(by_name: &BTreeMap<String, Source>, without: &[String]) -> Result<(), RestoreError> {
+    let newest = by_name.values().max_by_key(|it| it.last_ms).ok_or(RestoreError::Empty)?;
+    match newest.card.living.iter().find(|name| !by_name.contains_key(*name) && !without.contains(name)) {
+        Some(name) => Err(RestoreError::GroupMissing(name.clone())),
+        None => Ok(()),
     }
-    let has_ended = |source: &Source| {
-        let mut later =
-            chosen.values().filter(|it| it.last_ms > source.last_ms && !it.card.living.is_empty()).peekable();
-        source.last_ms < time_ms
-            && later.peek().is_some()
-            && later.all(|it| !it.card.living.contains(&source.card.name))
-    };
-    let sources =
-        Vec::from_iter(chosen.values().filter(|it| !has_ended(it) && !without.contains(&it.card.name)).cloned());
-    if sources.is_empty() { Err(RestoreError::Empty) } else { Ok(sources) }
+}
+
+/// Whether a group was retired before `time_ms`. An old backup alone does not show that, because
+/// the group may only have been down. So all later cards that list the groups must leave it out.
+fn was_retired(source: &Source, by_name: &BTreeMap<String, Source>, time_ms: u64) -> bool {
+    let is_witness = |other: &&Source| other.last_ms > source.last_ms && !other.card.living.is_empty();
+    let witnesses = Vec::from_iter(by_name.values().filter(is_witness));
+    let is_listed = witnesses.iter().any(|witness| witness.card.living.contains(&source.card.name));
+    source.last_ms < time_ms && !witnesses.is_empty() && !is_listed
 }
 
 /// Refuses to guess if another group of the same name has gone on after `source` has ended. Either
@@ -113,10 +144,9 @@ fn choose(mut found: Vec<Source>, time_ms: u64, without: &[String]) -> Result<Ve
 fn check_no_rival(source: &Source, found: &[Source], time_ms: u64) -> Result<(), RestoreError> {
     let lead_ms = |other: &Source| other.last_ms.min(time_ms).saturating_sub(source.last_ms);
     let mut others = found.iter().filter(|it| it.card.name == source.card.name && it.card.recovered_ms <= time_ms);
-    others.find(|other| lead_ms(other) > RIVAL_LEAD_MS).map_or(Ok(()), |rival| {
-        let (name, lead_min) = (source.card.name.clone(), lead_ms(rival) / 60_000);
-        Err(RestoreError::Rivals { name, recovered: source.id, longer: rival.id, lead_min })
-    })
+    let Some(rival) = others.find(|other| lead_ms(other) > RIVAL_LEAD_MS) else { return Ok(()) };
+    let lead_min = lead_ms(rival) / 60_000;
+    Err(RestoreError::Rivals { name: source.card.name.clone(), recovered: source.id, longer: rival.id, lead_min })
 }
 
 #[cfg(test)]
