@@ -2,6 +2,7 @@
 //! group commits the result.
 
 mod former;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use ledgermq_protocol::topic::TopicConfig;
 use crate::entry::{Entry, Value, Variant, kind};
 use crate::item::Item;
 use crate::order::{ConsumerGroupChange, Order};
-use crate::report::{Change, GroupRow, Report};
+use crate::report::GroupRow;
 use crate::retention::RetentionOrder;
 
 /// Read access to a copy of the catalogue.
@@ -199,130 +200,6 @@ impl<'a> Draft<'a> {
             entry.set_common(changed(entry.common.as_ref()));
             (entry.ordered_ms, entry.last_order_ms) = (ordered_ms, ordered_ms);
         });
-    }
-
-    /// Takes a Raft group's report. `file_retention_ms` is the `retention_ms` of this node's config
-    /// file, and stands in for the groups that have not reported theirs.
-    pub fn report(&mut self, report: &Report, file_retention_ms: u64) {
-        if !report.former.is_empty() {
-            return report.former.iter().for_each(|former| _ = self.inherit(former, report));
-        }
-        let (group, before) = (&report.group, self.group_row(&report.group));
-        let heard_index = before.as_ref().map_or(0, |row| row.heard_from(&report.row.id));
-        if report.row.heard_index < heard_index {
-            return;
-        }
-        self.groups.insert(group.clone());
-        let was_imported = before.as_ref().is_some_and(|row| row.is_imported);
-        let is_other = |row: &GroupRow| row.id != report.row.id || row.file_settings != report.row.file_settings;
-        let mut has_news = before.as_ref().is_none_or(is_other) || (report.row.is_imported && !was_imported);
-        for item in &report.choices {
-            self.take_choice(item, report);
-        }
-        // The settings come first, because a topic without a retention has that of its group.
-        let (settings, others): (Vec<_>, Vec<_>) =
-            report.changes.iter().partition(|(item, _)| matches!(item, Item::Setting(_)));
-        for (item, change) in settings.into_iter().chain(others) {
-            let mut entry = self.entry(item);
-            let had_retention = entry.topic_in(group).and_then(retention_of).is_some();
-            match change {
-                // A later order has replaced the whole of a setting. It may have changed only a
-                // part of any other item, so `admin health` lets the operator choose.
-                Change::Asked { value, index, asked_ms, .. }
-                    if *index > heard_index && *asked_ms < entry.last_order_ms =>
-                {
-                    if !matches!(item, Item::Setting(_)) {
-                        entry.deletions.remove(group);
-                        entry.earlier.remove(group);
-                        entry.set(group, value.clone(), false);
-                    }
-                }
-                Change::Asked { value, index, for_all_ms, asked_ms, retention } if *index > heard_index => {
-                    entry.deletions.remove(group);
-                    entry.earlier.remove(group);
-                    if matches!(item, Item::Topic(_)) {
-                        let is_ordered = retention.as_ref().is_some_and(|it| it.for_all.is_some());
-                        match value {
-                            Some(Value::Topic(new)) if *for_all_ms > 0 => entry.mark_missed(group, new, is_ordered),
-                            _ => _ = entry.missed.remove(group),
-                        }
-                    } else if *for_all_ms > entry.ordered_ms
-                        && (entry.variant_of(group).is_none() || matches!(item, Item::Setting(_)))
-                    {
-                        entry.order_common(value.clone(), *for_all_ms);
-                    }
-                    entry.set(group, value.clone(), true);
-                    if item.is_retention_setting() {
-                        entry.own_orders_ms.insert(group.clone(), *asked_ms);
-                    }
-                }
-                Change::Found(value) if entry.takes_found(group, report.is_import && !was_imported) => {
-                    entry.set(group, value.clone(), false);
-                }
-                Change::Deleted(deletion) if entry.deletion_in(group) == Some(*deletion) => {
-                    entry.deletions.remove(group);
-                }
-                Change::Asked { .. } | Change::Found(_) | Change::Deleted(_) => continue,
-            }
-            if matches!(item, Item::Topic(_)) {
-                self.merge_retention(&mut entry, report, change, had_retention, file_retention_ms);
-            }
-            entry.agree(&self.holders(item), self.now_ms);
-            self.store(item, entry);
-            has_news = true;
-        }
-        if has_news {
-            let row = GroupRow { is_imported: was_imported || report.row.is_imported, ..report.row.clone() };
-            let row = serde_json::to_vec(&row).expect("a row has only text and numbers");
-            self.changed.insert(GroupRow::key(group), Some(row.into()));
-        }
-    }
-
-    fn take_choice(&mut self, item: &Item, report: &Report) {
-        let mut entry = self.entry(item);
-        if entry.awaits_choice(&report.group) {
-            self.choose(item, &mut entry, &report.group, &report.row);
-            self.store(item, entry);
-        }
-    }
-
-    /// Lets the last choice of a topic's retention win in each Raft group, after a reported change.
-    /// `had_retention` says whether the reporting group's earlier copy had a retention.
-    fn merge_retention(&self, entry: &mut Entry, report: &Report, change: &Change, had_retention: bool, file_ms: u64) {
-        let group = &report.group;
-        let group_ms = |name: &String| self.reported_retention_ms(name, report, file_ms);
-        let (made_ms, set_ms, for_all) = match change {
-            Change::Asked { asked_ms, retention: Some(it), .. } => (*asked_ms, it.set_ms, it.for_all.as_ref()),
-            // Any change in release 0.3.0 may have been a choice of the retention.
-            Change::Asked { asked_ms, retention: None, .. } => (*asked_ms, *asked_ms, None),
-            Change::Found(_) => (0, 0, None),
-            Change::Deleted(_) => return,
-        };
-        if let Some(own) = entry.topic_in(group).filter(|_| set_ms > 0).map(|copy| RetentionOrder::of(copy, set_ms))
-            // Most topics never have a retention, and their rows stay short.
-            && (had_retention || own.value.is_some() || entry.retention_orders.contains_key(group))
-        {
-            entry.choose_retention(group, own);
-        }
-        if let Some(order) = for_all {
-            for other in &self.groups {
-                if entry.choose_retention(other, order.clone()) {
-                    entry.restore_retention(other, 0, group_ms(other));
-                }
-            }
-        }
-        if entry.retention_orders.contains_key(group) {
-            entry.restore_retention(group, made_ms, group_ms(group));
-        }
-    }
-
-    /// Returns a Raft group's `retention_ms`, by the config file that the group has reported.
-    /// `file_ms` stands in for a file that is not reported.
-    fn reported_retention_ms(&self, group: &str, report: &Report, file_ms: u64) -> u64 {
-        // The row in `report` is newer than the stored one.
-        let row = if group == report.group { Some(report.row.clone()) } else { self.group_row(group) };
-        let in_file = row.and_then(|row| row.file_retention_ms());
-        self.retention_ms_in(group, in_file.unwrap_or(file_ms))
     }
 
     /// Removes a retired Raft group from all rows.

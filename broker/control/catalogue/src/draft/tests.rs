@@ -5,6 +5,7 @@ mod former;
 mod retention;
 
 use super::*;
+use crate::report::{Change, Report};
 
 const GROUP_RETENTION_MS: u64 = 5_000;
 
