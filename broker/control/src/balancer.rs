@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ledgermq_broker::replica::Replica;
 use ledgermq_net::beat;
-use ledgermq_placement::{LAYOUT_LEVEL, Layout, OrderingGroup, Overview, Reports, Request, decide, first_layout, plan};
+use ledgermq_placement::{
+    LAYOUT_LEVEL, Layout, OrderingGroup, Overview, Reports, Request, check_step, decide, first_layout, plan,
+};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Tables;
@@ -115,6 +117,8 @@ fn first(replica: &Replica, reports: &Reports) -> Option<Layout> {
 
 /// Commits `layout`, unless the stored one is no longer `before`. Returns whether it did.
 async fn replace(keeper: &Keeper, replica: &Replica, before: &StoredLayout, layout: &Layout) -> Result<bool, Refusal> {
+    check_step(&before.decode()?.unwrap_or_default(), layout)
+        .map_err(|broken| Refusal::new(ResponseCode::SYSTEM_ERROR, broken.to_string()))?;
     let value = Bytes::from(serde_json::to_vec(layout).expect("a layout serializes to JSON"));
     let mut is_current = false;
     let edit = |tables: &Tables| {

@@ -13,6 +13,7 @@
 //! order                         what operators ask for
 //! stable                        the assignment of stable addresses
 //! refusal, names, zones         why an order fails, and the rules for names and zones
+//! invariants                    the rules that each new layout must keep
 //! report                        what nodes observe
 //! layout, plant                 the record of nodes, groups and moves; planted bugs
 //! address                       the record of the stable addresses
@@ -26,6 +27,7 @@ mod decide;
 mod duties;
 mod findings;
 mod forecast;
+mod invariants;
 mod layout;
 mod leaders;
 mod model;
@@ -51,6 +53,7 @@ pub use self::decide::{OrderingGroup, decide, find_node};
 pub use self::duties::{Duty, duties};
 pub use self::findings::{Finding, FindingKind, findings};
 pub use self::forecast::{Transfer, forecast};
+pub use self::invariants::{BrokenRule, Rule, check_step};
 pub use self::layout::{
     Balancing, Group, GroupState, LAYOUT_LEVEL, Layout, Member, Move, Newcomer, Node, NodeAddress, Reason, Settings,
     is_ordered, restored_id,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use super::world::{LARGE_DISK_BYTES, World};
-use crate::{Balancing, GroupState, Layout, Member, forecast, plan};
+use crate::{Balancing, BrokenRule, GroupState, Layout, Member, check_step, forecast, plan};
 
 /// A broken promise. The text says where.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub(crate) enum Violation {
     PausedWithoutCause,
     /// A second plan with the same reports has changed the layout again.
     UnsteadyPlan,
+    /// The balancer would have refused to store its own plan.
+    Refused(BrokenRule),
     EndlessMoving,
     Unbalanced(String),
 }
@@ -74,6 +76,7 @@ pub(super) fn check_deletion(world: &World, name: &str, replica: Uuid) -> Result
 }
 
 pub(super) fn check_plan(world: &World, before: &Layout, after: &Layout) -> Result<(), Violation> {
+    check_step(before, after).map_err(Violation::Refused)?;
     let is_by_hand = world.counts.keys().any(|event| event.ends_with("by hand"));
     if before.balancing != after.balancing && !is_by_hand {
         Err(Violation::PausedWithoutCause)

@@ -225,7 +225,9 @@ impl World {
         let decided = decide(&self.layout(), &self.reports, ordering, order, &mut || self.random.random());
         let event = if decided.is_ok() { "order" } else { "order refused" };
         self.note(event, &format!("{order:?} {:?}", decided.as_ref().err()));
-        self.commit(decided?);
+        let layout = decided?;
+        crate::check_step(&self.layout(), &layout).unwrap();
+        self.commit(layout);
         Ok(())
     }
 
