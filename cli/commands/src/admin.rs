@@ -131,12 +131,6 @@ struct CommonArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum AdminCommand {
-    /// Create the config files and data folders of a new cluster from a plan file. After changing
-    /// the plan's settings, run the command again to update the config files
-    Birth(listed::birth::BirthArgs),
-    /// Draw a cluster secret, a CA and the password of the user admin into a folder that all
-    /// servers can read, and write a certificate for the servers
-    Secrets(secrets::SecretsArgs),
     /// Check the cluster and list its problems. Exits with status 0 if the cluster can serve
     /// clients
     Health(HealthArgs),
@@ -196,6 +190,9 @@ enum AdminCommand {
         #[command(subcommand)]
         command: acl::AclCommand,
     },
+    /// Draw a cluster secret, a CA and the password of the user admin into a folder that all
+    /// servers can read, and write a certificate for the servers
+    Secrets(secrets::SecretsArgs),
     /// Limit how fast a user or a topic may send and read
     Quota {
         #[command(subcommand)]
@@ -243,6 +240,9 @@ enum AdminCommand {
         #[command(subcommand)]
         command: Option<upgrade::UpgradeCommand>,
     },
+    /// For clusters without seeds: create all config files and data folders from a plan file. After
+    /// changing the plan's settings, run the command again to update the config files
+    Birth(listed::birth::BirthArgs),
 }
 
 impl AdminCommand {
@@ -297,12 +297,14 @@ impl AdminCommand {
 enum GroupCommand {
     #[command(flatten)]
     Placed(groups::GroupsCommand),
-    /// Write the definition of a new Raft group to a file, which `group create` then reads on each
-    /// node
+    /// For clusters without seeds: write the definition of a new Raft group to a file, which
+    /// `group create` then reads on each node
     Draw(listed::create::DrawArgs),
-    /// Create this node's replica of a new Raft group, and add the group to the node's config
+    /// For clusters without seeds: create this node's replica of a new Raft group, and add the
+    /// group to the node's config
     Create(listed::create::CreateArgs),
-    /// Create this node's replica of a running Raft group, and add the group to the node's config
+    /// For members that are placed by hand: create this node's replica of a running Raft group, and
+    /// add the group to the node's config
     Join(listed::join::JoinArgs),
 }
 

@@ -4,5 +4,6 @@
 pub(super) mod birth;
 pub(crate) mod create;
 pub mod join;
+pub mod node_config;
 mod own_member;
 mod vip_clashes;

@@ -119,8 +119,11 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Resul
     let mut kept = file_with_ids.clone().into_os_string();
     kept.push(format!(".before-{new_id}"));
     std::fs::copy(&file_with_ids, &kept).context("cannot back up the config")?;
-    let write =
-        super::listed::join::write_config_text(&file_with_ids, &config, &text.replace(&old_id, &new_id.to_string()));
+    let write = super::listed::node_config::write_config_text(
+        &file_with_ids,
+        &config,
+        &text.replace(&old_id, &new_id.to_string()),
+    );
     write.with_context(|| {
         format!(
             "cannot update the config; set the id of group {} to {new_id} in {} by hand",

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use ledgermq_loader;
 use ledgermq_security::whole_file::{self, Readers};
 
 use super::listed::birth::check_may_get_secrets;

@@ -14,7 +14,8 @@ use anyhow::{Context, Result, bail, ensure};
 use ledgermq_admin::{Cluster, placement};
 use ledgermq_bootstrap::config::GrpcConfig;
 use ledgermq_client::Client;
-use ledgermq_commands::admin::listed::join::{accept, invitation, write_config};
+use ledgermq_commands::admin::listed::join::{accept, invitation};
+use ledgermq_commands::admin::listed::node_config::write_config;
 use ledgermq_commands::identity;
 use ledgermq_net::wait::Wait;
 

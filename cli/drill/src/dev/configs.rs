@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use ledgermq_bootstrap::config::{BrokerConfig, MEMBERS_MAX, NodeIdentity};
-use ledgermq_commands::admin::listed::join::write_config;
+use ledgermq_commands::admin::listed::node_config::write_config;
 use ledgermq_commands::secrets::{Secrets, authority};
 use ledgermq_security::Mode;
 use ledgermq_security::tls::TlsMode;

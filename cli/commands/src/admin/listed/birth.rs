@@ -27,12 +27,11 @@ use ledgermq_bootstrap::config::{
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::GroupFormat;
 use ledgermq_dledger::log::meta::{LEVEL, MetaFile};
-use ledgermq_loader;
 use serde::Deserialize;
 use uuid::Uuid;
 
 use super::create::create_replica;
-use super::join::write_config;
+use super::node_config::write_config;
 use super::vip_clashes::Listeners;
 use crate::secrets::{FIRST_USER, Secrets};
 use crate::terminal::{note, say};

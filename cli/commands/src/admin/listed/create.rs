@@ -30,7 +30,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::join::{Inherited, NewNode, invitation, load_or_make, save_groups, validate_with_new_group};
+use super::join::invitation;
+use super::node_config::{Inherited, NewNode, add_replica, load_or_make, save_groups};
 use super::own_member;
 use super::vip_clashes::Listeners;
 use crate::admin::session::Session;
@@ -196,15 +197,9 @@ impl Birth {
 
     /// Creates a replica in the config's data folder and adds the group to the config.
     fn create(&self, config: &mut BrokerConfig, raft_id: u64, listen: Option<SocketAddr>) -> Result<()> {
-        let name = &self.group;
-        ensure!(
-            config.cluster_id == self.cluster_id,
-            "the config belongs to another cluster, not to the cluster of group {name}: the cluster ids differ"
-        );
-        ensure!(config.groups.iter().all(|group| group.name != *name), "the config already contains group {name}");
         let own = self.members.iter().find(|it| it.raft_id == raft_id);
         let own = own.with_context(|| {
-            format!("{name} has no member {raft_id}: expected a Raft id from 1 to {}", self.members.len())
+            format!("{} has no member {raft_id}: expected a Raft id from 1 to {}", self.group, self.members.len())
         })?;
         let listen = match listen {
             Some(listen) => listen,
@@ -214,20 +209,17 @@ impl Birth {
         };
         let told = own.broker.clone();
         let advertise = (told != listen.to_string()).then_some(told);
-        config.groups.push(GroupConfig {
-            name: name.clone(),
+        let blueprint = Blueprint {
+            cluster_id: self.cluster_id,
+            name: self.group.clone(),
             id: self.id,
-            raft_id,
-            listen,
-            advertise,
-            preferred_leader: self.preferred_leader,
-            flush: None,
-            listeners: BTreeMap::new(),
+            format: GroupFormat { segment_size: self.segment_size, level: self.log_format },
+            founders: Blueprint::founders_of(&self.members),
             members: self.members.clone(),
-        });
-        validate_with_new_group(config)?;
-        let format = GroupFormat { segment_size: self.segment_size, level: self.log_format };
-        create_replica(config, config.groups.last().expect("just pushed"), format)
+            own: Member { raft_id, replica: own.replica },
+            preferred_leader: self.preferred_leader,
+        };
+        add_replica(config, &blueprint, listen, advertise)
     }
 }
 
