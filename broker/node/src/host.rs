@@ -22,6 +22,7 @@ use ledgermq_state::store::RocksBudget;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 
+use super::boxed::Boxed;
 use super::error::StartError;
 use super::hosted::{Hosted, Servers};
 use super::opening::{Opened, Prepared, SharedByReplicas};
@@ -57,9 +58,9 @@ impl Host {
     ///
     /// # Errors
     /// [`StartError`], whose message says how to fix the problem. The node stays as it was.
-    pub async fn open(&self, group: GroupConfig) -> Result<(), StartError> {
+    pub fn open(&self, group: GroupConfig) -> Boxed<'static, Result<(), StartError>> {
         let parts = Arc::clone(&self.0);
-        to_the_end(async move { parts.open(group).await }).await
+        Box::pin(to_the_end(async move { parts.open(group).await }))
     }
 
     /// Closes the replica of the group `name`, and frees its ports and files. The caller deletes

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod boxed;
 mod check;
 mod data_dir;
 mod delay;

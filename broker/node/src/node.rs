@@ -32,6 +32,7 @@ use ledgermq_state::store::RocksBudget;
 use ledgermq_state::store_host::StoreHost;
 use tokio::task::{JoinSet, spawn_blocking};
 
+use super::boxed::Boxed;
 use super::data_dir::lock_data_dir;
 use super::error::StartError;
 use super::grpc::{self, GrpcPorts};
@@ -82,7 +83,15 @@ impl BrokerNode {
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn start_unless(config: BrokerConfig, stop: impl Future) -> Result<Option<Self>, StartError> {
+    pub async fn start_unless(config: BrokerConfig, stop: impl Future + Send) -> Result<Option<Self>, StartError> {
+        Self::boxed_start(config, Box::pin(async { _ = stop.await })).await
+    }
+
+    fn boxed_start(config: BrokerConfig, stop: Boxed<'_, ()>) -> Boxed<'_, Result<Option<Self>, StartError>> {
+        Box::pin(Self::take_ports_and_start(config, stop))
+    }
+
+    async fn take_ports_and_start(config: BrokerConfig, stop: Boxed<'_, ()>) -> Result<Option<Self>, StartError> {
         config.validate()?;
         let lock = lock_data_dir(&config.data_dir)?;
         let security = Security::open(&config)?;
@@ -96,7 +105,7 @@ impl BrokerNode {
         let hosts = tokio::select! {
             biased;
             hosts = store_hosts::await_all(&config) => Some(hosts),
-            _ = stop => None,
+            () = stop => None,
         };
         let started = match hosts {
             Some(hosts) => {
