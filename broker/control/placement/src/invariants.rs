@@ -83,8 +83,10 @@ fn has_place(layout: &Layout, group: &Group, newcomer: &Newcomer) -> bool {
     // A node that has lost its disk gets a replica in the place of its own former one.
     let leaver = group.moving.as_ref().and_then(|moving| moving.leaves);
     let has_voter = group.members.iter().any(|it| it.votes && it.node == newcomer.node && Some(it.raft_id) != leaver);
-    let all_newcomers = layout.groups.values().flat_map(Group::newcomers);
-    let in_slot = all_newcomers.filter(|it| it.folder == newcomer.folder && it.slot == newcomer.slot).count();
+    // A founder's claim ends if its node gets another address or another data folder.
+    let has_same_slot =
+        |it: &&Newcomer| it.node == newcomer.node && it.folder == newcomer.folder && it.slot == newcomer.slot;
+    let in_slot = layout.groups.values().flat_map(Group::newcomers).filter(has_same_slot).count();
     is_ordered(newcomer.replica) && is_staying && !has_voter && in_slot == 1
 }
 
