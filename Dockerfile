@@ -1,8 +1,8 @@
 # The LedgerMQ image holds the program, its libraries, their licences, CAs, and folders for volumes.
 # It has no shell and no packages, and does not run as root.
 #
-# `docker compose up` builds the image, and needs BuildKit. The first build takes about 20 minutes
-# on two cores, and needs 4 GiB of memory. Later builds reuse the compiled dependencies.
+# `docker compose up` builds the image, and needs BuildKit. The first build takes about 25 minutes
+# on two cores of a 2 GHz Xeon. Later builds reuse the compiled dependencies.
 
 FROM scratch AS runtime
 USER 65532:65532
@@ -23,12 +23,11 @@ WORKDIR /source
 COPY . .
 ENV CARGO_TARGET_DIR=/target
 # scripts/env.sh compiles RocksDB several times faster than cargo does.
-# All clones share these caches and the path /source, so cargo could take another clone's code for
-# this one's. Without the file last-clone, scripts/env.sh makes cargo rebuild LedgerMQ's own crates.
+# All clones share these caches, so the script also makes cargo rebuild LedgerMQ's own crates
+# whenever the sources differ from those of the last build.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/target,sharing=locked \
-    rm -f /target/last-clone \
-    && scripts/env.sh >/tmp/variables && . /tmp/variables \
+    scripts/env.sh >/tmp/variables && . /tmp/variables \
     && cargo build --locked --release -p ledgermq \
     && docker/files.sh /target/release/ledgermq /image
 

@@ -87,14 +87,30 @@ setup_build() {
     setup_rocksdb "$@"
 }
 
-# Cargo compares file times, not contents, so it could reuse one clone's build for another clone.
-# After a change of clone, the workspace's own crates are therefore rebuilt.
+# Keeps cargo from taking a build of other sources for a build of these. All sources share the target
+# folder, and cargo compares only the times of files.
 setup_clone() {
-    local last="$CARGO_TARGET_DIR/last-clone"
-    [ "$(cat "$last" 2>/dev/null)" = "$PWD" ] && return
+    local last="$CARGO_TARGET_DIR/last-clone" sources=$PWD
     mkdir -p "$CARGO_TARGET_DIR"
+    forget_git_installs
+    # Git gives a changed file a new time. An archive or a copy brings its old times along.
+    [ -e .git ] || sources+=" $(sources_checksum)"
+    [ "$(cat "$last" 2>/dev/null)" = "$sources" ] && return
     find "$CARGO_TARGET_DIR" -maxdepth 5 -path '*/.fingerprint/ledgermq*' -prune -exec rm -rf {} +
-    printf '%s\n' "$PWD" >"$last"
+    printf '%s\n' "$sources" >"$last"
+}
+
+# Larger files are no sources, but data such as the logs of a local cluster.
+sources_checksum() {
+    find . -name target -prune -o -type f -size -2M -print0 | LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum
+}
+
+# Cargo takes its own checkouts as unchanging. A second `cargo install --git` would name the new commit,
+# and install the old program. A crate's metadata names the folder in which it was compiled.
+forget_git_installs() {
+    local release="$CARGO_TARGET_DIR/release"
+    grep -qsF /git/checkouts/ "$release"/deps/libledgermq*.rmeta || return 0
+    rm -rf "$release"/.fingerprint/ledgermq* "$release"/deps/libledgermq*
 }
 
 # The sources of RocksDB's optional parts that LedgerMQ never calls, about a tenth of its code. A

@@ -226,3 +226,44 @@ fn a_build_on_a_mac_stops_at_once_and_names_the_image() {
     let words = program::words(&output);
     assert!(!output.status.success() && words.contains("docker compose up"), "{words}");
 }
+
+/// Each way from sources to a program must give the changed program, although all share one target
+/// folder. Two crates stand in for LedgerMQ's.
+#[test]
+fn a_second_install_gives_the_changed_program() {
+    const FILES: [(&str, &str); 4] = [
+        ("Cargo.toml", "[workspace]\nmembers = ['cli', 'lib']\nresolver = '3'"),
+        (
+            "cli/Cargo.toml",
+            "[package]\nname = 'ledgermq'\nedition = '2024'\n[dependencies]\nledgermq-lib.path = '../lib'",
+        ),
+        ("lib/Cargo.toml", "[package]\nname = 'ledgermq-lib'\nedition = '2024'"),
+        ("cli/src/main.rs", r#"fn main() { print!("{}{}", ledgermq_lib::number(), env!("GENERATED")) }"#),
+    ];
+    const COMMIT: &str = "git init -q; git add .; git -c user.name=a -c user.email=a@example.com commit -qm change";
+    let ways = [
+        ("a clone", COMMIT, "--path cli"),
+        ("a commit", COMMIT, r#"--git "file://$PWD" ledgermq"#),
+        ("an archive", "touch -d 2020-01-01 lib/src/lib.rs cli/build.rs", "--path cli"),
+    ];
+    for (way, update, source) in ways {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| {
+            let file = dir.path().join("sources").join(name);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, text).unwrap();
+        };
+        FILES.iter().for_each(|(name, text)| write(name, text));
+        for number in ["1", "2"] {
+            write("lib/src/lib.rs", &format!("pub fn number() -> u8 {{ {number} }}"));
+            write("cli/build.rs", &format!(r#"fn main() {{ println!("cargo::rustc-env=GENERATED={number}") }}"#));
+            let steps = format!(r#"set -e; . "$0"; {update}; setup_clone; cargo install -q {source}"#);
+            let mut shell = Command::new("bash");
+            shell.args(["-c", &steps]).arg(path("lib/setup.sh")).current_dir(dir.path().join("sources"));
+            shell.env("CARGO_HOME", dir.path().join("cargo")).env("CARGO_TARGET_DIR", dir.path().join("target"));
+            program::run(&mut shell).unwrap();
+            let printed = program::run(&mut Command::new(dir.path().join("cargo/bin/ledgermq"))).unwrap();
+            assert_eq!(printed.stdout, number.repeat(2).as_bytes(), "{way}");
+        }
+    }
+}
