@@ -8,13 +8,17 @@ use crate::repository::in_repository;
 /// Maximum lines of a crate without its tests. An edit rebuilds its whole crate.
 const LINES_MAX: usize = 25_000;
 
+/// The same limit for `broker`, on which most of the program's crates wait in a build.
+const BROKER_LINES_MAX: usize = 20_000;
+
 /// Packages, and what they must not link, also not through other packages of the workspace.
-const BORDERS: [(&str, &[&str]); 9] = [
+const BORDERS: [(&str, &[&str]); 10] = [
     ("ledgermq-dledger", &["ledgermq-protocol"]),
     ("ledgermq-client", &["ledgermq-dledger", "ledgermq-security", "ledgermq-grpc"]),
     ("ledgermq-namesrv", &["ledgermq-dledger"]),
     ("ledgermq-state", &["ledgermq-net", "ledgermq-security"]),
-    ("ledgermq-broker", &["ledgermq-grpc", "tonic"]),
+    ("ledgermq-broker", &["ledgermq-broker-control"]),
+    ("ledgermq-broker-server", &["ledgermq-grpc", "tonic"]),
     ("ledgermq-admin", &["ledgermq-state", "rocksdb", "clap"]),
     ("ledgermq-commands", &["ledgermq-state", "rocksdb"]),
     ("ledgermq-console", &["ledgermq-state", "rocksdb"]),
@@ -69,8 +73,9 @@ fn linked<'a>(crates: &'a [Crate], name: &str) -> BTreeSet<&'a str> {
 fn no_crate_is_too_large() {
     for member in Crate::all() {
         let lines = member.lines();
-        println!("{:18}{lines:6} lines", member.folder);
-        assert!(lines <= LINES_MAX, "{} has {lines} lines without its tests: cut it along its layers", member.folder);
+        println!("{:26}{lines:6} lines", member.folder);
+        let lines_max = if member.folder == "broker" { BROKER_LINES_MAX } else { LINES_MAX };
+        assert!(lines <= lines_max, "{} has {lines} lines without its tests: cut it along its layers", member.folder);
     }
 }
 
