@@ -50,8 +50,8 @@ if [ -n "${LEDGERMQ_BIN:-}" ]; then
     [[ -f $built && -x $built ]] || fail "LEDGERMQ_BIN names $built, which is not a program"
 else
     setup_build
-    cargo build --locked --release -p ledgermq
-    built="$CARGO_TARGET_DIR/release/ledgermq"
+    cargo build --locked --profile packaged -p ledgermq
+    built="$CARGO_TARGET_DIR/packaged/ledgermq"
 fi
 
 umask 022
@@ -105,7 +105,7 @@ add_files() {
     "$program" completions fish | put usr/share/fish/vendor_completions.d/ledgermq.fish
     man_page | gzip -9n | put usr/share/man/man1/ledgermq.1.gz
     put usr/share/doc/ledgermq/copyright <deploy/package/debian/copyright
-    for file in LICENSE ./*.md docs/*.{md,svg} docs/internals/*.md; do
+    for file in LICENSE ./*.md docs/*.{md,png,svg} docs/internals/*.md; do
         put "usr/share/doc/ledgermq/$file" <"$file"
     done
     if scripts/notices.py >"$work/notices"; then

@@ -16,6 +16,8 @@ cd "$(dirname "$0")/.." || exit
 . scripts/lib/release.sh
 . scripts/lib/runs.sh
 
+# The checks run the program that the packages hold.
+cargo_profile=packaged
 program=''
 case "$#:${1:-}" in
     0:) ;;

@@ -33,7 +33,7 @@ ignored_tests() {
 chosen() { sed -n "s/^$1 //p" "$work/ignored" | grep -Ff "$work/names"; }
 
 # The crates that handle each message, and that the tests' build leaves unoptimised.
-SERVER_CRATES=(archive broker client connection gateway namesrv net node security)
+SERVER_CRATES=(archive broker broker-clients broker-control broker-server client connection gateway namesrv net node security)
 
 # Builds the program of the drills, with the planted bugs. Its servers are lightly optimised, because
 # the drills would otherwise spend most of their time waiting for a processor.
@@ -43,10 +43,12 @@ build_for_drills() {
     cargo build --locked --all-features -p ledgermq "${optimised[@]}" && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$LEDGERMQ_BIN"
 }
 
+# Builds with cargo's profile $cargo_profile, or else with `release`.
 build_release() (
+    profile=${cargo_profile:-release}
     ROCKSDB_LIB_DIR=$given_rocksdb
     setup_build optimised
-    cargo build --locked --release -p ledgermq && install -D -t "$work/release" "$CARGO_TARGET_DIR/release/ledgermq"
+    cargo build --locked --profile "$profile" -p ledgermq && install -D -t "$work/release" "$CARGO_TARGET_DIR/$profile/ledgermq"
 )
 
 # Lets all further tests start the program as it is shipped: optimised, and without planted bugs.

@@ -1,5 +1,6 @@
 // Makes a process listen on the IPv4 address in BIND_ADDRESS instead of on all addresses.
-// scripts/clusters.py and tests/src/rocketmq.rs preload this library into Apache RocketMQ's servers.
+// scripts/measuring/rocketmq.py and tests/src/rocketmq.rs preload this library into Apache
+// RocketMQ's servers.
 //
 // A proxy in local mode names the leader's address with the proxy's own gRPC port. All nodes
 // therefore need the same port, and the proxy has no setting for the address that it listens on.
