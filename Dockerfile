@@ -1,7 +1,7 @@
 # The LedgerMQ image holds the program, its libraries, their licences, CAs, and folders for volumes.
 # It has no shell and no packages, and does not run as root.
 #
-# `docker compose up` builds the image, and needs BuildKit. The first build takes about 25 minutes
+# `docker compose up` builds the image, and needs BuildKit. The first build takes about 20 minutes
 # on two cores of a 2 GHz Xeon. Later builds reuse the compiled dependencies.
 
 FROM scratch AS runtime

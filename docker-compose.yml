@@ -1,6 +1,6 @@
 # A name server, three brokers and the web console, each in its own container:
 #
-#   docker compose up                 the first start compiles LedgerMQ: 25 minutes on two cores
+#   docker compose up                 the first start compiles LedgerMQ: 20 minutes on two cores
 #   docker compose run --rm drill     hands leaderships over under load, and counts lost messages
 #   docker compose run --rm drill --kill-by-hand    also tells you which container to kill
 #   docker compose --profile haproxy up             adds stable addresses: see docs/failover.md
