@@ -10,6 +10,7 @@ use toml::{Table, Value};
 
 use crate::origin::Origin;
 use crate::shape::{Field, Shape, join};
+use crate::spelling::letters;
 use crate::{units, unknown};
 
 /// Reads the values of one source.
@@ -90,11 +91,6 @@ impl Reader<'_> {
 /// Finds a key whatever its letter case, and whether `_`, `-` or nothing separates its words.
 pub(crate) fn find_field<'a>(fields: &'a [Field], spelt: &str) -> Option<&'a Field> {
     fields.iter().find(|field| letters(field.name) == letters(spelt))
-}
-
-/// Returns a key in lower case, without the marks between its words.
-pub(crate) fn letters(key: &str) -> String {
-    key.replace(['_', '-'], "").to_lowercase()
 }
 
 /// Reads a value that is neither a table nor a list. The error is advice for the operator.

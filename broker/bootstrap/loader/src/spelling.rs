@@ -3,6 +3,11 @@
 /// Minimum similarity for a suggestion, 0 to 1. A less similar name would mislead.
 const SIMILARITY_MIN: f64 = 0.8;
 
+/// Returns a key in lower case, without the marks between its words.
+pub(crate) fn letters(key: &str) -> String {
+    key.replace(['_', '-'], "").to_lowercase()
+}
+
 /// Returns the known name that is most similar to `wrong`, if any is similar enough.
 pub fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wrong = wrong.to_lowercase();

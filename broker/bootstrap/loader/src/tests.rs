@@ -228,7 +228,7 @@ fn only_a_misspelt_variable_gets_a_warning() {
     for (name, meant) in [
         ("LEDGERMQ_SEED", "LEDGERMQ_SEEDS"),
         ("LEDGERMQ_DATADIR", "LEDGERMQ_DATA_DIR"),
-        ("ledgermq_data_dir", "LEDGERMQ_DATA_DIR"),
+        ("Ledgermq_data_dir", "LEDGERMQ_DATA_DIR"),
         ("LEDGERMQ_RETENTION", "LEDGERMQ_RETENTION_MS"),
         ("LEDGERMQ_IDLE_MS", "LEDGERMQ_LIMITS_IDLE_MS"),
         ("LEDGERMQ_ACL__INITIAL_MODE", "LEDGERMQ_ACL_INITIAL_MODE"),

@@ -1,8 +1,7 @@
 //! Advice for an unknown key or word: what the operator probably meant.
 
-use crate::reader::letters;
 use crate::shape::{Field, Shape, join};
-use crate::spelling::nearest;
+use crate::spelling::{letters, nearest};
 
 /// Keys of RocketMQ's `broker.conf`, each with the key that has its role here.
 const ROCKETMQ_KEYS: [(&str, &str); 12] = [
