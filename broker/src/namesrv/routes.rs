@@ -1,10 +1,10 @@
 //! Queries the name servers for a topic's queues on all brokers, because a broker knows only its
 //! own.
 //!
-//! Broker-side rebalancing ([`crate::handler::pop::assignment`]) queries a route every 20 s per consumer
-//! and topic. Topic creation queries one too ([`crate::handler`]'s `one_group`). Nodes also use
-//! their connections to the name servers to find the other nodes with which they share the access
-//! table.
+//! Broker-side rebalancing ([`crate::handler::pop::assignment`]) queries a route every 20 s per
+//! consumer and topic. Topic creation queries one too ([`crate::handler`]'s `one_group`). Nodes
+//! also use their connections to the name servers to find the other nodes with which they share the
+//! access table.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

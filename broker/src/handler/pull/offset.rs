@@ -2,8 +2,8 @@
 //! in a queue.
 //!
 //! Offset commits are commands in the Raft log. The last one wins, even if it moves the offset
-//! back, except while an offset reset is pending (`handler/admin/reset_offset`). One-way commits are
-//! buffered and proposed together; a commit that expects a response is proposed at once.
+//! back, except while an offset reset is pending (`handler/admin/reset_offset`). One-way commits
+//! are buffered and proposed together; a commit that expects a response is proposed at once.
 //!
 //! An offset query waits until its group's earlier commits are applied and a quorum has confirmed
 //! the leader. So it never returns a stale offset.
