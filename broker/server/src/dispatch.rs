@@ -22,7 +22,7 @@ use ledgermq_state::stamp::Refusal;
 
 use super::addressee::{self, Addressee};
 use super::caller;
-use super::forward::Forwarder;
+use super::forward::{Forwarder, LeaderRequest};
 use super::local::LocalHandlers;
 use super::requests::{self, Handler, Row, ServedBy};
 use super::throttle::{Demand, Throttle};
@@ -174,6 +174,7 @@ fn route(local: &Arc<LocalHandlers>, row: &'static Row, mut request: RemotingCom
     if elsewhere {
         detach_body(&mut request);
         let (forwarder, local) = (&local.forwarder, Arc::clone(local));
+        let request = LeaderRequest { command: request, is_pull: row.is_pull, is_repeatable: row.is_repeatable };
         return forwarder.hold(request, responder, move |request, responder| {
             serve(&local, row, request, responder);
             // Wake the Raft loop here. The connection's reader normally does so after reading a

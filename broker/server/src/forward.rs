@@ -37,8 +37,6 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use tokio::time::Instant;
 
-use super::requests;
-
 /// Maximum time that a request waits for a leader. It covers an election, and leaves time for a
 /// retry within the sender's default timeout of 3 s.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -70,6 +68,13 @@ const FORMER_LEADER_GRACE: Duration = Duration::from_secs(1);
 /// The gRPC gateway's handler for requests from other nodes. The gateway is in a higher layer than
 /// the table of requests, so the table cannot name that handler.
 pub(crate) type GatewayHandler = Box<dyn Fn(&Replica, RemotingCommand, Responder) + Send + Sync>;
+
+/// A request for the leader, with the facts from its row in the table of requests.
+pub(crate) struct LeaderRequest {
+    pub(crate) command: RemotingCommand,
+    pub(crate) is_pull: bool,
+    pub(crate) is_repeatable: bool,
+}
 
 /// Forwards the requests of one broker group to its leader.
 pub struct Forwarder {
@@ -116,17 +121,17 @@ impl Forwarder {
 
     /// Holds a request that this replica cannot serve now, and forwards it once there is a leader.
     /// If this replica becomes the leader, `here` serves it.
-    pub fn hold(
+    pub(crate) fn hold(
         self: &Arc<Self>,
-        request: RemotingCommand,
+        request: LeaderRequest,
         mut responder: Responder,
         here: impl FnOnce(RemotingCommand, Responder) + Send + 'static,
     ) {
         // A long poll counts against the budget for parked requests, not the limit of forwarded
         // requests. Otherwise idle consumers would leave no capacity for sends.
-        let is_long_poll = request.code == RequestCode::NOTIFICATION
-            || requests::row(request.code).is_pull
-            || pop::poll_time(&request, &responder).is_some();
+        let is_long_poll = request.command.code == RequestCode::NOTIFICATION
+            || request.is_pull
+            || pop::poll_time(&request.command, &responder).is_some();
         if is_long_poll && responder.park(self.replica.clients.pops.budget()) {
             let forwarder = Arc::clone(self);
             return drop(tokio::spawn(async move { forwarder.run(request, responder, here).await }));
@@ -154,7 +159,8 @@ impl Forwarder {
         }
     }
 
-    async fn run(&self, request: RemotingCommand, responder: Responder, here: impl FnOnce(RemotingCommand, Responder)) {
+    async fn run(&self, request: LeaderRequest, responder: Responder, here: impl FnOnce(RemotingCommand, Responder)) {
+        let LeaderRequest { command: request, is_pull, is_repeatable } = request;
         let forwarded = responder.forwarded();
         let wait = forwarded.map_or(WAIT_MAX, |mark| Duration::from_millis(mark.wait_ms).min(WAIT_MAX));
         let deadline = Instant::now() + wait;
@@ -173,25 +179,27 @@ impl Forwarder {
                 Leader::There(..) if is_pop_without_room(&request, &responder) => {
                     return responder.refuse_for_lack_of_room();
                 }
-                Leader::There(leader, term) => match self.forward(&request, &responder, leader, term, deadline).await {
-                    // The supposed leader did not execute the request: it no longer leads, or lacks
-                    // disk space. Retry, and relay this response if no other one arrives.
-                    Ok(answer) if answer.code == ResponseCode::SERVICE_NOT_AVAILABLE => {
-                        refusal = Some(answer);
-                        asked = Some((leader, term));
-                    }
-                    Ok(answer) => return responder.relay(answer),
-                    Err(LinkError::NotSent | LinkError::NotNode) => asked = Some((leader, term)),
-                    Err(LinkError::Lost) if requests::row(request.code).is_repeatable => asked = Some((leader, term)),
-                    Err(LinkError::Lost) => {
-                        let remark = format!(
-                            "the request was forwarded to member {leader}, the leader of {}, and no response \
+                Leader::There(leader, term) => {
+                    match self.forward(&request, &responder, (leader, term), deadline, is_pull).await {
+                        // The supposed leader did not execute the request: it no longer leads, or lacks
+                        // disk space. Retry, and relay this response if no other one arrives.
+                        Ok(answer) if answer.code == ResponseCode::SERVICE_NOT_AVAILABLE => {
+                            refusal = Some(answer);
+                            asked = Some((leader, term));
+                        }
+                        Ok(answer) => return responder.relay(answer),
+                        Err(LinkError::NotSent | LinkError::NotNode) => asked = Some((leader, term)),
+                        Err(LinkError::Lost) if is_repeatable => asked = Some((leader, term)),
+                        Err(LinkError::Lost) => {
+                            let remark = format!(
+                                "the request was forwarded to member {leader}, the leader of {}, and no response \
                              arrived: the outcome is unknown, it may or may not have been stored",
-                            self.replica.identity().broker_name
-                        );
-                        return responder.refuse(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
+                                self.replica.identity().broker_name
+                            );
+                            return responder.refuse(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
+                        }
                     }
-                },
+                }
             }
         }
     }
@@ -250,12 +258,15 @@ impl Forwarder {
         &self,
         request: &RemotingCommand,
         responder: &Responder,
-        leader: RaftId,
-        term: u64,
+        (leader, term): (RaftId, u64),
         deadline: Instant,
+        is_pull: bool,
     ) -> Result<RemotingCommand, LinkError> {
         let answer = match pop::poll_time(request, responder) {
             Some(poll) => self.poll_for_pop(request, responder, poll, (leader, term), deadline).await,
+            None if is_pull => {
+                self.pass_on(&self.pull_for_leader(request, responder)?, responder, leader, term, deadline).await
+            }
             None => self.pass_on(request, responder, leader, term, deadline).await,
         }?;
         if let Some(give_back) = pop::give_back_request(request, &answer, responder) {
@@ -263,6 +274,17 @@ impl Forwarder {
             let _ = Box::pin(async move { self.pass_on(&give_back, responder, leader, term, deadline).await }).await;
         }
         Ok(answer)
+    }
+
+    /// Returns a pull as the leader must get it: with a short wait, and with its subscription.
+    fn pull_for_leader(&self, pull: &RemotingCommand, responder: &Responder) -> Result<RemotingCommand, LinkError> {
+        let mut pull = pull.clone();
+        let held_ms = pull.ext.get(SUSPEND_TIMEOUT).and_then(|ms| ms.parse().ok()).unwrap_or(0);
+        pull.ext.try_insert(SUSPEND_TIMEOUT, &PULL_HOLD_MS.min(held_ms).to_string()).map_err(|_| LinkError::NotSent)?;
+        if self.replica.is_removed() {
+            self.add_subscription(&mut pull, responder);
+        }
+        Ok(pull)
     }
 
     async fn pass_on(
@@ -277,18 +299,10 @@ impl Forwarder {
             return Err(LinkError::NotSent);
         };
         let wait_ms = deadline.saturating_duration_since(Instant::now()).as_millis() as u64;
-        let mut request = match on_behalf(request, responder, term, wait_ms) {
+        let request = match on_behalf(request, responder, term, wait_ms) {
             Ok(marked) => marked,
             Err(limit) => return Ok(header_is_full(responder, limit)),
         };
-        if requests::row(request.code).is_pull {
-            let held = request.ext.get(SUSPEND_TIMEOUT).and_then(|ms| ms.parse().ok()).unwrap_or(0);
-            let held = PULL_HOLD_MS.min(held).to_string();
-            request.ext.try_insert(SUSPEND_TIMEOUT, &held).map_err(|_| LinkError::NotSent)?;
-            if self.replica.is_removed() {
-                self.add_subscription(&mut request, responder);
-            }
-        }
         if responder.is_oneway() {
             link.tell(request).await?;
             return Ok(responder.command(ResponseCode::SUCCESS));

@@ -1,5 +1,5 @@
-//! The Remoting server of one Raft group. It checks the caller's rights and quotas. Then it gives the
-//! request to its handler, or forwards the request to the leader.
+//! The Remoting server of one Raft group. It checks the caller's rights and quotas. Then it gives
+//! the request to its handler, or forwards the request to the leader.
 //!
 //! # Layers
 //!
@@ -8,7 +8,9 @@
 //! ```text
 //! dispatch                     the way of each request, from its connection to its handler
 //! addressee, caller, throttle  the broker that a request names; who has sent it; its quota
-//! forward, local, requests     the way to the leader; a handler's context; the table of requests
+//! requests                     the table of requests
+//! local                        the context of a handler
+//! forward                      the way to the leader
 //! rights                       the rights that each request needs
 //! ```
 
