@@ -16,6 +16,7 @@
 //!
 //! ```text
 //! handler                   one kind of request in each file
+//! account                   the ages, findings and log lines of the consumer groups' accounts
 //! reading, members          reads of messages; questions to other members, and the hand-over
 //! replica                   the state that the handlers share: log, applied state, clients, disk
 //! namesrv                   connections to the name servers
@@ -25,6 +26,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod account;
 pub mod handler;
 pub mod live_config;
 pub mod live_list;

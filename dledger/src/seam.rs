@@ -100,9 +100,9 @@ pub trait Stamper: Send + 'static {
 
     /// Returns the command that raises the group's data format level to `level`, or `None` if the
     /// application has no such levels. The replicated log proposes this command; the application
-    /// does not.
-    fn step_command(&self, level: u32) -> Option<Bytes> {
-        let _ = level;
+    /// does not. `now_ms` is the group's time, as for [`Self::admit`].
+    fn step_command(&self, level: u32, now_ms: u64) -> Option<Bytes> {
+        let _ = (level, now_ms);
         None
     }
 

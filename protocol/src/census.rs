@@ -3,6 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::account::Account;
+
 /// One page of a list that is sorted by name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Page<T> {
@@ -87,6 +89,10 @@ pub struct GroupRow {
     pub members: u64,
     /// Number of dead letters that `admin dlq replay` would still deliver.
     pub dead_letters: u64,
+    /// Number of messages that were deleted before the group had consumed them.
+    pub deleted: u64,
+    /// Number of the `deleted` messages that no operator has noted yet.
+    pub unnoted: u64,
 }
 
 /// The response to [`LEDGER_GROUP_DETAILS`](crate::extension::code::LEDGER_GROUP_DETAILS).
@@ -102,6 +108,11 @@ pub struct GroupDetails {
     pub row: GroupRow,
     /// The queues of the topics in which the consumer group has offsets.
     pub queues: Vec<QueueProgress>,
+    /// The consumer group's accounts. A topic's name comes twice if the topic was created anew.
+    pub accounts: Vec<Account>,
+    /// The time since which the Raft group counts losses, in ms since 1970. It is 0 if the group has
+    /// always done so, and absent below format level 4.
+    pub counts_since_ms: Option<u64>,
 }
 
 /// A consumer group's progress in one queue.

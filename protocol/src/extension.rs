@@ -95,6 +95,9 @@ pub mod code {
     /// Checks a Raft group's backup. The body is [`crate::backup::BackupQuery`], and the response
     /// body is [`crate::backup::BackupReport`].
     pub const LEDGER_BACKUP_CHECK: i32 = 91150;
+    /// Notes the losses of a consumer group in a topic, or removes its offsets there. The body is
+    /// [`crate::account::AccountChange`]. The Raft group needs data format level 4.
+    pub const LEDGER_CHANGE_ACCOUNT: i32 = 91160;
     /// Sent by a member to its group's stable address, to learn who answers there. No fields. The
     /// response has [`super::field::GROUP`], and the broker name as its remark.
     pub const LEDGER_WHICH_GROUP: i32 = 91082;
@@ -219,6 +222,7 @@ pub mod code {
             LEDGER_TOPIC_DETAILS => Some("LEDGER_TOPIC_DETAILS"),
             LEDGER_GROUP_DETAILS => Some("LEDGER_GROUP_DETAILS"),
             LEDGER_DELAYED_MESSAGES => Some("LEDGER_DELAYED_MESSAGES"),
+            LEDGER_CHANGE_ACCOUNT => Some("LEDGER_CHANGE_ACCOUNT"),
             LEDGER_LINK_STATUS => Some("LEDGER_LINK_STATUS"),
             LEDGER_LINK_STAGE => Some("LEDGER_LINK_STAGE"),
             LEDGER_LINK_COPY => Some("LEDGER_LINK_COPY"),

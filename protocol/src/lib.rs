@@ -16,6 +16,7 @@
 //! half_messages, fault                   undecided transactions; simulated faults
 //! stats, replicas, prune, kv_table       bodies for operators' tools
 //! readers, census                        the consumer groups of a topic; sums for the console
+//! account                                what has become of a consumer group's messages
 //! retention                              a topic's retention; counts of old messages
 //! backup                                 whether a Raft group can be restored
 //! link                                   the steps that copy a broker name of RocketMQ
@@ -33,6 +34,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod account;
 pub mod acl;
 pub mod backup;
 pub mod base64;

@@ -142,6 +142,7 @@ fn spawn_tasks(group: &GroupConfig, links: &Arc<MemberLinks>, keeper: &Arc<Keepe
     tasks.spawn(step_aside_if_unlisted(replica(), links()));
     tasks.spawn(majority_room::watch(replica(), links()));
     tasks.spawn(retention::retain(replica(), config.data_dir.join(&group.name)));
+    tasks.spawn(ledgermq_broker::account::loss_log::log_losses(replica()));
     tasks.spawn(super::backup::upload(replica()));
     tasks.spawn(missing_topics::complete(replica()));
     tasks.spawn(Arc::clone(keeper).follow_log(replica()));

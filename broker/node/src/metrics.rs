@@ -1,5 +1,7 @@
 //! Collects a node's metrics for one scrape. Each file adds the metrics of one subject.
 
+mod accounts;
+mod highest;
 mod measures;
 mod members;
 mod placement;

@@ -1,12 +1,13 @@
 //! The task that runs a group's retention [`Planner`] and proposes the deletions and copies that it
 //! plans.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use ledgermq_broker::reading::time::{first_store_ms, next_store_ms};
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
 use ledgermq_net::beat;
@@ -139,7 +140,11 @@ async fn propose(replica: &Arc<Replica>, step: Step, early: Option<Range<u64>>) 
         Some(positions) => Some(announce(replica, positions).await?),
         None => None,
     };
-    let outcome = replica.log.call_item(step.into()).await;
+    let stored_ms = match given_up {
+        Some((first, _)) => store_times_before(replica, first.index).await?,
+        None => 0..=0,
+    };
+    let outcome = replica.log.call_item(step.into_item(stored_ms)).await;
     // The next leader may still commit a proposal whose outcome is unknown.
     if let (Some((bytes, unconsumed)), Outcome::Answered(Answer::Done { .. }) | Outcome::Unknown) = (loss, &outcome) {
         replica.disk.early_deletions.add(Instant::now(), bytes, unconsumed);
@@ -157,6 +162,15 @@ async fn propose(replica: &Arc<Replica>, step: Step, early: Option<Range<u64>>) 
     }
     replica.applied.reach(index).await;
     Some(index)
+}
+
+/// Returns bounds for the store times of the log's messages before the entry `index`. A bound of 0
+/// is unknown.
+async fn store_times_before(replica: &Arc<Replica>, index: u64) -> Option<RangeInclusive<u64>> {
+    let replica = Arc::clone(replica);
+    let known = |ms: Option<i64>| ms.map_or(0, i64::unsigned_abs);
+    let read = move || known(first_store_ms(&replica))..=known(next_store_ms(&replica, index));
+    tokio::task::spawn_blocking(read).await.ok()
 }
 
 /// Warns of an early deletion before it is proposed, so that no crash can leave it unreported.

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ledgermq_broker::handler::admin::old_messages::{first_offsets_since, trim};
+use ledgermq_broker::handler::admin::old_messages::{booking_for, first_offsets_since, trim};
 use ledgermq_broker::replica::Replica;
 use ledgermq_catalogue::Item;
 use ledgermq_net::beat;
+use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{Tables, Topic, TopicKey};
@@ -64,10 +65,11 @@ async fn expire_topic(
 ) -> Result<(), Refusal> {
     let Some(now_ms) = *clock.borrow() else { return Ok(()) };
     let first_offsets = first_offsets_since(replica, topic, now_ms.saturating_sub(retention_ms)).await?;
+    let booking = booking_for(replica, topic, &first_offsets, Cause::TopicRetention).await;
     // The search may have waited for the disk, and an operator may have stepped in meanwhile.
     let is_allowed = clock.borrow().is_some() && is_in_force(replica, topic, retention_ms);
     if is_allowed {
-        trim(replica, topic, first_offsets).await?;
+        trim(replica, topic, first_offsets, booking).await?;
     }
     Ok(())
 }

@@ -251,6 +251,8 @@ requests! {
             task!(clone_offset::correction_offset);
         code::LEDGER_RESET_OFFSETS => AnyMember, Named(rights::rewind), Operator, [is_audited],
             task!(rewind::reset_offsets);
+        code::LEDGER_CHANGE_ACCOUNT => Leader, Named(rights::change_account), Operator, [is_audited, is_repeatable],
+            task!(ledgermq_broker::handler::admin::change_account::change);
 
         // Requests about clients and their groups.
         Code::HEART_BEAT => AnyReplica, Named(rights::heartbeat), Client, [], at_once!(heartbeat::heartbeat);

@@ -21,6 +21,7 @@ use ledgermq_broker::handler::permission;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker_control::handler::catalogue;
 use ledgermq_catalogue::Order;
+use ledgermq_protocol::account::AccountChange;
 use ledgermq_protocol::heartbeat::{CheckClientRequestBody, HeartbeatData};
 use ledgermq_protocol::lock::LockBatchRequest;
 use ledgermq_protocol::names;
@@ -298,6 +299,15 @@ pub(super) fn reset_offset(request: &RemotingCommand, needs: &mut Needs<'_>) -> 
 
 pub(super) fn rewind(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
     let asked = rewind::parse(request)?;
+    needs.topic_and_group(&asked.topic, &asked.group, &[Update])
+}
+
+pub(super) fn change_account(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
+    let asked: AccountChange = body(request)?;
+    // The sum over a group's deleted topics has no topic.
+    if asked.topic.is_empty() {
+        return needs.group(&asked.group, &[Update]);
+    }
     needs.topic_and_group(&asked.topic, &asked.group, &[Update])
 }
 

@@ -115,7 +115,9 @@ impl Oracle {
         match frame.kind {
             FrameKind::Command => {
                 let command = Command::decode(frame.at.index, frame.payload.clone());
-                self.command(frame.at.index, command.map_err(|error| error.to_string())?)
+                let mut command = command.map_err(|error| error.to_string())?;
+                command.take_booking();
+                self.command(frame.at.index, command)
             }
             FrameKind::Messages => {
                 let mut at = frame.payload_pos().0;
@@ -219,6 +221,9 @@ impl Oracle {
             Command::AckMessages(ack) => self.pops.ack(&ack),
             Command::ChangeInvisibleTime(change) => self.pops.change(index, &change),
             Command::RenewPops(renewal) => self.pops.renew(&renewal),
+            Command::Booked(_) | Command::NoteLosses(_) | Command::RemoveOffsets(_) => {
+                return Err("no simulated client sends this command".to_owned());
+            }
             Command::SetAccess(set) => self.access.take(set),
             Command::SetGrpc(set) => self.grpc.take(set),
             Command::SetRequestMode(_) | Command::SetStart(_) | Command::SetMemberFilters(_) => {}

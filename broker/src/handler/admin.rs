@@ -4,6 +4,7 @@ pub mod backup;
 pub mod broker_config;
 pub mod broker_stats;
 pub mod census;
+pub mod change_account;
 pub mod clean_up;
 pub mod client_calls;
 pub mod clone_offset;

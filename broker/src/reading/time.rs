@@ -15,6 +15,9 @@ use crate::replica::Replica;
 /// Most searches for one time. A search is repeated if the log loses its result meanwhile.
 const SEARCHES_MAX: usize = 8;
 
+/// Maximum number of log entries that one request scans to find the oldest retained message.
+const FRAMES_SEARCHED_MAX: usize = 4_096;
+
 /// What a search by time does if it needs the store, and the store fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Precision {
@@ -111,4 +114,38 @@ pub fn store_time(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> 
 
 fn store_ms(record: &[u8]) -> Result<i64, Refusal> {
     Ok(RecordRef::decode(record).map_err(|error| unreadable(&error))?.store_timestamp_ms())
+}
+
+/// Returns the store time of the oldest retained message, or `None` if there is none or the search
+/// has not reached it yet.
+pub fn first_store_ms(replica: &Replica) -> Option<i64> {
+    let mut first = replica.log.first_message.lock();
+    let kept = replica.tables().kept().index.max(replica.log.handle.reader().first().0);
+    if let Some((index, store_ms)) = first.found {
+        if index >= kept {
+            return Some(store_ms);
+        }
+        first.found = None;
+    }
+    let applied = replica.tables().applied_index();
+    let from = (first.searched + 1).max(kept);
+    for frame in replica.log.handle.reader().iter(from).take(FRAMES_SEARCHED_MAX) {
+        let frame = frame.ok().filter(|frame| frame.at.index <= applied)?;
+        let records = &frame.payload[frame.records_at()..];
+        if !records.is_empty() {
+            let store_ms = RecordRef::decode(records).ok().map(|record| record.store_timestamp_ms())?;
+            first.found = Some((frame.at.index, store_ms));
+            return Some(store_ms);
+        }
+        first.searched = frame.at.index;
+    }
+    None
+}
+
+/// Returns the store time of the first message in the log entries from `index` on, if the search
+/// finds one. No message in an earlier entry is younger.
+pub fn next_store_ms(replica: &Replica, index: u64) -> Option<i64> {
+    let mut frames = replica.log.handle.reader().iter(index).take(FRAMES_SEARCHED_MAX).map_while(Result::ok);
+    let first = frames.find(|frame| frame.records > 0)?;
+    store_ms(&first.payload[first.records_at()..]).ok()
 }

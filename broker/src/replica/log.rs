@@ -46,6 +46,8 @@ pub struct Log {
     pub(crate) acks: Acks,
     /// Progress of the search for the oldest message in the log, whose store time admin tools show.
     pub(crate) first_message: Mutex<FirstMessage>,
+    /// Store times of the oldest unconsumed messages, by a hash of their queue offsets.
+    pub(crate) oldest_times: Mutex<std::collections::HashMap<u64, u64>>,
     /// The broker group's clock.
     pub clock: GroupClock,
     /// The applied state, from which the last timestamp written to the log is read.
@@ -67,6 +69,7 @@ impl Log {
             commits: CommitsInFlight::default(),
             acks: Acks::default(),
             first_message: Mutex::default(),
+            oldest_times: Mutex::default(),
             tables,
             started: Instant::now(),
         }

@@ -42,20 +42,18 @@ impl StartsQuestion {
 }
 
 impl Replica {
-    /// Returns the consumer groups that have offsets in a topic, except those that were deleted or
-    /// now subscribe to other topics only.
-    pub(crate) fn readers(&self, topic: &Topic) -> Vec<Arc<str>> {
+    /// Returns the consumer groups that have offsets in a topic. Starting a deleted group in more
+    /// queues would create it again, so such a group is left out.
+    fn started_groups(&self, topic: &Topic) -> Vec<Arc<str>> {
         let mut groups = self.tables().groups_of_topic(topic.key());
-        groups.retain(|group| {
-            self.tables().group(group).is_some() && !self.clients.consumers.has_unsubscribed(group, topic.name())
-        });
+        groups.retain(|group| self.tables().group(group).is_some());
         groups
     }
 
     /// Answers a question from this replica's applied state.
     pub fn starts(&self, question: &StartsQuestion) -> ConsumerStarts {
         let Some(topic) = self.tables().topic(&question.topic) else { return ConsumerStarts::default() };
-        let groups = question.group.as_deref().map_or_else(|| self.readers(&topic), |group| vec![group.into()]);
+        let groups = question.group.as_deref().map_or_else(|| self.started_groups(&topic), |group| vec![group.into()]);
         let with_start = |group: &Arc<str>| Some((group.to_string(), self.tables().start_ms(group, topic.key())?));
         ConsumerStarts { starts_ms: groups.iter().filter_map(with_start).collect(), is_partial: false }
     }

@@ -7,6 +7,7 @@
 //! Runs on the apply thread of every replica. The result depends only on the log's bytes and the
 //! earlier state. It must not depend on a clock, randomness, per-node config or hash map order.
 
+mod account;
 mod consume_queue;
 mod digest;
 mod effects;
@@ -21,12 +22,14 @@ mod link;
 mod live;
 mod machine;
 mod member_filters;
+mod offsets;
 mod open_files;
 mod pack_rows;
 mod pops;
 mod queue_tails;
 mod recovery;
 mod retention;
+mod retries;
 mod round;
 mod snapshot;
 mod start;
@@ -38,6 +41,7 @@ pub mod harness;
 #[cfg(test)]
 mod tests;
 
+pub use account::CLOSED_BOOKS_MAX;
 pub use consume_queue::{ConsumeQueues, QueueError, UNIT_LEN, UNITS_PER_READ_MAX, Unit};
 pub use key_index::KeyIndex;
 pub use machine::{BrokerMachine, MachineConfig, indexed_keys};

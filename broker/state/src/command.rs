@@ -15,6 +15,8 @@
 //! data format level ([`Command::level`]), so that no older member ever receives it.
 
 mod access;
+mod account;
+mod booked;
 mod catalogue;
 mod dedup;
 mod error;
@@ -42,6 +44,8 @@ use ledgermq_protocol::names;
 use prost::Message;
 
 pub use access::{ACCESS_LEVEL, QUOTA_LEVEL, SetAccess};
+pub(crate) use account::BOOKING_LEN_MAX;
+pub use account::{ACCOUNT_LEVEL, AccountName, Booked, Booking};
 pub use catalogue::{
     CATALOGUE_LEVEL, CatalogueHead, ItemNote, NotedChange, NumberedRow, ROW_KEY_LEN_MAX, ROW_VALUE_LEN_MAX,
     SetCatalogue,
@@ -164,6 +168,12 @@ pub enum Command {
     TrimQueues(TrimQueues),
     /// Makes one step in the books of the topics' history.
     ChangeHistory(Box<ChangeHistory>),
+    /// Deletes or skips messages, and tells the account why and when.
+    Booked(Booked),
+    /// Records that an operator has seen the losses in an account.
+    NoteLosses(AccountName),
+    /// Removes a consumer group's offsets in one topic, with its account there.
+    RemoveOffsets(AccountName),
 }
 
 impl From<HistoryStep> for Command {
@@ -333,6 +343,9 @@ impl Command {
             Command::SetLink(_) => 43,
             Command::TrimQueues(_) => 44,
             Command::ChangeHistory(_) => 45,
+            Command::Booked(_) => 46,
+            Command::NoteLosses(_) => 47,
+            Command::RemoveOffsets(_) => 48,
         }
     }
 
@@ -379,6 +392,8 @@ impl Command {
             Command::SetLink(body) => self.encode_body(body),
             Command::TrimQueues(body) => self.encode_body(body),
             Command::ChangeHistory(body) => self.encode_body(body),
+            Command::Booked(body) => self.encode_body(body),
+            Command::NoteLosses(body) | Command::RemoveOffsets(body) => self.encode_body(body),
         }
     }
 
@@ -416,6 +431,8 @@ impl Command {
                 Command::SetLink(body) => body.encoded_len(),
                 Command::TrimQueues(body) => body.encoded_len(),
                 Command::ChangeHistory(body) => body.encoded_len(),
+                Command::Booked(body) => body.encoded_len(),
+                Command::NoteLosses(body) | Command::RemoveOffsets(body) => body.encoded_len(),
             }
     }
 
@@ -480,6 +497,9 @@ impl Command {
             43 => Message::decode(body).map(Command::SetLink),
             44 => TrimQueues::decode(body).map(Command::TrimQueues),
             45 => Message::decode(body).map(Command::ChangeHistory),
+            46 => Booked::decode(body).map(Command::Booked),
+            47 => AccountName::decode(body).map(Command::NoteLosses),
+            48 => AccountName::decode(body).map(Command::RemoveOffsets),
             _ => return Err(unknown),
         };
         let command = command.map_err(|error| malformed(format!("command of kind {kind}: {error}")))?;
@@ -523,6 +543,8 @@ impl Command {
             Command::SetLink(set) => set.check(),
             Command::TrimQueues(trim) => trim.check(),
             Command::ChangeHistory(change) => change.check(),
+            Command::Booked(booked) => well_formed("the booked command", booked::inner_command(booked).is_some()),
+            Command::NoteLosses(name) | Command::RemoveOffsets(name) => name.check(),
         }
     }
 

@@ -16,7 +16,7 @@
 //! dedup, last_use           recognises a stored message; when a consumer group was last used
 //! store, stats              applied state on disk; rates of messages
 //! tables                    applied state in memory
-//! system_topics             the topics that every group has
+//! books, system_topics      the stored parts of the account; the topics that every group has
 //! command, wait, filter     commands in the log; what a message waits for; tag and SQL92 filters
 //! store_host, plant         the address in stored records; planted bugs for the tests
 //! ```
@@ -24,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 pub mod apply;
+pub mod books;
 pub mod command;
 mod dedup;
 pub mod delay;

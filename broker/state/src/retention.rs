@@ -26,7 +26,7 @@ mod order;
 mod settings;
 mod stock;
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::log::FirstFrame;
@@ -41,7 +41,7 @@ pub use self::majority::{DiskWish, Majority, RoomReport, Verdict, Voter};
 pub use self::order::{Candidate, Offer, choose_starts};
 pub use self::settings::Retention;
 pub use self::stock::Stock;
-use crate::command::{Command, TruncatePrefix};
+use crate::command::{Booking, Command, TruncatePrefix};
 use crate::delay::moves::{EarlierMessages, WaitingMessages};
 use crate::plant::{self, Bug};
 use crate::stamp::{Item, TimerItem};
@@ -89,14 +89,25 @@ pub enum Step {
     GiveUp(FirstFrame, DeletionReason),
 }
 
-impl From<Step> for Item {
-    fn from(step: Step) -> Item {
-        match step {
+impl Step {
+    /// Returns the proposal. A deletion tells the account its cause, and that its messages were
+    /// stored within `stored_ms`. A bound of 0 is unknown.
+    pub fn into_item(self, stored_ms: RangeInclusive<u64>) -> Item {
+        match self {
             Step::Carry(item) => Item::Timers(item),
-            Step::GiveUp(first, _) => {
-                Item::Command(Command::TruncatePrefix(TruncatePrefix { index: first.index, pos: first.pos.0 }))
+            Step::GiveUp(first, why) => {
+                let (stored_from_ms, stored_to_ms) = stored_ms.into_inner();
+                let booking = Booking { stored_from_ms, stored_to_ms, ..Booking::of(why.cause()) };
+                let truncate = TruncatePrefix { index: first.index, pos: first.pos.0 };
+                Item::Command(Command::TruncatePrefix(truncate).booked(booking))
             }
         }
+    }
+}
+
+impl From<Step> for Item {
+    fn from(step: Step) -> Item {
+        step.into_item(0..=0)
     }
 }
 

@@ -9,6 +9,7 @@
 //! Without a read barrier these tables may be stale. A handler that must not return stale data
 //! (offsets, MAX_OFFSET) waits for a barrier first.
 
+mod account;
 mod catalogue;
 mod dedup;
 mod group_use;
@@ -36,6 +37,7 @@ use ledgermq_protocol::retention::topic_retention_ms;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+pub use account::{AccountEffect, Accounts, QueueBacklog, Statement, reader_of};
 pub use catalogue::{Catalogue, CatalogueChange, CatalogueRow, RowVersion, TOMBSTONES_MAX};
 pub use dedup::{CopyId, DedupWindow, FirstCopy};
 pub use history::History;
@@ -46,6 +48,7 @@ pub use request_mode::{GroupMode, GroupTopic};
 pub use timer::{Half, TimerPlace, WaitingCounts};
 pub use topic::{Topic, TopicKey};
 
+pub(crate) use account::is_owed;
 pub(crate) use history::lowest_mark;
 pub(crate) use locks::Locks;
 pub(crate) use offsets::Offsets;
@@ -68,6 +71,9 @@ pub struct Tables {
     groups: RwLock<BTreeMap<Arc<str>, Arc<GroupSettings>>>,
     marks: RwLock<group_use::GroupMarks>,
     offsets: RwLock<Offsets>,
+    /// Locked before `offsets` and `pops`.
+    accounts: RwLock<Accounts>,
+    last_deletion: watch::Sender<u64>,
     locks: RwLock<Locks>,
     pops: RwLock<Pops>,
     modes: RwLock<BTreeMap<GroupTopic, GroupMode>>,
@@ -153,6 +159,15 @@ pub enum Effect {
         /// The new offset.
         committed: CommittedOffset,
     },
+    /// Deletes a consumer group's offsets in one topic.
+    OffsetsRemoved {
+        /// The consumer group and the topic.
+        key: GroupTopic,
+        /// The queues that have an offset.
+        queues: Vec<u32>,
+    },
+    /// Changes the stored parts of the accounts.
+    Account(AccountEffect),
     /// Grants or renews the lock of a queue.
     LockSet {
         /// The consumer group and the queue.
@@ -507,8 +522,13 @@ impl Tables {
     /// Publishes the effects of a batch of applied entries, and then its applied position. The
     /// caller has already updated the queue offsets.
     pub fn publish(&self, effects: &[Effect], at: AppliedMarks) {
+        // A reader must not see a moved offset without the losses that were settled for it.
+        let changes_accounts = effects.iter().any(|effect| matches!(effect, Effect::Account(_)));
+        let mut accounts = changes_accounts.then(|| self.accounts.write());
         for effect in effects {
             match effect {
+                Effect::Account(change) => accounts.iter_mut().for_each(|accounts| accounts.take(change)),
+                Effect::OffsetsRemoved { key, .. } => self.offsets.write().remove(&key.group, &key.topic),
                 Effect::Genesis(genesis) => *self.genesis.write() = Some(genesis.clone()),
                 Effect::LevelRaised(level) => self.raised_level.store(*level, Ordering::Release),
                 Effect::AccessSet(set) => drop(self.access.send_replace(Some(Arc::clone(set)))),
@@ -572,6 +592,10 @@ impl Tables {
                 Effect::DedupEnded(_) => {}
             }
         }
+        drop(accounts);
+        if effects.iter().any(|effect| matches!(effect, Effect::Account(change) if change.is_deletion())) {
+            self.last_deletion.send_replace(at.frame.index);
+        }
         if !effects.is_empty() {
             self.resets.store(self.offsets.read().resets(), Ordering::Release);
         }
@@ -590,10 +614,13 @@ impl Tables {
         self.topic_changes.write().note_all();
         *self.groups.write() = std::mem::take(&mut *other.groups.write());
         *self.marks.write() = std::mem::take(&mut *other.marks.write());
+        let mut accounts = self.accounts.write();
+        *accounts = std::mem::take(&mut *other.accounts.write());
         *self.offsets.write() = std::mem::take(&mut *other.offsets.write());
         self.resets.store(self.offsets.read().resets(), Ordering::Release);
         *self.locks.write() = std::mem::take(&mut *other.locks.write());
         *self.pops.write() = std::mem::take(&mut *other.pops.write());
+        drop(accounts);
         *self.starts.write() = std::mem::take(&mut *other.starts.write());
         *self.modes.write() = std::mem::take(&mut *other.modes.write());
         *self.member_filters.write() = std::mem::take(&mut *other.member_filters.write());
@@ -613,6 +640,12 @@ impl Tables {
         *self.waiting.write() = other.waiting();
         *self.applied.write() = other.applied();
         self.applied_index.store(other.applied_index(), Ordering::Release);
+    }
+
+    /// Returns a watch that changes when a topic with consumer groups loses messages. Its value is
+    /// the applied index at that time.
+    pub fn watch_deletions(&self) -> watch::Receiver<u64> {
+        self.last_deletion.subscribe()
     }
 
     /// Visits the committed offsets, for apply and the digest.

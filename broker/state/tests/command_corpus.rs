@@ -151,7 +151,7 @@ fn commands() -> Vec<(&'static str, Command)> {
                 shared_by: 2,
             }),
         ),
-        ("raise_level.bin", Command::RaiseLevel(RaiseLevel { level: 2 })),
+        ("raise_level.bin", Command::RaiseLevel(RaiseLevel { level: 2, at_ms: 0 })),
         ("mark_groups.bin", Command::MarkGroups(MarkGroups { groups: vec!["g".into()], unused_since_ms: Some(300) })),
         ("prune_groups.bin", Command::PruneGroups(PruneGroups { groups: vec!["g".into()], cutoff_ms: 300 })),
         (

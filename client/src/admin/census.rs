@@ -1,8 +1,10 @@
 //! Counts what a broker name holds: topics, the lag of consumer groups, and delayed messages. Only
 //! LedgerMQ 0.3.0 and later serve these calls.
 
+use ledgermq_protocol::account::AccountChange;
 use ledgermq_protocol::census::{DelayedList, DelayedQuery, GroupDetails, GroupRow, Page, TopicDetails, TopicRow};
 use ledgermq_protocol::extension::{code, field};
+use ledgermq_protocol::json::Body;
 use ledgermq_protocol::link::LinkStatus;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::ConsumerConnectionList;
@@ -48,6 +50,16 @@ impl Admin {
         let header = ConsumerConnectionList { consumer_group: group.to_owned() };
         self.query_json(broker_name, &RemotingCommand::request(code::LEDGER_GROUP_DETAILS, 0).with_header(&header))
             .await
+    }
+
+    /// Notes a consumer group's losses in a topic of a broker name, or removes its offsets there.
+    /// LedgerMQ 0.4.0 and later only.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] while the broker name is below format level 4.
+    pub async fn change_account(&self, broker_name: &str, change: &AccountChange) -> Result<(), CallError> {
+        let request = RemotingCommand::request(code::LEDGER_CHANGE_ACCOUNT, 0).with_body(change.to_json());
+        self.change_at_leader(broker_name, &request).await.map(drop)
     }
 
     /// Lists delayed messages of a broker name that are not delivered yet.

@@ -36,7 +36,8 @@ impl<S: Stamper> GroupCore<S> {
         // Also accept the data format level that the meta file already stores. With asynchronous
         // flush, a power cut can lose the entry that raised the level while the meta file keeps it.
         let is_valid = level > 1 && (self.stored_level()..=LEVEL).contains(&level);
-        let command = self.stamper.step_command(level).filter(|_| is_valid).ok_or(StepError::BadLevel(level))?;
+        let command =
+            self.stamper.step_command(level, self.stamp_ms()).filter(|_| is_valid).ok_or(StepError::BadLevel(level))?;
         if let Some(hold) = self.step_holds(level).into_iter().next() {
             return Err(hold);
         }

@@ -65,7 +65,7 @@ impl Stamper for Plain {
         None
     }
     fn end(&mut self) {}
-    fn step_command(&self, level: u32) -> Option<Bytes> {
+    fn step_command(&self, level: u32, _now_ms: u64) -> Option<Bytes> {
         Some(format!("step {level}").into())
     }
     fn level_of_step(&self, command: &[u8]) -> Option<u32> {

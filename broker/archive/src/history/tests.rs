@@ -32,7 +32,7 @@ impl Rig {
     fn new(topics: &[(&str, &str)]) -> Rig {
         let (mut machine, runtime) = (new_machine(), Runtime::new().unwrap());
         let mut log = Log::born(&mut machine);
-        log.append(FrameKind::Command, 0, log.stamper.step_command(HISTORY_LEVEL).unwrap());
+        log.append(FrameKind::Command, 0, log.stamper.step_command(HISTORY_LEVEL, 0).unwrap());
         let bucket = runtime.block_on(async { Arc::new(BlockingStore::new(Store::new(Arc::new(InMemory::new())))) });
         let mut rig = Rig { machine, log, bucket, _runtime: runtime };
         for (topic, ms) in topics {

@@ -6,21 +6,16 @@
 //! Clients choose the numbers of topics and consumer groups. Each list by topic or consumer group
 //! therefore keeps only its `limits.metric_series_max` highest values. The totals cover everything.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use ledgermq_broker::replica::Replica;
 use ledgermq_net::metrics::Metrics;
 use ledgermq_protocol::names;
 use ledgermq_state::stats::{Delivered, Stored};
-use ledgermq_state::tables::{Tables, TopicKey};
+use ledgermq_state::tables::Tables;
 
-/// The number of messages that a consumer group has not consumed in a topic.
-struct Lag {
-    group: Arc<str>,
-    topic: Arc<str>,
-    messages: u64,
-}
+use super::accounts::AccountSeries;
+use super::highest::keep_highest;
 
 /// The figures of one replica.
 struct Traffic<'a> {
@@ -35,20 +30,9 @@ struct Traffic<'a> {
 /// The figures that only a leader exports.
 struct Led {
     stored: Stored,
-    lags: Vec<Lag>,
+    accounts: AccountSeries,
     /// The number of dead letters of each consumer group.
     dead_letters: Vec<(Arc<str>, u64)>,
-}
-
-/// Keeps the `max` entries with the highest rank, and returns the number of the others. A rank
-/// includes the entry's names, so that equal values give the same choice at every scrape.
-fn keep_highest<T, R: Ord>(list: &mut Vec<T>, max: usize, rank: impl Fn(&T) -> R) -> usize {
-    let omitted = list.len().saturating_sub(max);
-    if omitted > 0 {
-        list.select_nth_unstable_by(max, |a, b| rank(b).cmp(&rank(a)));
-        list.truncate(max);
-    }
-    omitted
 }
 
 impl<'a> Traffic<'a> {
@@ -58,46 +42,16 @@ impl<'a> Traffic<'a> {
         let mut omitted = vec![("deliveries", pairs)];
         let led = replica.serves().then(|| {
             let mut stored = replica.stats.stored_counts(replica.tables(), replica.now());
-            let (mut lags, mut dead_letters) = (lags(replica), dead_letters(replica.tables()));
+            let (accounts, mut dead_letters) =
+                (AccountSeries::read(replica, max, &mut omitted), dead_letters(replica.tables()));
             omitted.extend([
                 ("topics", keep_highest(&mut stored.topics, max, |it| (it.messages, it.topic.clone()))),
-                ("lags", keep_highest(&mut lags, max, |it| (it.messages, it.group.clone(), it.topic.clone()))),
                 ("dead_letters", keep_highest(&mut dead_letters, max, |(group, count)| (*count, group.clone()))),
             ]);
-            Led { stored, lags, dead_letters }
+            Led { stored, accounts, dead_letters }
         });
         Traffic { broker_name: &replica.identity().broker_name, delivered, led, omitted }
     }
-}
-
-/// Returns the lag of each consumer group in each topic in which it has committed an offset. Like
-/// GET_CONSUME_STATS, it skips a topic to which the group's members no longer subscribe.
-fn lags(replica: &Replica) -> Vec<Lag> {
-    let tables = replica.tables();
-    let mut popped = HashMap::<(Arc<str>, TopicKey), u64>::new();
-    tables.with_pops(|pops| {
-        for (key, held) in pops.iter() {
-            *popped.entry((key.group.clone(), key.topic.clone())).or_default() += held.len() as u64;
-        }
-    });
-    let mut lags = Vec::new();
-    for (group, _) in tables.groups() {
-        for offsets in tables.group_offsets(&group).chunk_by(|a, b| a.topic == b.topic) {
-            let key = &offsets[0].topic;
-            let Some(topic) = tables.topic(&key.name).filter(|topic| topic.key() == key) else { continue };
-            if replica.clients.consumers.has_unsubscribed(&group, &key.name) {
-                continue;
-            }
-            let unread = (0..topic.settings().read_queues).map(|queue| {
-                let committed = offsets.binary_search_by_key(&queue, |it| it.queue).map_or(0, |at| offsets[at].offset);
-                // Messages that retention has deleted can never be consumed, so they are no lag.
-                topic.next_offset(queue).saturating_sub(committed.max(topic.min_offset(queue)))
-            });
-            let messages = unread.sum::<u64>() + popped.get(&(group.clone(), key.clone())).unwrap_or(&0);
-            lags.push(Lag { group: group.clone(), topic: key.name.clone(), messages });
-        }
-    }
-    lags
 }
 
 /// Returns the dead letters of each consumer group. A group without any is listed too, because
@@ -112,11 +66,12 @@ pub(super) fn add(replicas: &[Arc<Replica>], max: usize, metrics: &mut Metrics) 
     let all: Vec<Traffic<'_>> = replicas.iter().map(|replica| Traffic::read(replica, max)).collect();
     let led: Vec<(&str, &Led)> = all.iter().filter_map(|it| Some((it.broker_name, it.led.as_ref()?))).collect();
     add_stored(&led, metrics);
-    add_consumers(&led, metrics);
+    AccountSeries::add(&Vec::from_iter(led.iter().map(|(name, led)| (*name, &led.accounts))), metrics);
+    add_dead_letters(&led, metrics);
     add_delivered(&all, metrics);
 
-    let help = "Number of entries that limits.metric_series_max has cut off a list: topics, lags, dead_letters or \
-        deliveries. A list keeps its highest values.";
+    let help = "Number of entries that limits.metric_series_max has cut off a list: topics, lags, dead_letters, \
+        deliveries, or one of the accounts' lists. A list keeps its highest values.";
     let family = metrics.add("ledgermq_omitted_series", help);
     for traffic in &all {
         for (list, omitted) in &traffic.omitted {
@@ -147,16 +102,7 @@ fn add_stored(led: &[(&str, &Led)], metrics: &mut Metrics) {
     topics().for_each(|(name, it)| family.put(&[("broker_name", name), ("topic", &it.topic)], it.bytes));
 }
 
-fn add_consumers(led: &[(&str, &Led)], metrics: &mut Metrics) {
-    let help = "Number of messages in the topic that the consumer group has not committed or acknowledged yet. A \
-        group appears with its first committed offset. Exported by the leader.";
-    let family = metrics.add("ledgermq_consumer_lag_messages", help);
-    for (name, led) in led {
-        for lag in &led.lags {
-            family.put(&[("broker_name", name), ("consumer_group", &lag.group), ("topic", &lag.topic)], lag.messages);
-        }
-    }
-
+fn add_dead_letters(led: &[(&str, &Led)], metrics: &mut Metrics) {
     let help = "Number of messages that the consumer group's dead-letter topic has stored since its creation. \
         Exported by the leader.";
     let family = metrics.add("ledgermq_consumer_dead_letters_total", help);
@@ -199,22 +145,6 @@ fn add_delivered(all: &[Traffic<'_>], metrics: &mut Metrics) {
                     [("broker_name", traffic.broker_name), ("consumer_group", &pair.group), ("topic", &pair.topic)];
                 family.put(&labels, [pair.messages, pair.bytes, pair.sent_back][at]);
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A full list must keep its highest values, so that an alert on the worst lag never misses it.
-    #[test]
-    fn a_list_keeps_its_highest_values() {
-        for (max, kept, omitted) in [(0, vec![], 4), (2, vec![7, 9], 2), (4, vec![1, 3, 7, 9], 0)] {
-            let mut list = vec![3, 9, 1, 7];
-            assert_eq!(keep_highest(&mut list, max, |it| *it), omitted);
-            list.sort_unstable();
-            assert_eq!(list, kept);
         }
     }
 }

@@ -12,12 +12,12 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::ConsumerConnectionList;
 use ledgermq_protocol::remoting::headers::topic::TopicOnly;
+use ledgermq_state::command::ACCOUNT_LEVEL;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::GroupCount;
-use ledgermq_state::tables::Topic;
+use ledgermq_state::tables::{QueueBacklog, Statement, Topic};
 
-use super::consume_stats::committed_topics;
-use super::readers::unread;
+use crate::account::{self, Standing, age_ms};
 use crate::connection::responder::Responder;
 use crate::handler::answer::{Handled, answer_from_disk, confirm_leader};
 use crate::handler::parse::header;
@@ -34,7 +34,10 @@ const PAGE_TOPICS_MAX: usize = 16_384;
 /// Maximum number of consumer groups in one page.
 const PAGE_GROUPS_MAX: usize = 1_024;
 
-/// Once a page has looked at this many queues, no further consumer group is added to it.
+/// Maximum number of records of losses in one response, which must fit a frame.
+const RECORDS_MAX: usize = 16_384;
+
+/// Once a page has this many queues with a backlog, no further consumer group is added to it.
 const PAGE_QUEUES: usize = 8_192;
 
 /// Responds with a page of the users' topics.
@@ -63,16 +66,16 @@ pub async fn topic(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     confirm_leader(&replica).await?;
     let topic = topic_named(&replica, &header::<TopicOnly>(&request)?.topic)?;
     answer_from_disk(move || {
-        let (mut details, queues) = (TopicDetails::default(), 0..topic.settings().read_queues);
+        let mut details = TopicDetails::default();
         details.row = topic_row(&replica, &topic);
-        for queue in queues.clone() {
+        for queue in 0..topic.settings().read_queues {
             let (first, end) = (topic.min_offset(queue), topic.next_offset(queue));
             let first_ms = first_store_time(&replica, &topic, queue)?;
             let last_ms = store_time(&replica, &topic, queue, end.saturating_sub(1))?;
             details.queues.push(QueueSpan { first, end, first_ms, last_ms });
         }
-        for group in replica.readers(&topic) {
-            let lag = queues.clone().map(|queue| unread(&replica, &group, &topic, queue)).sum();
+        for group in replica.tables().readers(topic.key()) {
+            let lag = replica.tables().statement(&group, &topic, 0).account.lag();
             details.readers.push((group.to_string(), lag));
         }
         Ok(answer(&details))
@@ -95,28 +98,13 @@ pub async fn groups(replica: Arc<Replica>, request: RemotingCommand, _: &Respond
     confirm_leader(&replica).await?;
     answer_from_disk(move || {
         let (mut page, mut queues) = (Page { rows: Vec::new(), after: None }, 0);
-        let groups = replica.tables().groups_after(request.ext.get(field::AFTER).unwrap_or_default(), PAGE_GROUPS_MAX);
-        for (count, (group, _)) in (1..).zip(groups) {
-            if !names::is_system_group(&group) {
-                let mut oldest: Option<(u64, Arc<Topic>, u32, u64)> = None;
-                let mut remote_age_ms = 0;
-                let mut row = group_row(&replica, &group, |topic, queue, _, first| {
-                    queues += 1;
-                    let Some(offset) = first else { return Ok(()) };
-                    match replica.applied.queues.read(topic, queue, offset, 1)?.first() {
-                        Some(unit) if oldest.as_ref().is_some_and(|(pos, ..)| *pos < unit.physical_offset) => {}
-                        Some(unit) => oldest = Some((unit.physical_offset, Arc::clone(topic), queue, offset)),
-                        None => remote_age_ms = remote_age_ms.max(age_ms(&replica, topic, queue, offset)?),
-                    }
-                    Ok(())
-                })?;
-                // The log is in the order of time, so one record gives the age for all its queues.
-                let local_age_ms =
-                    oldest.map_or(Ok(0), |(_, topic, queue, offset)| age_ms(&replica, &topic, queue, offset))?;
-                row.lag.behind_ms = local_age_ms.max(remote_age_ms);
-                page.rows.push(row);
-            }
-            if count == PAGE_GROUPS_MAX || queues >= PAGE_QUEUES {
+        let after = request.ext.get(field::AFTER).unwrap_or_default();
+        let groups = replica.tables().groups_with_accounts().into_iter();
+        for group in groups.filter(|group| **group > *after && !names::is_system_group(group)) {
+            let standings = account::of_group(&replica, &group)?;
+            queues += standings.iter().map(|it| it.statement.backlog.len()).sum::<usize>();
+            page.rows.push(group_row(&replica, &group, &standings));
+            if page.rows.len() == PAGE_GROUPS_MAX || queues >= PAGE_QUEUES {
                 page.after = Some(group.to_string());
                 break;
             }
@@ -126,69 +114,74 @@ pub async fn groups(replica: Arc<Replica>, request: RemotingCommand, _: &Respond
     .await
 }
 
-/// Responds with one consumer group's progress in each queue.
+/// Responds with one consumer group's accounts, and its progress in each queue.
 pub async fn group(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     let group: Arc<str> = header::<ConsumerConnectionList>(&request)?.consumer_group.into();
     flush_group_offsets(&replica, &group).await?;
     answer_from_disk(move || {
-        let (mut details, settings) = (GroupDetails::default(), replica.tables().group(&group));
-        details.row = group_row(&replica, &group, |topic, queue, messages, first| {
-            let committed = replica.tables().offset(&group, topic.key(), queue);
-            details.queues.push(QueueProgress {
-                topic: topic.name().to_string(),
-                queue,
-                offset: first_unread(&replica, &group, topic, queue),
-                end: topic.next_offset(queue),
-                lag: Lag { messages, behind_ms: first.map_or(Ok(0), |offset| age_ms(&replica, topic, queue, offset))? },
-                deleted: committed.map_or(0, |committed| topic.min_offset(queue).saturating_sub(committed)),
-            });
-            Ok(())
-        })?;
-        details.row.lag.behind_ms = details.queues.iter().map(|queue| queue.lag.behind_ms).max().unwrap_or(0);
-        details.exists = settings.is_some() || !details.queues.is_empty() || details.row.dead_letters > 0;
+        let (tables, standings) = (replica.tables(), account::of_group(&replica, &group)?);
+        let mut details = GroupDetails::default();
+        details.row = group_row(&replica, &group, &standings);
+        let mut records_left = RECORDS_MAX;
+        for standing in standings {
+            if standing.statement.is_lag {
+                details.queues.extend(queues_of(&replica, &standing.statement)?);
+            }
+            let oldest_ms = standing.oldest_ms().unwrap_or(0);
+            let Statement { mut account, book, .. } = standing.statement;
+            (account.oldest_ms, account.records) = (oldest_ms, book.records(&replica.identity().broker_name));
+            account.records.drain(..account.records.len().saturating_sub(records_left));
+            records_left -= account.records.len();
+            details.accounts.push(account);
+        }
+        let settings = tables.group(&group);
+        details.counts_since_ms = (tables.level() >= ACCOUNT_LEVEL).then(|| tables.with_accounts(|it| it.since_ms));
+        details.exists = settings.is_some() || !details.accounts.is_empty() || details.row.dead_letters > 0;
         details.is_disabled = settings.is_some_and(|settings| !settings.consume_enable);
         Ok(answer(&details))
     })
     .await
 }
 
-/// Sums a consumer group up, except for the age of its lag. `visit` gets each queue with the number
-/// of its unconsumed messages, and the offset of the first one.
-fn group_row(
-    replica: &Replica,
-    group: &Arc<str>,
-    mut visit: impl FnMut(&Arc<Topic>, u32, u64, Option<u64>) -> Result<(), Refusal>,
-) -> Result<GroupRow, Refusal> {
-    let mut row = GroupRow::default();
+fn queues_of(replica: &Replica, statement: &Statement) -> Result<Vec<QueueProgress>, Refusal> {
+    let (tables, group) = (replica.tables(), &statement.key.group);
+    let Some(topic) = tables.topic(&statement.key.topic.name) else { return Ok(Vec::new()) };
+    let progress = |queue| {
+        let (end, backlog) = (topic.next_offset(queue), statement.backlog_in(queue));
+        let behind_ms = backlog.map_or(Ok(0), |backlog| age_ms(replica, &topic, (queue, backlog.first())))?;
+        let committed = tables.offset(group, topic.key(), queue);
+        Ok(QueueProgress {
+            topic: topic.name().to_string(),
+            queue,
+            offset: backlog.map_or(end, QueueBacklog::first),
+            end,
+            lag: Lag { messages: statement.lag_in(queue), behind_ms },
+            deleted: committed.map_or(0, |committed| topic.min_offset(queue).saturating_sub(committed)),
+        })
+    };
+    // A retry topic has an account from its creation on, but is of no interest before its first use.
+    let is_used = topic.messages() > 0 || tables.start_ms(group, topic.key()).is_some();
+    (0..topic.settings().read_queues).filter(|_| is_used).map(progress).collect()
+}
+
+/// Sums a consumer group's accounts up.
+fn group_row(replica: &Replica, group: &Arc<str>, standings: &[Standing]) -> GroupRow {
+    let (tables, mut row) = (replica.tables(), GroupRow::default());
     row.name = group.to_string();
     row.members = replica.clients.consumers.client_ids(group).len() as u64;
-    for topic in committed_topics(replica.tables(), group) {
-        if replica.clients.consumers.has_unsubscribed(group, topic.name()) {
-            continue;
+    for standing in standings {
+        let Statement { key, account, is_lag, .. } = &standing.statement;
+        row.deleted += account.deleted_total();
+        row.unnoted += account.unnoted;
+        if *is_lag {
+            row.lag.add(Lag { messages: account.lag(), behind_ms: standing.oldest_ms().unwrap_or(0) });
+            let delivered = replica.stats.of_group(GroupCount::Messages, group, &key.topic, replica.now_ms());
+            row.per_second += delivered.map_or(0.0, |figures| figures.stats_minute.tps);
         }
-        for queue in 0..topic.settings().read_queues {
-            let messages = unread(replica, group, &topic, queue);
-            let first = (messages > 0).then(|| first_unread(replica, group, &topic, queue));
-            row.lag.messages += messages;
-            visit(&topic, queue, messages, first)?;
-        }
-        let delivered = replica.stats.of_group(GroupCount::Messages, group, topic.key(), replica.now_ms());
-        row.per_second += delivered.map_or(0.0, |figures| figures.stats_minute.tps);
     }
-    if let Some(letters) = replica.tables().topic(&names::dlq_topic(group)) {
+    if let Some(letters) = tables.topic(&names::dlq_topic(group)) {
         // A replay commits its progress as the tools' consumer group.
-        let tools = names::TOOLS_CONSUMER_GROUP.into();
-        row.dead_letters = (0..letters.settings().read_queues).map(|id| unread(replica, &tools, &letters, id)).sum();
+        row.dead_letters = tables.statement(&names::TOOLS_CONSUMER_GROUP.into(), &letters, 0).account.lag();
     }
-    Ok(row)
-}
-
-fn first_unread(replica: &Replica, group: &str, topic: &Topic, queue: u32) -> u64 {
-    replica.tables().first_unconsumed(group, topic.key(), queue).unwrap_or(0).max(topic.min_offset(queue))
-}
-
-/// Returns the age of a message by the log's clock, or 0 if there is no message.
-fn age_ms(replica: &Replica, topic: &Topic, queue: u32, offset: u64) -> Result<u64, Refusal> {
-    let stored_ms = store_time(replica, topic, queue, offset)?;
-    Ok(stored_ms.map_or(0, |stored_ms| replica.log.time_ms().saturating_sub(stored_ms.unsigned_abs())))
+    row
 }

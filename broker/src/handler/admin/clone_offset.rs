@@ -14,7 +14,7 @@ use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Topic;
 
 use super::consume_stats::committed_topics;
-use super::reset_offset::{Target, put};
+use super::reset_offset::{Popped, Target, put};
 use super::subscription_group::create_if_missing;
 use crate::connection::responder::Responder;
 use crate::handler::answer::{Handled, confirm_leader, success};
@@ -51,7 +51,7 @@ pub async fn clone_offset(replica: Arc<Replica>, request: RemotingCommand, respo
             continue;
         }
         create_if_missing(&replica, &dest_group).await?;
-        put(&replica, &dest_group, &topic, &offsets).await?;
+        put(&replica, &dest_group, &topic, &offsets, Popped::KeptByReplay).await?;
     }
     Ok(success())
 }

@@ -18,7 +18,7 @@ use ledgermq_protocol::stats::{
 use ledgermq_protocol::topic::DataVersion;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::GroupCount;
-use ledgermq_state::tables::{GroupQueue, GroupTopic, QueuePops, Tables, Topic, TopicKey};
+use ledgermq_state::tables::{GroupTopic, Tables, Topic, TopicKey};
 use tokio::sync::Semaphore;
 
 use super::topic_stats::message_queue;
@@ -65,9 +65,6 @@ impl ConsumerOffset {
 
 /// Responds with a group's progress in each queue of the requested topics, or of all topics in
 /// which it has offsets.
-///
-/// A topic that the members no longer subscribe to is omitted, because its lag would grow without
-/// end. Naming it in `topicList` includes it.
 pub async fn consume_stats(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     let asked: admin::ConsumeStats = header(&request)?;
     flush_group_offsets(&replica, &asked.consumer_group).await?;
@@ -79,9 +76,7 @@ fn stats_of(replica: &Replica, asked: &admin::ConsumeStats, meaning: ConsumerOff
     let group = &asked.consumer_group;
     let mut stats = ConsumeStats::default();
     for topic in topics_of(replica.tables(), asked) {
-        if asked.topic_list.is_some() || !replica.clients.consumers.has_unsubscribed(group, topic.name()) {
-            add_topic(replica, group, &topic, meaning, &mut stats)?;
-        }
+        add_topic(replica, group, &topic, meaning, &mut stats)?;
     }
     Ok(stats)
 }
@@ -94,10 +89,11 @@ fn add_topic(
     stats: &mut ConsumeStats,
 ) -> Result<(), Refusal> {
     let is_pulled = is_pulled(replica, group, topic);
+    let statement = replica.tables().statement(&group.into(), topic, 0);
     for queue in 0..topic.settings().read_queues {
+        let end = topic.next_offset(queue);
         let offset = replica.tables().offset(group, topic.key(), queue).unwrap_or(0);
         let last_ms = offset.checked_sub(1).map(|last| store_time(replica, topic, queue, last)).transpose()?;
-        let key = GroupQueue { group: group.into(), topic: topic.key().clone(), queue };
         // RocketMQ counts deleted messages as lag, and its tools get the same figure here.
         let offset =
             if matches!(meaning, ConsumerOffset::ByLag) { offset.max(topic.min_offset(queue)) } else { offset };
@@ -106,15 +102,14 @@ fn add_topic(
             ConsumerOffset::FirstUnconsumed => {
                 replica.tables().first_unconsumed(group, topic.key(), queue).map_or(offset, |first| first.min(offset))
             }
-            ConsumerOffset::ByLag => offset
-                .saturating_sub(replica.tables().with_pops(|pops| pops.queue(&key).map_or(0, QueuePops::len)) as u64),
+            ConsumerOffset::ByLag => statement.consumed_end(queue).unwrap_or(offset),
         };
         // After an offset reset, pulled messages are no longer in flight, because consumers drop
         // them.
         let keeps_pulled = is_pulled && replica.tables().reset(group, topic.key(), queue).is_none();
         let pulled = if keeps_pulled { replica.stats.pull_offset(group, topic.key(), queue) } else { 0 };
         let wrapper = OffsetWrapper {
-            broker_offset: topic.next_offset(queue) as i64,
+            broker_offset: end as i64,
             consumer_offset: consumer_offset as i64,
             last_timestamp: last_ms.flatten().unwrap_or(0),
             pull_offset: offset.max(pulled) as i64,
@@ -171,9 +166,7 @@ fn stats_of_all(
         }
         let mut topics = Vec::new();
         for topic in committed_topics(replica.tables(), &group) {
-            if (only_ordered && !topic.settings().order)
-                || replica.clients.consumers.has_unsubscribed(&group, topic.name())
-            {
+            if only_ordered && !topic.settings().order {
                 continue;
             }
             let mut stats = ConsumeStats::default();

@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, Forecast, ForecastQuery, OldMessages, OldMessagesQuery, Purge};
-use ledgermq_state::command::{Command, TRIM_LEVEL, TrimQueues};
+use ledgermq_state::command::{Booking, Command, TRIM_LEVEL, TrimQueues};
 use ledgermq_state::retention::{Backlog, forecast_start, shortened_topics};
 use ledgermq_state::stamp::{Refusal, check_level};
-use ledgermq_state::tables::{GroupQueue, Topic};
+use ledgermq_state::tables::Topic;
 
 use super::items::{self, illegal};
 use super::topic::check_not_system;
@@ -21,7 +22,7 @@ use crate::handler::answer::{Handled, answer_from_disk, carry_out, confirm_leade
 use crate::handler::parse::body;
 use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
-use crate::reading::time::{Precision, first_offset_since};
+use crate::reading::time::{Precision, first_offset_since, store_time};
 use crate::replica::Replica;
 use crate::replica::starts::StartsQuestion;
 
@@ -39,10 +40,11 @@ pub async fn count(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     // A consumer group with offsets in other Raft groups only would get these messages too.
     let elsewhere = replica.starts_elsewhere(StartsQuestion { topic: topic.name().to_string(), group: None }).await;
     answer_from_disk(move || {
-        let mut readers = BTreeSet::from_iter(replica.readers(&topic));
+        let mut readers = BTreeSet::from_iter(replica.tables().readers(topic.key()));
         readers.extend(elsewhere.starts_ms.into_keys().map(Arc::from));
         readers.retain(|group| !names::is_system_group(group));
-        let unread = |group: Arc<str>| (group.to_string(), unread_before(&replica, &group, &topic, &first_offsets));
+        let unread =
+            |group: Arc<str>| (group.to_string(), replica.tables().unconsumed_before(&group, &topic, &first_offsets));
         let old = OldMessages {
             messages: messages_before(&topic, &first_offsets),
             unread: readers.into_iter().map(unread).filter(|(_, count)| *count > 0).collect(),
@@ -64,7 +66,8 @@ pub async fn purge(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     if let Some((queue, first)) = (0..).zip(&first_offsets).find(|(queue, first)| **first > topic.next_offset(*queue)) {
         return Err(illegal(format!("offset {first} lies beyond the end of queue {queue} of topic {name}")));
     }
-    let messages = trim(&replica, &topic, first_offsets).await?;
+    let booking = booking_for(&replica, &topic, &first_offsets, Cause::Purge).await;
+    let messages = trim(&replica, &topic, first_offsets, booking).await?;
     tracing::info!(broker_name = replica.identity().broker_name, topic = name, messages, "an operator purged a topic");
     Ok(success())
 }
@@ -140,27 +143,48 @@ pub async fn first_offsets_since(
 ///
 /// # Errors
 /// The deletion is refused, or its outcome is unknown.
-pub async fn trim(replica: &Replica, topic: &Topic, first_offsets: Vec<u64>) -> Result<u64, Refusal> {
+pub async fn trim(
+    replica: &Arc<Replica>,
+    topic: &Arc<Topic>,
+    first_offsets: Vec<u64>,
+    booking: Booking,
+) -> Result<u64, Refusal> {
     let messages = messages_before(topic, &first_offsets);
     if messages > 0 {
         let trim = TrimQueues { topic: topic.name().to_string(), incarnation: topic.incarnation(), first_offsets };
-        carry_out(replica, Command::TrimQueues(trim)).await?;
+        carry_out(replica, Command::TrimQueues(trim).booked(booking)).await?;
     }
     Ok(messages)
 }
 
-fn messages_before(topic: &Topic, first_offsets: &[u64]) -> u64 {
-    (0..).zip(first_offsets).map(|(queue, first)| first.saturating_sub(topic.min_offset(queue))).sum()
+/// Returns the booking for a trim, with the store times of the messages before `first_offsets`. An
+/// unreadable message leaves the times open, and must not stop a deletion.
+pub async fn booking_for(replica: &Arc<Replica>, topic: &Arc<Topic>, first_offsets: &[u64], cause: Cause) -> Booking {
+    let open = Booking::of(cause);
+    if messages_before(topic, first_offsets) == 0 {
+        return open;
+    }
+    let (replica, topic, ends) = (Arc::clone(replica), Arc::clone(topic), first_offsets.to_vec());
+    let times = Lane::Backlog.read("the times of old messages", move || store_times(&replica, &topic, &ends)).await;
+    match times {
+        Ok(Some((stored_from_ms, stored_to_ms))) => Booking { stored_from_ms, stored_to_ms, ..open },
+        _ => open,
+    }
 }
 
-/// Counts the messages before `first_offsets` that a consumer group has not passed, or has popped
-/// without an acknowledgement.
-fn unread_before(replica: &Replica, group: &Arc<str>, topic: &Topic, first_offsets: &[u64]) -> u64 {
-    let tables = replica.tables();
-    let in_queue = |(queue, &first): (u32, &u64)| {
-        let passed = tables.offset(group, topic.key(), queue).unwrap_or(0).max(topic.min_offset(queue));
-        let key = GroupQueue { group: Arc::clone(group), topic: topic.key().clone(), queue };
-        first.saturating_sub(passed) + tables.unacknowledged_before(&key, first.min(passed))
-    };
-    (0..).zip(first_offsets).map(in_queue).sum()
+/// Returns bounds for the store times of the messages before `ends`, in ms since 1970.
+fn store_times(replica: &Replica, topic: &Topic, ends: &[u64]) -> Option<(u64, u64)> {
+    let time_of = |queue, offset| Some(store_time(replica, topic, queue, offset).ok()??.unsigned_abs());
+    let (mut from_ms, mut to_ms) = (u64::MAX, 0);
+    for (queue, &end) in (0..).zip(ends).filter(|(queue, end)| **end > topic.min_offset(*queue)) {
+        from_ms = from_ms.min(time_of(queue, topic.min_offset(queue))?);
+        // The history may name too early a time for a message. The log's first message is later.
+        let last = (end - 1).max(topic.local_offsets(queue).start);
+        to_ms = to_ms.max(time_of(queue, last).unwrap_or_else(|| replica.log.time_ms()));
+    }
+    (from_ms <= to_ms).then_some((from_ms, to_ms))
+}
+
+fn messages_before(topic: &Topic, first_offsets: &[u64]) -> u64 {
+    (0..).zip(first_offsets).map(|(queue, first)| first.saturating_sub(topic.min_offset(queue))).sum()
 }

@@ -9,7 +9,7 @@ use ledgermq_protocol::readers::{Reader, TopicReaders};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::TopicOnly;
 use ledgermq_state::stamp::{Refusal, unreadable};
-use ledgermq_state::tables::{GroupQueue, QueuePops, Topic};
+use ledgermq_state::tables::{GroupQueue, Topic};
 use tokio::task::JoinSet;
 
 use crate::connection::responder::Responder;
@@ -37,7 +37,7 @@ pub async fn list(replica: Arc<Replica>, request: RemotingCommand, _: &Responder
         let retained = |queue| topic.next_offset(queue).saturating_sub(topic.min_offset(queue));
         all.messages = (0..topic.queue_count()).map(retained).sum();
         let with_progress = |group: Arc<str>| (group.to_string(), reader(&replica, &group, &topic));
-        all.readers = replica.readers(&topic).into_iter().map(with_progress).collect();
+        all.readers = replica.tables().readers(topic.key()).into_iter().map(with_progress).collect();
         Ok(success().with_body(all.to_json()))
     })
     .await
@@ -45,23 +45,11 @@ pub async fn list(replica: Arc<Replica>, request: RemotingCommand, _: &Responder
 
 fn reader(replica: &Replica, group: &Arc<str>, topic: &Topic) -> Reader {
     let tables = replica.tables();
-    let mut reader = Reader::new(0, tables.group(group).is_some_and(|settings| settings.consume_message_orderly));
-    for queue in 0..topic.settings().read_queues {
-        let key = GroupQueue { group: Arc::clone(group), topic: topic.key().clone(), queue };
-        reader.unread += unread(replica, group, topic, queue);
-        // An expired lock counts too: its consumer may be restarting.
-        reader.is_ordered |= tables.lock(&key).is_some();
-    }
-    reader
-}
-
-/// Returns the number of a queue's retained messages that a consumer group has not consumed.
-pub(crate) fn unread(replica: &Replica, group: &Arc<str>, topic: &Topic, queue: u32) -> u64 {
-    let tables = replica.tables();
-    let key = GroupQueue { group: Arc::clone(group), topic: topic.key().clone(), queue };
-    let next = tables.offset(group, topic.key(), queue).unwrap_or(0).max(topic.min_offset(queue));
-    let unacknowledged = tables.with_pops(|pops| pops.queue(&key).map_or(0, QueuePops::len));
-    topic.next_offset(queue).saturating_sub(next) + unacknowledged as u64
+    let key = |queue| GroupQueue { group: Arc::clone(group), topic: topic.key().clone(), queue };
+    // An expired lock counts too: its consumer may be restarting.
+    let has_lock = (0..topic.settings().read_queues).any(|queue| tables.lock(&key(queue)).is_some());
+    let is_ordered = has_lock || tables.group(group).is_some_and(|settings| settings.consume_message_orderly);
+    Reader::new(tables.statement(group, topic, 0).account.lag(), is_ordered)
 }
 
 /// Gives each consumer group of a topic, from any Raft group, an offset in each queue that has

@@ -14,8 +14,10 @@
 //! The members of a broadcasting group store their own offsets, so they are notified directly with
 //! RESET_CONSUMER_CLIENT_OFFSET.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::json::object_map::MessageQueue;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
@@ -24,9 +26,9 @@ use ledgermq_protocol::remoting::headers::offset::Boundary;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::ResetOffsetBody;
-use ledgermq_state::command::{Command, CommitOffsets, OFFSETS_PER_COMMAND_MAX, OffsetCommit};
+use ledgermq_state::command::{Booking, Command, CommitOffsets, OFFSETS_PER_COMMAND_MAX, OffsetCommit};
 use ledgermq_state::stamp::Refusal;
-use ledgermq_state::tables::{GroupQueue, Topic};
+use ledgermq_state::tables::{GroupQueue, Tables, Topic};
 
 use crate::connection::responder::Responder;
 use crate::connection::{Connection, Outgoing};
@@ -39,6 +41,9 @@ use crate::reading::from_disk;
 use crate::replica::Replica;
 use crate::replica::log::outcome;
 
+/// `mqadmin` reads its clock for `now` before it connects. A time this recent therefore means `now`.
+const NOW_MS: u64 = 10_000;
+
 /// Resets a group's offsets in one topic, and responds with the new offsets.
 pub async fn reset_offset(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     let asked: ResetOffset = header(&request)?;
@@ -46,7 +51,10 @@ pub async fn reset_offset(replica: Arc<Replica>, request: RemotingCommand, _: &R
     // does not change.
     flush_group_offsets(&replica, &asked.group).await?;
     let (for_targets, target_of) = (Arc::clone(&replica), asked.clone());
-    let targets = from_disk("a reset of offsets", move || targets(&for_targets, &target_of)).await??;
+    let mut targets = from_disk("a reset of offsets", move || targets(&for_targets, &target_of)).await??;
+    if asked.timestamp_ms >= replica.log.time_ms().saturating_sub(NOW_MS).cast_signed() {
+        targets.skip_at_ends(replica.tables(), &asked.group);
+    }
     carry_out(&replica, &asked, &targets).await?;
     Ok(success().with_body(table(&replica, &targets).to_json()))
 }
@@ -57,8 +65,12 @@ pub(crate) async fn carry_out(replica: &Arc<Replica>, asked: &ResetOffset, targe
         tell_members(replica, asked, &table(replica, targets));
         return Ok(());
     }
-    let Targets { topic, moved, .. } = targets;
-    let result = put(replica, &asked.group, topic, moved).await;
+    let Targets { topic, moved, skipping, .. } = targets;
+    let (skips, others): (Vec<Target>, Vec<Target>) = moved.iter().partition(|(queue, _)| skipping.contains(queue));
+    let mut result = put(replica, &asked.group, topic, &others, Popped::KeptByReplay).await;
+    if result.is_ok() {
+        result = put(replica, &asked.group, topic, &skips, Popped::Skipped).await;
+    }
     tracing::info!(group = asked.group, topic = asked.topic, ?moved, done = result.is_ok(), "offsets reset");
     result
 }
@@ -74,6 +86,47 @@ pub(crate) struct Targets {
     /// The queues whose offsets the reset really changes, with their new offsets. Without `force`,
     /// a queue whose offset would move forward is left out.
     pub(crate) moved: Vec<Target>,
+    /// The queues in which the reset skips popped messages, because it cannot mean a replay.
+    pub(crate) skipping: BTreeSet<u32>,
+}
+
+impl Targets {
+    /// Treats the reset as one to `now`, in the queues in which it passes the group's offset or
+    /// stays there.
+    fn skip_at_ends(&mut self, tables: &Tables, group: &str) {
+        for &(queue, to) in &self.moved {
+            let key = queue_of(group, &self.topic, queue);
+            let repeats_nothing = tables.committed(&key).is_some_and(|from| from.offset <= to);
+            self.skipping.extend((repeats_nothing && is_skip(tables, &key, to, Aim::End)).then_some(queue));
+        }
+    }
+}
+
+/// What a reset does to the popped, unacknowledged messages before its target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Popped {
+    /// They stay, unless the offset moves forward.
+    KeptByReplay,
+    /// They never come again.
+    Skipped,
+}
+
+/// How the operator has named the target of a reset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Aim {
+    End,
+    Offset,
+    Time,
+}
+
+/// Whether a reset to `to` passes popped messages, and can only mean to skip them.
+fn is_skip(tables: &Tables, key: &GroupQueue, to: u64, aim: Aim) -> bool {
+    let from = tables.committed(key).map_or(0, |committed| committed.offset);
+    let popped_before = tables.unacknowledged_before(key, to);
+    // The messages from `to` on come again. A replay is a reset that repeats an acknowledged one.
+    let repeated = from.saturating_sub(to);
+    let repeats_acknowledged = tables.unacknowledged_before(key, from.max(to)) < popped_before + repeated;
+    popped_before > 0 && (aim == Aim::End || (aim == Aim::Offset && !repeats_acknowledged))
 }
 
 /// Determines the new offset of each requested queue. Reads the log, so it may block.
@@ -90,7 +143,7 @@ pub(crate) fn targets(replica: &Replica, asked: &ResetOffset) -> Result<Targets,
         return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
     }
     let offset = asked.offset.filter(|offset| *offset != -1 && only.is_some());
-    let (mut all, mut moved) = (Vec::new(), Vec::new());
+    let (mut all, mut moved, mut skipping) = (Vec::new(), Vec::new(), BTreeSet::new());
     for queue in only.map_or(0..queues, |only| only..only + 1) {
         let (min, next) = (topic.min_offset(queue), topic.next_offset(queue));
         let target = match offset {
@@ -109,10 +162,17 @@ pub(crate) fn targets(replica: &Replica, asked: &ResetOffset) -> Result<Targets,
             _ => {
                 all.push((queue, target));
                 moved.push((queue, target));
+                let aim = match offset {
+                    Some(_) => Aim::Offset,
+                    None if asked.timestamp_ms < 0 => Aim::End,
+                    None => Aim::Time,
+                };
+                let key = queue_of(&asked.group, &topic, queue);
+                skipping.extend(is_skip(replica.tables(), &key, target, aim).then_some(queue));
             }
         }
     }
-    Ok(Targets { topic, all, moved })
+    Ok(Targets { topic, all, moved, skipping })
 }
 
 /// Converts the new offsets to the format that clients read.
@@ -127,7 +187,14 @@ fn table(replica: &Replica, Targets { topic, all, .. }: &Targets) -> ResetOffset
 
 /// Writes an offset reset to the log and wakes the group's parked pops. (Each replica wakes its
 /// parked pulls when it applies the reset.)
-pub(crate) async fn put(replica: &Arc<Replica>, group: &str, topic: &Topic, targets: &[Target]) -> Result<(), Refusal> {
+pub(crate) async fn put(
+    replica: &Arc<Replica>,
+    group: &str,
+    topic: &Topic,
+    targets: &[Target],
+    popped: Popped,
+) -> Result<(), Refusal> {
+    let booking = Booking { skips_popped: popped == Popped::Skipped, ..Booking::of(Cause::Reset) };
     for some in targets.chunks(OFFSETS_PER_COMMAND_MAX) {
         let offsets = some.iter().map(|target| commit_of(group, topic, *target)).collect();
         let waiting = {
@@ -136,7 +203,7 @@ pub(crate) async fn put(replica: &Arc<Replica>, group: &str, topic: &Topic, targ
                 buffered.forget(group, topic.key(), *queue);
                 replica.clients.reset_notices.forget(&queue_of(group, topic, *queue));
             }
-            replica.log.propose(Command::ResetOffsets(CommitOffsets { offsets }))
+            replica.log.propose(Command::ResetOffsets(CommitOffsets { offsets }).booked(booking))
         };
         let index = committed(replica, outcome(waiting).await)?;
         replica.applied.reach(index).await;

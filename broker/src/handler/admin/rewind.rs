@@ -7,7 +7,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::ResetOffset;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
-use ledgermq_state::tables::{GroupQueue, Topic, reset_keeps_pops};
+use ledgermq_state::tables::{GroupQueue, reset_keeps_pops};
 use serde::{Deserialize, Serialize};
 
 use super::reset_offset::{Target, Targets, carry_out, targets};
@@ -75,12 +75,13 @@ struct Unacknowledged {
 }
 
 impl Reset {
-    fn of(replica: &Replica, group: &str, topic: &Topic, (queue, to): Target) -> Self {
-        let tables = replica.tables();
+    fn of(replica: &Replica, group: &str, targets: &Targets, (queue, to): Target) -> Self {
+        let (tables, topic) = (replica.tables(), &targets.topic);
         let from = tables.offset(group, topic.key(), queue);
         let key = GroupQueue { group: group.into(), topic: topic.key().clone(), queue };
         let before = tables.unacknowledged_before(&key, to.min(from.unwrap_or(to)));
-        let (kept, dropped) = if reset_keeps_pops(tables.level(), from, to) { (before, 0) } else { (0, before) };
+        let keeps = reset_keeps_pops(tables.level(), from, to, targets.skipping.contains(&queue));
+        let (kept, dropped) = if keeps { (before, 0) } else { (0, before) };
         let first = tables.first_unconsumed(group, topic.key(), queue).filter(|first| Some(*first) != from);
         let unacknowledged = first.map(|first_unconsumed| Unacknowledged { first_unconsumed, dropped, kept });
         let from = from.map(|from| from.max(topic.min_offset(queue)));
@@ -94,7 +95,7 @@ pub async fn reset_offsets(replica: Arc<Replica>, request: RemotingCommand, _: &
     flush_group_offsets(&replica, &asked.group).await?;
     let (for_targets, target_of) = (Arc::clone(&replica), asked.clone());
     let targets = from_disk("a reset of offsets", move || find(&for_targets, &target_of)).await??;
-    let of_queue = |target: &Target| Reset::of(&replica, &asked.group, &targets.topic, *target);
+    let of_queue = |target: &Target| Reset::of(&replica, &asked.group, &targets, *target);
     let resets = Resets { queues: targets.all.iter().map(of_queue).collect() };
     if !asked.dry_run {
         carry_out(&replica, &by_time(&asked, asked.time_ms.unwrap_or(0)), &targets).await?;
@@ -133,6 +134,7 @@ fn find(replica: &Replica, asked: &ResetRequest) -> Result<Targets, Refusal> {
             for (_, offset) in all.all.iter_mut().chain(&mut all.moved).filter(|(id, _)| *id == queue.id) {
                 *offset = exact.all[0].1;
             }
+            all.skipping.extend(exact.skipping);
             Ok(all)
         }
     }

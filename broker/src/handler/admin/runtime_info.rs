@@ -10,16 +10,17 @@ use std::time::Instant;
 use ledgermq_protocol::extension::key::{COMMITS, COMMITS_US, PROBLEM_PREFIX};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
-use ledgermq_protocol::message::record::RecordRef;
-use ledgermq_protocol::remoting::command::RemotingCommand;
+use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_state::retention::shortened_topics;
 use ledgermq_state::stats::Rates;
 use ledgermq_state::tables::Topic;
 
+use crate::account::findings;
 use crate::connection::responder::Responder;
 use crate::handler::answer::{Handled, answer_from_disk, success};
 use crate::handler::pull::queue_ends::{NO_MESSAGE_MS, first_store_time};
 use crate::handler::raft::status::role_name;
+use crate::reading::time::first_store_ms;
 use crate::replica::Replica;
 
 /// Keys that RocketMQ's tools require but that do not apply to LedgerMQ, which has no request
@@ -58,20 +59,19 @@ const NOT_COUNTED: [&str; 26] = [
 const NO_SEND_LATENCIES: &str = "[<=0ms]:0 [0~10ms]:0 [10~50ms]:0 [50~100ms]:0 [100~200ms]:0 [200~500ms]:0 [500ms~1s]:0 \
                                  [1~2s]:0 [2~3s]:0 [3~4s]:0 [4~5s]:0 [5~10s]:0 [10s~]:0";
 
-/// Maximum number of log entries that one request scans to find the oldest retained message.
-const FRAMES_SEARCHED_MAX: usize = 4_096;
-
 /// Maximum number of health problems of one kind that GET_BROKER_RUNTIME_INFO reports, under the
 /// keys `ledgermqProblem.0` and so on. `ledgermq admin health` prints them.
 const PROBLEMS_MAX: usize = 16;
 
 /// Responds with the table of runtime information.
-pub async fn runtime_info(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
+pub async fn runtime_info(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     replica.catch_up().await;
-    answer_from_disk(move || Ok(success().with_body(KvTable { table: table(&replica) }.to_json()))).await
+    // Only `admin health` and the console show the accounts, which cost a visit of every offset.
+    let with_accounts = request.language == Language::Rust && replica.serves();
+    answer_from_disk(move || Ok(success().with_body(KvTable { table: table(&replica, with_accounts) }.to_json()))).await
 }
 
-fn table(replica: &Replica) -> BTreeMap<String, String> {
+fn table(replica: &Replica, with_accounts: bool) -> BTreeMap<String, String> {
     let role = replica.role();
     let all = replica.stats.overall(replica.tables(), replica.now());
     // Report the start of the log that retention has committed through Raft: this replica may
@@ -125,6 +125,7 @@ fn table(replica: &Replica) -> BTreeMap<String, String> {
     let problems = [
         replica.clients.consumers.problems(PROBLEMS_MAX),
         replica.clients.unordered.problems(replica.tables(), Instant::now()),
+        if with_accounts { findings::problems(replica, PROBLEMS_MAX) } else { Vec::new() },
         replica.shared_topics(PROBLEMS_MAX),
         replica.surprising_sends(),
         replica.catalogue.problems.lock().clone(),
@@ -207,30 +208,4 @@ fn memory_kib() -> u64 {
 /// Formats the rates over 10 s, 1 min and 10 min as RocketMQ does.
 fn rates([seconds, minute, minutes]: Rates) -> String {
     format!("{seconds:.2} {minute:.2} {minutes:.2}")
-}
-
-/// Returns the store time of the oldest retained message, or `None` if there is none or the search
-/// has not reached it yet.
-fn first_store_ms(replica: &Replica) -> Option<i64> {
-    let mut first = replica.log.first_message.lock();
-    let kept = replica.tables().kept().index.max(replica.log.handle.reader().first().0);
-    if let Some((index, store_ms)) = first.found {
-        if index >= kept {
-            return Some(store_ms);
-        }
-        first.found = None;
-    }
-    let applied = replica.tables().applied_index();
-    let from = (first.searched + 1).max(kept);
-    for frame in replica.log.handle.reader().iter(from).take(FRAMES_SEARCHED_MAX) {
-        let frame = frame.ok().filter(|frame| frame.at.index <= applied)?;
-        let records = &frame.payload[frame.records_at()..];
-        if !records.is_empty() {
-            let store_ms = RecordRef::decode(records).ok().map(|record| record.store_timestamp_ms())?;
-            first.found = Some((frame.at.index, store_ms));
-            return Some(store_ms);
-        }
-        first.searched = frame.at.index;
-    }
-    None
 }

@@ -36,7 +36,7 @@ fn groups(replica: &Replica, request: &RemotingCommand) -> Result<BTreeMap<Strin
     let Place { topic, queue, offset } = serde_json::from_slice(&request.body)
         .map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, format!("the body cannot be read: {error}")))?;
     let (topic, tables) = (topic_named(replica, &topic)?, replica.tables());
-    let readers = replica.readers(&topic);
+    let readers = tables.readers(topic.key());
     let with_verdict = |group: Arc<str>| {
         let is_passed = tables.offset(&group, topic.key(), queue).is_some_and(|next| next > offset);
         let key = GroupQueue { group, topic: topic.key().clone(), queue };

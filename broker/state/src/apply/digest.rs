@@ -15,7 +15,7 @@ use super::machine::{BrokerMachine, queue_failed};
 use crate::command::{FIRST_LEVEL, TimerRef};
 use crate::store::rows::{self, MembershipRow};
 use crate::store::{Family, KvError, scan_prefix};
-use crate::tables::{CommittedOffset, Half, TimerPlace, Topic, WaitingCounts};
+use crate::tables::{Accounts, CommittedOffset, Half, TimerPlace, Topic, WaitingCounts};
 
 /// Computes a CRC-64/NVME over the whole state, with each part prefixed by its length.
 pub(super) fn digest(machine: &BrokerMachine) -> Result<u64, ApplyError> {
@@ -127,6 +127,7 @@ pub(super) fn digest(machine: &BrokerMachine) -> Result<u64, ApplyError> {
     });
     tables.with_notes(|notes| notes.iter().for_each(|(key, note)| parts.named(key, note)));
     tables.histories().iter().for_each(|(topic, history)| parts.named(&topic.name, &**history));
+    tables.with_accounts(|accounts| parts.accounts(accounts));
     let packs = scan_prefix(&*machine.kv, Family::Meta, rows::meta::PACKS_PREFIX, |key, value| {
         parts.bytes(key);
         parts.bytes(value);
@@ -151,6 +152,18 @@ impl Parts {
     fn named(&mut self, name: &str, value: &impl Message) {
         self.bytes(name.as_bytes());
         self.bytes(&value.encode_to_vec());
+    }
+
+    /// Adds nothing below the account's level, so the digests of earlier releases stay valid.
+    fn accounts(&mut self, accounts: &Accounts) {
+        if accounts.since_ms > 0 {
+            self.number(accounts.since_ms);
+        }
+        for (key, book) in &accounts.books {
+            self.bytes(&rows::book_key(key));
+            self.bytes(&book.encode_to_vec());
+        }
+        accounts.deletions.iter().for_each(|(topic, deletions)| self.named(&topic.name, &**deletions));
     }
 
     /// Adds the pending delayed and half messages to the digest in both of their stored orders: by

@@ -7,7 +7,7 @@ use prost::Message;
 use crate::plant::{self, Bug};
 use crate::store::rows::{self, KeepRow, TopicRow};
 use crate::store::{Family, WriteBatch};
-use crate::tables::{DedupWindow, Effect, FirstKeptFrame, Tables, Topic, TopicKey};
+use crate::tables::{AccountEffect, DedupWindow, Effect, FirstKeptFrame, Tables, Topic, TopicKey};
 
 /// Adds to `batch` the key-value writes that persist `effect`, a change made by an applied entry.
 /// `before` holds the earlier changes from the same batch of entries, which the in-memory tables do
@@ -57,6 +57,21 @@ pub(super) fn put(batch: &mut WriteBatch, effect: &Effect, before: &[Effect], ta
         Effect::OffsetSet { group, topic, queue, committed } => {
             let value = committed.bits().to_be_bytes();
             batch.put(Family::Offsets, &rows::offset_key(group, topic, *queue), &value);
+        }
+        Effect::OffsetsRemoved { key, queues } => {
+            for queue in queues {
+                batch.delete(Family::Offsets, &rows::offset_key(&key.group, &key.topic, *queue));
+            }
+        }
+        Effect::Account(AccountEffect::Began { at_ms }) => {
+            batch.put(Family::Meta, rows::meta::ACCOUNTS_SINCE, &at_ms.to_be_bytes());
+        }
+        Effect::Account(AccountEffect::Book(key, Some(book))) => {
+            batch.put(Family::Meta, &rows::book_key(key), &book.encode_to_vec());
+        }
+        Effect::Account(AccountEffect::Book(key, None)) => batch.delete(Family::Meta, &rows::book_key(key)),
+        Effect::Account(AccountEffect::Deletions(topic, deletions)) => {
+            put_named(batch, rows::meta::DELETIONS_PREFIX, &topic.name, deletions.as_deref());
         }
         Effect::LockSet { key, lock } => batch.put(Family::Locks, &rows::lock_key(key), &rows::lock_value(lock)),
         Effect::LockDropped(key) => batch.delete(Family::Locks, &rows::lock_key(key)),

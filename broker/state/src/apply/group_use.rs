@@ -6,7 +6,7 @@ use ledgermq_protocol::names;
 
 use super::live::LiveState;
 use crate::command::{Command, MarkGroups, PruneGroups};
-use crate::tables::Effect;
+use crate::tables::{Effect, Tables};
 
 impl LiveState {
     /// Clears the "unused" mark of each consumer group that `command` uses. The same log entry both
@@ -45,11 +45,12 @@ impl LiveState {
         }
     }
 
-    pub(super) fn prune_groups(&mut self, index: u64, prune: PruneGroups) {
+    pub(super) fn prune_groups(&mut self, index: u64, prune: PruneGroups, tables: &Tables) {
         self.delete_topics(
             index,
             prune.groups.iter().flat_map(|group| [names::retry_topic(group), names::dlq_topic(group)]),
+            tables,
         );
-        self.delete_groups(index, prune.groups, true);
+        self.delete_groups(index, prune.groups, true, tables);
     }
 }

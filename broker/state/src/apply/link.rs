@@ -20,7 +20,7 @@ impl BrokerMachine {
         starts.iter().try_for_each(|start| self.start_queue(index, start))?;
         offsets.iter().for_each(|commit| self.live.clear_mark(&commit.group));
         // The source's offsets count even where a consumer's commit would be ignored.
-        self.live.set_offsets(CommitOffsets { offsets }, |live, key, offset| {
+        self.live.set_offsets(CommitOffsets { offsets }, &self.tables, |live, key, offset| {
             live.resets.remove(key);
             Some(CommittedOffset { offset, is_reset: false })
         });

@@ -11,16 +11,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ledgermq_protocol::link::Stage;
 
+use super::offsets::ChangedOffsets;
 use super::timers::LiveTimers;
 use crate::command::{
-    Command, CommitOffsets, Genesis, GroupSettings, LockQueues, PutSubscriptionGroup, PutTopic, QueueOfTopic,
-    SetAccess, SetGrpc, UnlockQueues,
+    Booking, Command, Genesis, GroupSettings, LockQueues, PutSubscriptionGroup, PutTopic, QueueOfTopic, SetAccess,
+    SetGrpc, UnlockQueues,
 };
-use crate::plant::{self, Bug};
 use crate::stamp::incarnation_of;
 use crate::tables::{
-    Catalogue, CommittedOffset, DedupWindow, Effect, FirstKeptFrame, GroupMode, GroupQueue, GroupTopic, History, Locks,
-    Pops, QueueLock, Tables, Topic, TopicKey, reset_keeps_pops,
+    Accounts, Catalogue, DedupWindow, Effect, FirstKeptFrame, GroupMode, GroupQueue, GroupTopic, History, Locks, Pops,
+    QueueLock, Tables, Topic, TopicKey,
 };
 
 /// Number of extra expired locks that each lock command removes, so that the locks of departed
@@ -61,6 +61,16 @@ pub(super) struct LiveState {
     pub(super) last_store_ms: u64,
     pub(super) topics_version: u64,
     pub(super) groups_version: u64,
+    pub(super) accounts: Accounts,
+    /// The cause and the times of the command that is being applied, if it deletes or skips.
+    pub(super) booking: Booking,
+    /// Raft index of the command that is being applied.
+    pub(super) command_index: u64,
+    pub(super) changed_offsets: ChangedOffsets,
+    /// The books that the current batch of applied entries has changed or deleted.
+    pub(super) changed_books: BTreeSet<GroupTopic>,
+    /// The topics whose deletions the current batch of applied entries has changed.
+    pub(super) changed_deletions: BTreeSet<TopicKey>,
     /// State changes made by the current batch of applied entries, not yet visible to readers.
     pub(super) effects: Vec<Effect>,
 }
@@ -108,18 +118,20 @@ impl LiveState {
         match command {
             Command::Genesis(genesis) => self.genesis(index, genesis),
             Command::PutTopic(put) | Command::PutHalfTopic(put) => self.put_topic(index, put),
-            Command::DeleteTopic(delete) => self.delete_topics(index, [delete.topic]),
+            Command::DeleteTopic(delete) => self.delete_topics(index, [delete.topic], tables),
             Command::PutSubscriptionGroup(put) => self.put_group(index, put),
             Command::DeleteSubscriptionGroup(delete) => {
-                self.delete_groups(index, [delete.group], delete.clean_offsets);
+                self.delete_groups(index, [delete.group], delete.clean_offsets, tables);
             }
             Command::CommitOffsets(commit) => {
-                self.set_offsets(commit, |live, key, offset| live.commit(key, offset, tables));
+                self.set_offsets(commit, tables, |live, key, offset| live.commit(key, offset, tables));
             }
             Command::ResetOffsets(reset) => {
-                self.set_offsets(reset, |live, key, offset| live.reset(key, offset, tables));
+                self.set_offsets(reset, tables, |live, key, offset| live.reset(key, offset, tables));
             }
-            Command::TakeUpResets(taken) => self.set_offsets(taken, Self::take_up),
+            Command::TakeUpResets(taken) => self.set_offsets(taken, tables, Self::take_up),
+            Command::NoteLosses(name) => self.note_losses(&name, tables),
+            Command::RemoveOffsets(name) => self.remove_offsets(&name, tables),
             Command::LockQueues(lock) => self.lock_queues(&lock),
             Command::UnlockQueues(unlock) => self.unlock_queues(&unlock),
             Command::PopMessages(pop) => self.pop(index, &pop, tables),
@@ -129,9 +141,9 @@ impl LiveState {
             Command::SetRequestMode(set) => self.set_request_mode(&set),
             Command::SetStart(set) => self.set_start(&set),
             Command::SetMemberFilters(set) => self.set_member_filters(set),
-            Command::RaiseLevel(step) => self.raise_level(step.level),
+            Command::RaiseLevel(step) => self.raise_level(step.level, step.at_ms),
             Command::MarkGroups(mark) => self.mark_groups(&mark),
-            Command::PruneGroups(prune) => self.prune_groups(index, prune),
+            Command::PruneGroups(prune) => self.prune_groups(index, prune, tables),
             Command::SetAccess(set) => self.set_access(set),
             Command::SetGrpc(set) => self.set_grpc(set),
             Command::SetCatalogue(set) => self.effects.extend(self.catalogue.apply(*set).map(Effect::CatalogueChanged)),
@@ -142,7 +154,8 @@ impl LiveState {
                     self.command(index, change, tables);
                 }
             }
-            Command::TruncatePrefix(_)
+            Command::Booked(_)
+            | Command::TruncatePrefix(_)
             | Command::TrimQueues(_)
             | Command::ChangeHistory(_)
             | Command::MoveTimers(_)
@@ -157,7 +170,7 @@ impl LiveState {
         if self.genesis.is_some() {
             return;
         }
-        self.raise_level(genesis.log_format);
+        self.raise_level(genesis.log_format, 0);
         let genesis = Arc::new(genesis);
         self.effects.push(Effect::Genesis(genesis.clone()));
         genesis.topics.iter().for_each(|put| self.put_topic(index, put.clone()));
@@ -219,8 +232,13 @@ impl LiveState {
 
     /// Deletes topics with their queue locks, pending offset resets and POP state. Scans each table
     /// once for all topics.
-    pub(super) fn delete_topics(&mut self, index: u64, names: impl IntoIterator<Item = String>) {
-        let topics: Vec<_> = names.into_iter().filter_map(|name| self.topics.remove(name.as_str())).collect();
+    pub(super) fn delete_topics(&mut self, index: u64, names: impl IntoIterator<Item = String>, tables: &Tables) {
+        let mut topics = Vec::new();
+        for name in names {
+            let Some(key) = self.topics.get(name.as_str()).map(|live| live.topic.key().clone()) else { continue };
+            self.close_books(&key, tables);
+            topics.extend(self.topics.remove(&key.name));
+        }
         if topics.is_empty() {
             return;
         }
@@ -232,6 +250,7 @@ impl LiveState {
         self.forget_pops(self.pops.of_topics(goes), |of| goes(&of.topic));
         self.forget_member_filters(|of| goes(&of.topic));
         self.forget_starts(|of| goes(&of.topic));
+        self.drop_open_books(goes);
         for live in topics {
             self.effects.extend(live.topic.dedup().map(|window| Effect::DedupEnded(window.since())));
             self.effects.extend(live.history.map(|_| Effect::HistorySet(live.topic.key().clone(), None)));
@@ -245,14 +264,22 @@ impl LiveState {
         }
         let group: Arc<str> = put.group.into();
         let settings = Arc::new(put.settings);
-        self.groups.insert(group.clone(), settings.clone());
+        if self.groups.insert(group.clone(), settings.clone()).is_none() {
+            self.open_own_books(&group);
+        }
         self.groups_version = index;
         self.effects.push(Effect::GroupPut { group, settings });
     }
 
     /// Deletes consumer groups with their locks and, optionally, their offsets. Scans each table
     /// once for all groups.
-    pub(super) fn delete_groups(&mut self, index: u64, names: impl IntoIterator<Item = String>, clean_offsets: bool) {
+    pub(super) fn delete_groups(
+        &mut self,
+        index: u64,
+        names: impl IntoIterator<Item = String>,
+        clean_offsets: bool,
+        tables: &Tables,
+    ) {
         let groups: BTreeSet<Arc<str>> = names.into_iter().map(Arc::from).collect();
         for group in &groups {
             if self.groups.remove(group).is_some() {
@@ -264,66 +291,14 @@ impl LiveState {
         // Clean up even for a consumer group that no longer exists: an earlier deletion may have
         // left its offsets and POP state.
         if clean_offsets {
+            self.forget_offsets(&groups, tables);
+            groups.iter().for_each(|group| self.drop_books(group, |_| true));
             self.resets.retain(|key, _| !groups.contains(&key.group));
             let queues = groups.iter().flat_map(|group| self.pops.of_group(group)).collect();
             self.forget_pops(queues, |of| groups.contains(&of.group));
             self.forget_starts(|of| groups.contains(&of.group));
         }
         self.effects.extend(groups.into_iter().map(|group| Effect::GroupDropped { group, clean_offsets }));
-    }
-
-    /// Applies each valid consumer offset in a command. `set` returns the value to store, or `None`
-    /// to ignore the offset.
-    pub(super) fn set_offsets(
-        &mut self,
-        command: CommitOffsets,
-        set: impl Fn(&mut Self, &GroupQueue, u64) -> Option<CommittedOffset>,
-    ) {
-        for commit in command.offsets {
-            let Some((group, _)) = self.groups.get_key_value(commit.group.as_str()) else { continue };
-            let Some(live) = self.topics.get(commit.topic.as_str()) else { continue };
-            let alive = live.topic.incarnation() == commit.incarnation || plant::on(Bug::IncarnationIgnored);
-            let reached = live.next.get(commit.queue as usize).is_some_and(|next| commit.offset <= *next);
-            if !alive || !reached {
-                continue;
-            }
-            let key = GroupQueue { group: group.clone(), topic: live.topic.key().clone(), queue: commit.queue };
-            if let Some(committed) = set(self, &key, commit.offset) {
-                let GroupQueue { group, topic, queue } = key;
-                self.effects.push(Effect::OffsetSet { group, topic, queue, committed });
-            }
-        }
-    }
-
-    /// Applies a consumer's offset commit. It is ignored while an offset reset is pending, because
-    /// the consumer may not know of the reset.
-    ///
-    /// In POP mode, a commit that would move the offset back is ignored too. It comes from a former
-    /// pull consumer, and the later messages have already been popped.
-    fn commit(&mut self, key: &GroupQueue, offset: u64, tables: &Tables) -> Option<CommittedOffset> {
-        let is_behind = self.pops_topic(key) && self.committed(key, tables).is_some_and(|at| at.offset > offset);
-        (!self.resets.contains_key(key) && !is_behind).then_some(CommittedOffset { offset, is_reset: false })
-    }
-
-    /// Resets a group's offset, and forgets the unacknowledged popped messages that the reset
-    /// repeats or skips.
-    fn reset(&mut self, key: &GroupQueue, offset: u64, tables: &Tables) -> Option<CommittedOffset> {
-        // Looking up the offset scans the batch's effects, so it is left to queues with pops.
-        if self.pops.queue(key).is_some() {
-            let from = self.committed(key, tables).map(|committed| committed.offset);
-            self.forget_pops_from(key.clone(), if reset_keeps_pops(self.level(), from, offset) { offset } else { 0 });
-        }
-        self.resets.insert(key.clone(), offset);
-        Some(CommittedOffset { offset, is_reset: true })
-    }
-
-    /// Ends a pending offset reset because a consumer has resumed from `offset`. Does nothing if a
-    /// later reset has set another offset.
-    fn take_up(&mut self, key: &GroupQueue, offset: u64) -> Option<CommittedOffset> {
-        (self.resets.get(key) == Some(&offset)).then(|| {
-            self.resets.remove(key);
-            CommittedOffset { offset, is_reset: false }
-        })
     }
 
     /// Grants each lock that is free, expired or held by the same client, and leaves the others

@@ -274,6 +274,9 @@ impl BrokerMachine {
         {
             dedup::stored(window, unique_key, record, &mut self.batch);
         }
+        if !replay && names::is_group_topic(record.topic()) {
+            self.live.count_in_group_topic(index, record, &self.tables);
+        }
         if !replay && names::is_waiting_topic(record.topic()) {
             self.apply_pending_record(index, record, properties.timer_due)?;
         }
@@ -283,6 +286,7 @@ impl BrokerMachine {
     /// Adds the changes of the current batch of applied entries to the store's write batch. The
     /// queues' ends are only marked as stale.
     fn fill_batch(&mut self, membership: Option<&Membership>) {
+        self.live.end_round();
         for (n, effect) in self.live.effects.iter().enumerate() {
             effects::put(&mut self.batch, effect, &self.live.effects[..n], &self.tables);
         }
@@ -382,6 +386,8 @@ impl BrokerMachine {
                 | Effect::Noted(..)
                 | Effect::GroupMarked { .. }
                 | Effect::OffsetSet { .. }
+                | Effect::OffsetsRemoved { .. }
+                | Effect::Account(_)
                 | Effect::LockSet { .. }
                 | Effect::LockDropped(_)
                 | Effect::DedupEnded(_)
@@ -529,14 +535,17 @@ impl StateMachine for BrokerMachine {
 impl BrokerMachine {
     fn command(&mut self, frame: &Frame, payload: bytes::Bytes) -> Result<(), ApplyError> {
         let index = frame.at.index;
-        let command = Command::decode(index, payload)?;
+        let mut command = Command::decode(index, payload)?;
+        let outer = self.live.check_level(index, &command);
+        let booking = command.take_booking();
         if let Command::TruncatePrefix(truncate) = &command {
             self.index.give_up_before(index, truncate.pos);
         }
         if self.is_replay(index) {
             return Ok(());
         }
-        self.live.check_level(index, &command)?;
+        outer.and_then(|()| self.live.check_level(index, &command))?;
+        self.live.begin_command(index, booking);
         match command {
             Command::TruncatePrefix(truncate) => {
                 if truncate.pos >= frame.at.pos.0 || truncate.index >= index {

@@ -43,8 +43,7 @@ impl LiveState {
             let now = CommittedOffset { offset: of.to, is_reset: false };
             if goes_on && committed != Some(now) {
                 self.resets.remove(&key);
-                let GroupQueue { group, topic, queue } = key;
-                self.effects.push(Effect::OffsetSet { group, topic, queue, committed: now });
+                self.store_offset(key, now, tables);
             }
         }
     }
@@ -139,23 +138,6 @@ impl LiveState {
         !self.modes.is_empty() && self.modes.get(&of()).is_some_and(|mode| mode.pops)
     }
 
-    /// Returns a consumer group's offset in a queue, including changes of the current batch of
-    /// applied entries.
-    pub(super) fn committed(&self, key: &GroupQueue, tables: &Tables) -> Option<CommittedOffset> {
-        for effect in self.effects.iter().rev() {
-            match effect {
-                Effect::OffsetSet { group, topic, queue, committed }
-                    if (group, topic, queue) == (&key.group, &key.topic, &key.queue) =>
-                {
-                    return Some(*committed);
-                }
-                Effect::GroupDropped { group, clean_offsets: true } if *group == key.group => return None,
-                _ => {}
-            }
-        }
-        tables.committed(key)
-    }
-
     /// Forgets the popped, unacknowledged messages of `queues`, and removes the pull-or-POP mode
     /// settings that `modes_of` selects.
     pub(super) fn forget_pops(&mut self, queues: Vec<GroupQueue>, modes_of: impl Fn(&GroupTopic) -> bool) {
@@ -178,15 +160,18 @@ impl LiveState {
 
     /// Forgets the popped, unacknowledged messages that the selected topics have lost, since they
     /// cannot be delivered again.
-    pub(super) fn forget_deleted_pops(&mut self, is_selected: impl Fn(&TopicKey) -> bool) {
+    pub(super) fn forget_deleted_pops(&mut self, is_selected: impl Fn(&TopicKey) -> bool, tables: &Tables) {
         let mut gone = Vec::new();
         for (key, held) in self.pops.iter().filter(|(key, _)| is_selected(&key.topic)) {
             let first = self.topics[&key.topic.name].first(key.queue);
             let before: Vec<PopChange> =
                 held.iter().take_while(|(offset, _)| *offset < first).map(|(offset, _)| (offset, None)).collect();
-            gone.push((key.clone(), before));
+            if !before.is_empty() {
+                gone.push((key.clone(), first, before));
+            }
         }
-        for (key, changes) in gone {
+        for (key, first, changes) in gone {
+            self.book_popped(&key, first, tables);
             self.change_pops(key, changes);
         }
     }

@@ -22,8 +22,8 @@ use crate::plant::{self, Bug};
 use crate::store::rows::{self, AppliedRow, IndexSyncedRow, KeepRow, MembershipRow, RunRow, TopicRow, meta};
 use crate::store::{Family, Kv, KvError, WriteBatch, scan_prefix};
 use crate::tables::{
-    AppliedMarks, CatalogueChange, CommittedOffset, DedupWindow, Effect, FirstKeptFrame, GroupQueue, GroupTopic,
-    Tables, Topic, TopicKey,
+    AccountEffect, AppliedMarks, CatalogueChange, CommittedOffset, DedupWindow, Effect, FirstKeptFrame, GroupQueue,
+    GroupTopic, Tables, Topic, TopicKey,
 };
 
 /// Why the state machine cannot be opened.
@@ -231,6 +231,7 @@ fn load(kv: &dyn Kv, tables: &Tables, applied: &AppliedRow) -> Result<LiveState,
         effects.push(Effect::MemberFiltersSet { key, set: Some(Arc::new(set)) });
         Some(())
     })?;
+    load_accounts(kv, &mut live, &mut effects)?;
     let at = AppliedMarks {
         frame: if applied.at().index == 0 { FramePos::ORIGIN } else { applied.at() },
         topics_version: applied.topics_version,
@@ -257,6 +258,26 @@ fn load_catalogue(kv: &dyn Kv, live: &mut LiveState, effects: &mut Vec<Effect>) 
         effects.push(Effect::Noted(name(key, meta::NOTE_PREFIX)?, Some(rows::decode(value.to_vec())?)));
         Some(())
     })
+}
+
+fn load_accounts(kv: &dyn Kv, live: &mut LiveState, effects: &mut Vec<Effect>) -> Result<(), OpenError> {
+    let mut stored = Vec::new();
+    each_row_under(kv, Family::Meta, meta::ACCOUNTS_SINCE, |_, value| {
+        stored.push(AccountEffect::Began { at_ms: rows::parse_u64(value)? });
+        Some(())
+    })?;
+    each_row_under(kv, Family::Meta, meta::BOOK_PREFIX, |key, value| {
+        stored.push(AccountEffect::Book(rows::parse_book_key(key)?, Some(Arc::new(rows::decode(value.to_vec())?))));
+        Some(())
+    })?;
+    each_row_under(kv, Family::Meta, meta::DELETIONS_PREFIX, |key, value| {
+        let live = live.topics.get(std::str::from_utf8(key.strip_prefix(meta::DELETIONS_PREFIX)?).ok()?)?;
+        stored.push(AccountEffect::Deletions(live.topic.key().clone(), Some(Arc::new(rows::decode(value.to_vec())?))));
+        Some(())
+    })?;
+    stored.iter().for_each(|effect| live.accounts.take(effect));
+    effects.extend(stored.into_iter().map(Effect::Account));
+    Ok(())
 }
 
 fn load_topics(kv: &dyn Kv) -> Result<Vec<Arc<Topic>>, OpenError> {

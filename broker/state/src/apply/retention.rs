@@ -21,6 +21,7 @@ use ledgermq_protocol::message::record::{Records, SYS_FLAG_AT};
 use super::consume_queue::{QueueError, UNIT_LEN, Unit};
 use super::live::UNTOUCHED;
 use super::machine::{BrokerMachine, queue_failed};
+use crate::books::DeletedRange;
 use crate::command::TrimQueues;
 use crate::tables::{Effect, FirstKeptFrame, TopicKey, lowest_mark};
 
@@ -60,6 +61,7 @@ impl BrokerMachine {
         let keys: Vec<TopicKey> = self.live.topics.values().map(|live| live.topic.key().clone()).collect();
         let (mut checked, mut by_log) = (0, None);
         for key in keys {
+            let mut deleted = Vec::new();
             for queue in 0..self.live.topics[&key.name].local.len() as u32 {
                 let at = queue as usize;
                 let live = &self.live.topics[&key.name];
@@ -85,31 +87,45 @@ impl BrokerMachine {
                 let live = self.live.topics.get_mut(&key.name).expect("the topic was looked up above");
                 live.local_pos[at] = pos;
                 if first > live.local[at] {
-                    live.local[at] = first;
-                    self.raised.push((key.clone(), queue));
+                    deleted.push(DeletedRange { queue, offsets: live.local[at]..first });
                 }
             }
+            // The history keeps the messages that leave the log.
+            if self.live.topics[&key.name].history.is_none() {
+                self.live.book_deletion(&key, &deleted, &self.tables);
+            }
+            self.raise_local_offsets(&key, &deleted);
         }
-        self.live.forget_deleted_pops(|_| true);
+        self.live.forget_deleted_pops(|_| true, &self.tables);
         Ok(())
     }
 
     /// Applies a trim of one topic.
     pub(super) fn trim(&mut self, trim: &TrimQueues) {
-        let live = self.live.topics.get_mut(trim.topic.as_str());
+        let live = self.live.topics.get(trim.topic.as_str());
         let Some(live) = live.filter(|live| live.topic.incarnation() == trim.incarnation) else { return };
         let key = live.topic.key().clone();
         let firsts = (0..).zip(trim.first_offsets.iter().copied()).take(live.next.len());
-        let firsts: Vec<(u32, u64)> =
-            firsts.filter(|&(queue, first)| live.first(queue) < first && first <= live.next[queue as usize]).collect();
-        for &(queue, first) in &firsts {
-            live.local[queue as usize] = live.local[queue as usize].max(first);
-            self.raised.push((key.clone(), queue));
-        }
+        let deleted: Vec<DeletedRange> = firsts
+            .map(|(queue, first)| DeletedRange { queue, offsets: live.first(queue)..first })
+            .filter(|it| !it.offsets.is_empty() && it.offsets.end <= live.next[it.queue as usize])
+            .collect();
+        self.live.book_deletion(&key, &deleted, &self.tables);
+        self.raise_local_offsets(&key, &deleted);
+        let live = self.live.topics.get_mut(&key.name).expect("the topic was looked up above");
         self.live.effects.extend(live.change_history(|history| {
-            firsts.into_iter().for_each(|(queue, first)| history.raise_first(queue, first));
+            deleted.iter().for_each(|it| history.raise_first(it.queue, it.offsets.end));
         }));
-        self.live.forget_deleted_pops(|topic| *topic == key);
+        self.live.forget_deleted_pops(|topic| *topic == key, &self.tables);
+    }
+
+    fn raise_local_offsets(&mut self, key: &TopicKey, deleted: &[DeletedRange]) {
+        let live = self.live.topics.get_mut(&key.name).expect("the caller has looked the topic up");
+        for DeletedRange { queue, offsets } in deleted {
+            let local = &mut live.local[*queue as usize];
+            *local = offsets.end.max(*local);
+            self.raised.push((key.clone(), *queue));
+        }
     }
 
     /// Searches a ConsumeQueue for the first message at or after log position `pos`, and returns

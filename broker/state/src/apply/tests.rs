@@ -1,6 +1,7 @@
 //! Tests of the state machine, one module for each feature.
 
 mod access;
+mod account;
 mod backlog;
 mod catalogue;
 mod crash;

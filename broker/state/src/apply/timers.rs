@@ -174,7 +174,10 @@ impl BrokerMachine {
                     .ok_or_else(|| malformed(format!("the half message at {} names no producer group", place.pos)))?;
                 (TimerRef::half(place.pos), WaitingMessage { place, half: Some(half) })
             }
-            None => (TimerRef { due_ms, first_pos: place.pos }, WaitingMessage { place, half: None }),
+            None => {
+                self.live.count_delayed(record, &self.tables);
+                (TimerRef { due_ms, first_pos: place.pos }, WaitingMessage { place, half: None })
+            }
         };
         self.live.timers.set(timer, Some(waits));
         Ok(())

@@ -64,7 +64,11 @@ impl Command {
             Command::SetRequestMode(set) => visit(&set.group),
             Command::SetStart(set) => visit(&set.group),
             Command::SetLink(set) => set.offsets.iter().for_each(|commit| visit(&commit.group)),
-            Command::Genesis(_)
+            Command::RemoveOffsets(name) => visit(&name.group),
+            // The stamper and apply take the booking off first.
+            Command::Booked(_)
+            | Command::NoteLosses(_)
+            | Command::Genesis(_)
             | Command::PutTopic(_)
             | Command::DeleteTopic(_)
             | Command::TruncatePrefix(_)

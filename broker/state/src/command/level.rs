@@ -17,6 +17,9 @@ pub struct RaiseLevel {
     /// The group's new data format level.
     #[prost(uint32, tag = "1")]
     pub level: u32,
+    /// The leader's time, in ms since 1970. It is 0 in a step to a level without the account.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
 }
 
 impl RaiseLevel {
@@ -64,6 +67,7 @@ impl Command {
             Command::SetLink(_) => super::LINK_LEVEL,
             Command::TrimQueues(_) => super::TRIM_LEVEL,
             Command::ChangeHistory(_) => super::HISTORY_LEVEL,
+            Command::Booked(_) | Command::NoteLosses(_) | Command::RemoveOffsets(_) => super::ACCOUNT_LEVEL,
             Command::SetAccess(_) => ACCESS_LEVEL,
             Command::SetGrpc(_) => GRPC_LEVEL,
             Command::RenewPops(_) => super::pop::RENEWAL_LEVEL,

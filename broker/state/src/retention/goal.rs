@@ -1,6 +1,7 @@
 //! The retention rules, without I/O: they decide where the log should start.
 
 use ledgermq_dledger::log::FirstFrame;
+use ledgermq_protocol::account::Cause;
 
 /// The reason for deleting old messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,14 @@ impl DeletionReason {
             DeletionReason::Bytes => "the log is longer than retention_bytes",
             DeletionReason::Age => "they are older than retention_ms",
             DeletionReason::Disk => "the disk is nearly full",
+        }
+    }
+
+    pub(super) fn cause(self) -> Cause {
+        match self {
+            DeletionReason::Bytes => Cause::RetentionBytes,
+            DeletionReason::Age => Cause::RetentionMs,
+            DeletionReason::Disk => Cause::FullDisk,
         }
     }
 }

@@ -101,6 +101,7 @@ fn alters_mirror(command: &Command, stage: Stage) -> bool {
         Command::DeleteTopic(_) | Command::DeleteSubscriptionGroup(_) | Command::PruneGroups(_) => stage.copies(),
         Command::CommitOffsets(_)
         | Command::ResetOffsets(_)
+        | Command::RemoveOffsets(_)
         | Command::SetStart(_)
         | Command::PopMessages(_)
         | Command::ChangeInvisibleTime(_)

@@ -20,8 +20,8 @@ use super::refusal::Refusal;
 use super::send::{admit_send, create_waiting_topic, precede_send, write_send};
 use super::timers::admit_timers;
 use crate::command::{
-    CheckHalves, Command, CommitOffsets, Genesis, HalfCheck, HistoryStep, LockQueues, MarkGroups, NotedChange,
-    OffsetCommit, QueueOfTopic, RaiseLevel, TruncatePrefix,
+    ACCOUNT_LEVEL, BOOKING_LEN_MAX, CheckHalves, Command, CommitOffsets, Genesis, HalfCheck, HistoryStep, LockQueues,
+    MarkGroups, NotedChange, OffsetCommit, QueueOfTopic, RaiseLevel, TruncatePrefix,
 };
 use crate::plant::{self, Bug};
 use crate::tables::{GroupQueue, Tables, TopicKey};
@@ -67,27 +67,9 @@ impl<T> BrokerStamper<T> {
     pub fn with_log(self, log: LogView) -> Self {
         BrokerStamper { log: Some(log), ..self }
     }
-}
 
-impl<T: Send + 'static> Stamper for BrokerStamper<T> {
-    type Item = Item;
-    type Ticket = T;
-    type Answer = Answer;
-
-    fn kind(&self, item: &Item) -> FrameKind {
-        match item {
-            Item::Send(_) => FrameKind::Messages,
-            Item::Command(_) => FrameKind::Command,
-            Item::Timers(timers) => timers.kind(),
-            Item::Link(link) => link.kind(),
-        }
-    }
-
-    fn makes_room(&self, item: &Item) -> bool {
-        matches!(item, Item::Command(Command::TruncatePrefix(_) | Command::ChangeHistory(_)))
-    }
-
-    fn admit(&mut self, item: &mut Item, index: u64, now_ms: u64) -> Verdict<Answer> {
+    /// Checks an item that has no booking.
+    fn admit_plain(&mut self, item: &mut Item, index: u64, now_ms: u64) -> Verdict<Answer> {
         let projection = self.projection.as_mut().expect("a leadership has begun");
         if let Err(refusal) = check_mirror(projection, item) {
             return Verdict::Refuse(Answer::Refused(refusal));
@@ -130,6 +112,38 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
             }
         };
         verdict.unwrap_or_else(|refusal| Verdict::Refuse(Answer::Refused(refusal)))
+    }
+}
+
+impl<T: Send + 'static> Stamper for BrokerStamper<T> {
+    type Item = Item;
+    type Ticket = T;
+    type Answer = Answer;
+
+    fn kind(&self, item: &Item) -> FrameKind {
+        match item {
+            Item::Send(_) => FrameKind::Messages,
+            Item::Command(_) => FrameKind::Command,
+            Item::Timers(timers) => timers.kind(),
+            Item::Link(link) => link.kind(),
+        }
+    }
+
+    fn makes_room(&self, item: &Item) -> bool {
+        matches!(item, Item::Command(command) if command.truncates() || matches!(command, Command::ChangeHistory(_)))
+    }
+
+    fn admit(&mut self, item: &mut Item, index: u64, now_ms: u64) -> Verdict<Answer> {
+        let Item::Command(command) = item else { return self.admit_plain(item, index, now_ms) };
+        let booking = command.take_booking();
+        let verdict = self.admit_plain(item, index, now_ms);
+        match (verdict, item, booking) {
+            (Verdict::Take { .. }, Item::Command(command), Some(booking)) if self.tables.level() >= ACCOUNT_LEVEL => {
+                *command = command.booked(booking.at(now_ms.max(self.tables.last_store_ms())));
+                Verdict::Take { len: command.encoded_len(), records: 0 }
+            }
+            (verdict, ..) => verdict,
+        }
     }
 
     fn precede(&mut self, item: &mut Item, index: u64, _now_ms: u64) -> Bytes {
@@ -178,8 +192,9 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
         genesis
     }
 
-    fn step_command(&self, level: u32) -> Option<Bytes> {
-        Some(Command::RaiseLevel(RaiseLevel { level }).encode())
+    fn step_command(&self, level: u32, now_ms: u64) -> Option<Bytes> {
+        let at_ms = if level >= ACCOUNT_LEVEL { now_ms } else { 0 };
+        Some(Command::RaiseLevel(RaiseLevel { level, at_ms }).encode())
     }
 
     fn level_of_step(&self, command: &[u8]) -> Option<u32> {
@@ -225,8 +240,9 @@ fn admit_command(
         check(command)
     })?;
     let len = command.encoded_len();
-    if len > payload_max {
-        let remark = format!("the command has {len} bytes, the limit is {payload_max}");
+    let len_max = payload_max.saturating_sub(BOOKING_LEN_MAX);
+    if len > len_max {
+        let remark = format!("the command has {len} bytes, the limit is {len_max}");
         return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
     }
     match command {
@@ -236,7 +252,7 @@ fn admit_command(
         Command::RaiseLevel(_) => {
             return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, "only the log layer may raise the format level"));
         }
-        Command::MoveTimers(_) | Command::SetLink(_) => {
+        Command::MoveTimers(_) | Command::SetLink(_) | Command::Booked(_) => {
             return Err(Refusal::new(
                 ResponseCode::SYSTEM_ERROR,
                 "this command must be proposed as an item of its own",
@@ -302,7 +318,11 @@ fn admit_command(
         }
         Command::SetRequestMode(set) => check_mode(projection, tables, set)?,
         // Applying the command skips a consumer group or topic that is gone.
-        Command::SetMemberFilters(_) | Command::SetStart(_) | Command::TrimQueues(_) => {}
+        Command::SetMemberFilters(_)
+        | Command::SetStart(_)
+        | Command::TrimQueues(_)
+        | Command::NoteLosses(_)
+        | Command::RemoveOffsets(_) => {}
         Command::UnlockQueues(unlock) => unlock.queues.retain(|queue| is_alive(projection, queue)),
         Command::TruncatePrefix(truncate) => projection.kept_pos = truncate.pos,
         // Applying a step checks it against the books.

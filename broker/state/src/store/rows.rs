@@ -86,6 +86,14 @@ pub(crate) mod meta {
     /// Key prefix of the rows that list the packs of the history. Exists from data format level 3
     /// on.
     pub(crate) const PACKS_PREFIX: &[u8] = b"packs\0";
+    /// Key of the `u64` time of the upgrade that began the accounts, ms since 1970.
+    pub(crate) const ACCOUNTS_SINCE: &[u8] = b"accounts_since";
+    /// Key prefix, followed by a consumer group and a topic as in the family `modes`. The value is
+    /// a `Book`. Exists from data format level 4 on.
+    pub(crate) const BOOK_PREFIX: &[u8] = b"book\0";
+    /// Key prefix, followed by a topic's name. The value is its `Deletions`. Exists from data format
+    /// level 4 on.
+    pub(crate) const DELETIONS_PREFIX: &[u8] = b"deletions\0";
     /// Key prefix, followed by the `u64` log position at which a run (sorted batch) of the key
     /// index starts. The value is a [`super::RunRow`].
     pub(crate) const RUN_PREFIX: &[u8] = b"run\0";
@@ -391,6 +399,16 @@ pub(crate) fn start_key(key: &GroupTopic) -> Vec<u8> {
 /// Decodes a store key that [`start_key`] encoded.
 pub(crate) fn parse_start_key(key: &[u8]) -> Option<GroupTopic> {
     parse_mode_key(key.strip_prefix(meta::START_PREFIX)?)
+}
+
+/// Encodes the key of a book in the meta family.
+pub(crate) fn book_key(key: &GroupTopic) -> Vec<u8> {
+    [meta::BOOK_PREFIX, &mode_key(key)].concat()
+}
+
+/// Decodes a store key that [`book_key`] encoded.
+pub(crate) fn parse_book_key(key: &[u8]) -> Option<GroupTopic> {
+    parse_mode_key(key.strip_prefix(meta::BOOK_PREFIX)?)
 }
 
 /// Encodes a queue's minimum and next offset.

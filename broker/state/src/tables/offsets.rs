@@ -66,6 +66,17 @@ impl Offsets {
         self.groups.get(group).and_then(|topics| topics.get(topic)).into_iter().flat_map(BTreeMap::keys).copied()
     }
 
+    /// Returns a group's offset in each of the first `queues` queues of a topic.
+    pub(crate) fn in_topic(&self, group: &str, topic: &TopicKey, queues: u32) -> Vec<Option<u64>> {
+        let stored = self.groups.get(group).and_then(|topics| topics.get(topic));
+        (0..queues).map(|queue| Some(CommittedOffset::from_bits(*stored?.get(&queue)?).offset)).collect()
+    }
+
+    /// Returns the topics in which a group has offsets.
+    pub(crate) fn topics_of(&self, group: &str) -> BTreeSet<TopicKey> {
+        self.groups.get(group).into_iter().flat_map(BTreeMap::keys).cloned().collect()
+    }
+
     pub(crate) fn set(&mut self, group: &Arc<str>, topic: &TopicKey, queue: u32, committed: CommittedOffset) {
         if !self.groups.contains_key(group) {
             self.groups.insert(group.clone(), BTreeMap::new());
@@ -87,15 +98,19 @@ impl Offsets {
 
     pub(crate) fn remove_topic(&mut self, topic: &TopicKey) {
         for group in self.groups_of(topic).cloned().collect::<Vec<_>>() {
-            let topics = self.groups.get_mut(&group).expect("the index names groups with offsets");
-            let queues = topics.remove(topic).expect("the index names topics with offsets");
-            self.len -= queues.len();
-            self.resets -= count_resets(&queues);
-            if topics.is_empty() {
-                self.groups.remove(&group);
-            }
-            self.by_topic.remove(&(topic.clone(), group));
+            self.remove(&group, topic);
         }
+    }
+
+    pub(crate) fn remove(&mut self, group: &Arc<str>, topic: &TopicKey) {
+        let Some(topics) = self.groups.get_mut(group) else { return };
+        let Some(queues) = topics.remove(topic) else { return };
+        self.len -= queues.len();
+        self.resets -= count_resets(&queues);
+        if topics.is_empty() {
+            self.groups.remove(group);
+        }
+        self.by_topic.remove(&(topic.clone(), Arc::clone(group)));
     }
 
     pub(crate) fn remove_group(&mut self, group: &str) {

@@ -5,14 +5,17 @@
 //! a popping group does not mean "consumed up to here".
 
 use super::{GroupQueue, QueuePops, Tables, TopicKey};
+use crate::command::ACCOUNT_LEVEL;
 
 /// The format level from which a reset can keep popped, unacknowledged messages.
 const KEEPING_LEVEL: u32 = 3;
 
 /// Whether a reset from the offset `from` to the offset `to` keeps the popped, unacknowledged
 /// messages before `to`. The messages from `to` on come again in any case.
-pub fn reset_keeps_pops(level: u32, from: Option<u64>, to: u64) -> bool {
-    level >= KEEPING_LEVEL && from.is_some_and(|from| to <= from)
+/// `is_skip` says that the reset can only mean a skip.
+pub fn reset_keeps_pops(level: u32, from: Option<u64>, to: u64, is_skip: bool) -> bool {
+    let skips = is_skip && level >= ACCOUNT_LEVEL;
+    level >= KEEPING_LEVEL && !skips && from.is_some_and(|from| to <= from)
 }
 
 impl Tables {

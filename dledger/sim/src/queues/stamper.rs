@@ -191,7 +191,7 @@ impl Stamper for QueueStamper {
         self.projection = None;
     }
 
-    fn step_command(&self, level: u32) -> Option<Bytes> {
+    fn step_command(&self, level: u32, _now_ms: u64) -> Option<Bytes> {
         Some(Command::Step { level }.encode())
     }
 

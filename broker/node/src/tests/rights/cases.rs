@@ -144,6 +144,7 @@ fn offsets() -> Vec<Case> {
         ends(Code::SEARCH_OFFSET_BY_TIMESTAMP),
         case(RESET, fields(Code::INVOKE_BROKER_TO_RESET_OFFSET, "topic=T group=reset timestamp=0")),
         case(RESET, body(code::LEDGER_RESET_OFFSETS, rewind)),
+        case(RESET, body(code::LEDGER_CHANGE_ACCOUNT, json!({"group": "reset", "topic": "T", "action": "note"}))),
         case(cloning, clone("T")),
         case(cloning, clone("")),
         case(GET_BOTH, fields(Code::QUERY_CORRECTION_OFFSET, "topic=T compareGroup=g")),

@@ -12,7 +12,7 @@ use crate::wait::Delay;
 
 fn born_with_catalogue(machine: &mut BrokerMachine) -> Log {
     let mut log = Log::born(machine);
-    log.append(FrameKind::Command, 0, log.stamper.step_command(CATALOGUE_LEVEL).unwrap());
+    log.append(FrameKind::Command, 0, log.stamper.step_command(CATALOGUE_LEVEL, 0).unwrap());
     log.apply_all(machine);
     let head = CatalogueHead { epoch: 1, ordering_group: "a".into(), is_whole: true, ..CatalogueHead::default() };
     log.propose(vec![Item::Command(Command::SetCatalogue(Box::new(SetCatalogue {

@@ -11,7 +11,7 @@ use crate::stamp::{Answer, Item};
 use crate::store::Family;
 
 pub(super) fn step(log: &mut Log) {
-    log.append(FrameKind::Command, 0, log.stamper.step_command(2).unwrap());
+    log.append(FrameKind::Command, 0, log.stamper.step_command(2, 0).unwrap());
 }
 
 fn level_and_row(machine: &BrokerMachine) -> (u32, Option<Vec<u8>>) {
@@ -46,7 +46,7 @@ fn a_command_is_refused_until_its_level_is_applied() {
 #[test]
 fn only_the_log_proposes_a_step() {
     let mut log = Log::born(&mut new_machine());
-    let step = Command::RaiseLevel(RaiseLevel { level: 2 });
+    let step = Command::RaiseLevel(RaiseLevel { level: 2, at_ms: 0 });
     assert_eq!(log.stamper.level_of_step(&step.encode()), Some(2));
     for other in [&b""[..], b"\x16\0", b"\x09\0\x01\0\x08\x02", b"\x16\0\x02\0\x08\x02"] {
         assert_eq!(log.stamper.level_of_step(other), None);
@@ -79,7 +79,7 @@ fn the_row_exists_above_level_1_and_a_second_step_changes_nothing() {
 fn apply_stops_above_the_level_of_state_or_program() {
     for (command, words) in [
         (Command::MarkGroups(MarkGroups::default()), "needs level 2"),
-        (Command::RaiseLevel(RaiseLevel { level: LEVEL + 1 }), "this program runs level"),
+        (Command::RaiseLevel(RaiseLevel { level: LEVEL + 1, at_ms: 0 }), "this program runs level"),
         (Command::Genesis(Genesis { log_format: LEVEL + 1, ..genesis() }), "this program runs level"),
     ] {
         let mut machine = new_machine();

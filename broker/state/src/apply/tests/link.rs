@@ -57,7 +57,7 @@ fn propose(log: &mut Log, machine: &mut BrokerMachine, item: Item) -> String {
 fn mirror(machine: &mut BrokerMachine) -> Log {
     let mut log = Log::born(machine);
     assert!(propose(&mut log, machine, item(set(Stage::Mirror, 1), &[])).contains("needs level 3"));
-    log.append(FrameKind::Command, 0, log.stamper.step_command(LINK_LEVEL).unwrap());
+    log.append(FrameKind::Command, 0, log.stamper.step_command(LINK_LEVEL, 0).unwrap());
     propose(&mut log, machine, send("A", 0, &["own"], "KEYS\u{1}k\u{2}", from_template(2)));
     assert!(propose(&mut log, machine, item(set(Stage::Mirror, 1), &[])).contains("topic A has had messages"));
     let put = PutTopic { topic: "A".into(), settings: TopicSettings::plain(2), replace: true };

@@ -33,7 +33,7 @@ fn stored_filters_are_state_like_any_other() {
         let set = SetMemberFilters { group: group.into(), topic: "A".into(), incarnation: topic.incarnation, filters };
         let item = || vec![Item::Command(Command::SetMemberFilters(set.clone()))];
         assert!(matches!(log.propose(item())[..], [Answer::Refused(_)]));
-        log.append(FrameKind::Command, 0, log.stamper.step_command(MEMBER_FILTERS_LEVEL).unwrap());
+        log.append(FrameKind::Command, 0, log.stamper.step_command(MEMBER_FILTERS_LEVEL, 0).unwrap());
         log.apply_all(&mut machine);
         let without = machine.digest().unwrap();
         log.propose(item());

@@ -196,7 +196,7 @@ fn an_ordered_queue_waits_for_what_is_in_hand() {
 fn a_reset_that_does_not_move_forward_keeps_earlier_pops() {
     for (level, target, kept) in [(3, 2, 2), (3, 4, 4), (3, 5, 0), (2, 2, 0), (2, 4, 0)] {
         let mut world = World::new();
-        let step = world.log.stamper.step_command(level).unwrap();
+        let step = world.log.stamper.step_command(level, 0).unwrap();
         world.log.append(FrameKind::Command, 0, step);
         let (group, topic, incarnation) = (GROUP.to_owned(), "A".to_owned(), world.a.incarnation);
         let offsets = vec![OffsetCommit { group, topic, incarnation, queue: 0, offset: target }];

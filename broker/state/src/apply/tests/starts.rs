@@ -31,7 +31,7 @@ fn the_earliest_start_is_state_like_any_other() {
             vec![Item::Command(Command::SetStart(set))]
         };
         assert!(matches!(log.propose(at(5))[..], [Answer::Refused(_)]));
-        log.append(FrameKind::Command, 0, log.stamper.step_command(START_LEVEL).unwrap());
+        log.append(FrameKind::Command, 0, log.stamper.step_command(START_LEVEL, 0).unwrap());
         log.apply_all(&mut machine);
         let without = machine.digest().unwrap();
         for start_ms in [20, 10, 30] {

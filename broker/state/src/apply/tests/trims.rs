@@ -28,7 +28,7 @@ fn filled(machine: &mut BrokerMachine) -> (Log, u64) {
 }
 
 fn raise_level(log: &mut Log, machine: &mut BrokerMachine) {
-    log.append(FrameKind::Command, 0, log.stamper.step_command(TRIM_LEVEL).unwrap());
+    log.append(FrameKind::Command, 0, log.stamper.step_command(TRIM_LEVEL, 0).unwrap());
     log.apply_all(machine);
 }
 

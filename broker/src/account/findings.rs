@@ -1,0 +1,134 @@
+//! What `admin health` says about the accounts: losses, messages that will expire, and ordered
+//! queues that do not move.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use ledgermq_protocol::names;
+use ledgermq_state::tables::{GroupQueue, GroupTopic, QueueBacklog};
+
+use super::{Standing, age_ms};
+use crate::replica::Replica;
+
+/// Age of the first unconsumed message from which an ordered queue counts as blocked.
+const BLOCKED_AFTER_MS: u64 = 120_000;
+
+/// Returns the findings, at most `max` of each kind. The worst ones come first.
+pub(crate) fn problems(replica: &Replica, max: usize) -> Vec<String> {
+    let mut all = super::of_all(replica);
+    all.retain(|standing| !names::is_system_group(&standing.statement.key.group));
+
+    let mut lost = Vec::from_iter(all.iter().filter(|it| it.statement.account.unnoted > 0));
+    lost.sort_by_key(|it| Reverse(it.statement.account.unnoted));
+    let mut expiring = Vec::from_iter(all.iter().filter_map(|it| Some((it.expires_in_ms()?, it))));
+    expiring.sort_by_key(|(left_ms, _)| *left_ms);
+    let mut old = Vec::from_iter(all.iter().filter(|it| it.oldest_ms() >= Some(BLOCKED_AFTER_MS)));
+    old.sort_by_key(|it| Reverse(it.oldest_ms()));
+
+    let mut problems = Vec::from_iter(lost.iter().take(max).map(|it| loss(it)));
+    problems.extend(more(lost.len(), max, "have losses that nobody has noted"));
+    problems.extend(expiring.iter().take(max).map(|(left_ms, it)| expiry(it, *left_ms)));
+    problems.extend(more(expiring.len(), max, "have messages that will expire"));
+    problems.extend(old.iter().filter_map(|it| blocked_queue(replica, it)).take(max));
+    problems
+}
+
+fn more(count: usize, max: usize, what: &str) -> Option<String> {
+    (count > max).then(|| format!("{} more accounts {what}: see `ledgermq admin offset show`", count - max))
+}
+
+fn loss(standing: &Standing) -> String {
+    let (key, account) = (&standing.statement.key, &standing.statement.account);
+    let causes = Vec::from_iter(account.deleted.keys().map(|cause| cause.text())).join(" or ");
+    let group = quoted(&key.group);
+    format!(
+        "consumer group {} has missed {}, deleted unread by {causes}: `ledgermq admin offset show -g {group}` lists \
+         the offsets, and `ledgermq admin offset note -g {group}` ends this warning{}",
+        key.group,
+        counted(account.unnoted, key),
+        if account.is_closed { String::new() } else { if_abandoned(key) },
+    )
+}
+
+fn expiry(standing: &Standing, left_ms: u64) -> String {
+    let key = &standing.statement.key;
+    let when = if left_ms == 0 { "now".to_owned() } else { format!("in {}", duration(left_ms)) };
+    let mend = if standing.statement.is_lag {
+        "start its consumers, or lengthen the retention".to_owned()
+    } else {
+        format!("see `ledgermq admin dlq list -g {}`", quoted(&key.group))
+    };
+    format!(
+        "consumer group {} has not consumed {}, and the oldest will expire {when}: {mend}{}",
+        key.group,
+        counted(standing.statement.account.lag(), key),
+        if standing.statement.is_lag { if_abandoned(key) } else { String::new() },
+    )
+}
+
+/// Describes the first queue of an account whose messages wait in order behind an old one.
+fn blocked_queue(replica: &Replica, standing: &Standing) -> Option<String> {
+    let (key, tables, now_ms) = (&standing.statement.key, replica.tables(), replica.log.time_ms());
+    let topic = tables.topic(&key.topic.name)?;
+    let pops_in_order = tables.group(&key.group)?.consume_message_orderly;
+    let is_ordered = |backlog: &&QueueBacklog| {
+        let of = GroupQueue { group: Arc::clone(&key.group), topic: key.topic.clone(), queue: backlog.queue };
+        let popped = backlog.first_popped.and_then(|offset| tables.handed_out(&of, offset));
+        let is_locked = tables.lock(&of).is_some_and(|lock| lock.expires_ms > now_ms);
+        is_locked || popped.is_some_and(|popped| pops_in_order || popped.attempt != 0)
+    };
+    let with_age =
+        |backlog: &QueueBacklog| Some((age_ms(replica, &topic, (backlog.queue, backlog.first())).ok()?, *backlog));
+    let mut ordered = standing.statement.backlog.iter().filter(is_ordered).filter_map(with_age);
+    let (waited_ms, backlog) = ordered.find(|(waited_ms, _)| *waited_ms >= BLOCKED_AFTER_MS)?;
+    let (queue, first) = (backlog.queue, backlog.first());
+    Some(format!(
+        "consumer group {} has not consumed the message at offset {first} of the ordered queue {queue} of topic {} \
+         after {}, and {} more wait behind it: check its consumers, or skip the message with `ledgermq admin offset \
+         set -g {} -t {} {}:{queue}={}`",
+        key.group,
+        key.topic.name,
+        duration(waited_ms),
+        backlog.messages - 1,
+        quoted(&key.group),
+        quoted(&key.topic.name),
+        replica.identity().broker_name,
+        first + 1,
+    ))
+}
+
+fn if_abandoned(key: &GroupTopic) -> String {
+    let (group, topic) = (quoted(&key.group), quoted(&key.topic.name));
+    if names::topic_group(&key.topic.name) == Some(&key.group) {
+        format!("; if the group is abandoned, run `ledgermq admin subscription delete {group}`")
+    } else {
+        format!("; if the group has given the topic up, run `ledgermq admin offset remove -g {group} -t {topic}`")
+    }
+}
+
+/// Returns a text such as "30 messages of topic Orders".
+fn counted(count: u64, key: &GroupTopic) -> String {
+    let (topic, s) = (&*key.topic.name, if count == 1 { "" } else { "s" });
+    if topic.is_empty() {
+        format!("{count} message{s} of deleted topics")
+    } else if names::dlq_topic_group(topic) == Some(&key.group) {
+        format!("{count} dead letter{s}")
+    } else if names::retry_topic_group(topic) == Some(&key.group) {
+        format!("{count} retried message{s}")
+    } else {
+        format!("{count} message{s} of topic {topic}")
+    }
+}
+
+/// Quotes a name for the shell. `|` is the only special character that a name can have.
+fn quoted(name: &str) -> String {
+    if name.contains('|') { format!("'{name}'") } else { name.to_owned() }
+}
+
+fn duration(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
+}

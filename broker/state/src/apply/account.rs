@@ -1,0 +1,300 @@
+//! Keeps the books while offsets move and messages are deleted ([`crate::books`] has the idea).
+//!
+//! Nothing here has an effect below [`ACCOUNT_LEVEL`], where earlier releases apply the same log.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ledgermq_protocol::names;
+
+use super::live::LiveState;
+use crate::books::{Book, DeletedRange};
+use crate::command::{ACCOUNT_LEVEL, AccountName, Booking};
+use crate::tables::{AccountEffect, Effect, GroupQueue, GroupTopic, QueuePops, Tables, TopicKey, is_owed, reader_of};
+
+/// Maximum number of deleted topics in which a consumer group keeps a book. The totals of further
+/// ones go into one book without a topic.
+pub const CLOSED_BOOKS_MAX: usize = 64;
+
+impl LiveState {
+    pub(super) fn keeps_accounts(&self) -> bool {
+        self.level() >= ACCOUNT_LEVEL
+    }
+
+    /// Remembers the booking of the command that is applied next. A command that was proposed just
+    /// before the account began has no time of its own.
+    pub(super) fn begin_command(&mut self, index: u64, booking: Option<Booking>) {
+        let booking = booking.unwrap_or_default();
+        self.booking = if booking.at_ms == 0 { booking.at(self.last_store_ms) } else { booking };
+        self.command_index = index;
+    }
+
+    /// Turns the changed books and deletions into effects, each once per batch of applied entries.
+    pub(super) fn end_round(&mut self) {
+        self.changed_offsets.clear();
+        for key in std::mem::take(&mut self.changed_books) {
+            let book = self.accounts.books.get(&key).cloned();
+            self.effects.push(Effect::Account(AccountEffect::Book(key, book)));
+        }
+        // A deleted topic sorts before a new topic of its name, which shares its row.
+        for topic in std::mem::take(&mut self.changed_deletions) {
+            let deletions = self.accounts.deletions.get(&topic).cloned();
+            self.effects.push(Effect::Account(AccountEffect::Deletions(topic, deletions)));
+        }
+    }
+
+    /// Returns a book for a change.
+    pub(super) fn book(&mut self, of: &GroupTopic) -> &mut Book {
+        self.changed_books.insert(of.clone());
+        Arc::make_mut(self.accounts.books.entry(of.clone()).or_default())
+    }
+
+    fn take_book(&mut self, of: &GroupTopic) -> Option<Arc<Book>> {
+        self.accounts.books.remove(of).inspect(|_| _ = self.changed_books.insert(of.clone()))
+    }
+
+    /// Deletes a consumer group's books in the topics that `goes` selects.
+    pub(super) fn drop_books(&mut self, group: &str, goes: impl Fn(&TopicKey) -> bool) {
+        let keys = self.accounts.books_of(group).map(|(key, _)| key.clone());
+        for key in Vec::from_iter(keys.filter(|key| goes(&key.topic))) {
+            self.take_book(&key);
+        }
+    }
+
+    /// Begins an account. The group is owed no message that is already deleted.
+    pub(super) fn open_book(&mut self, of: &GroupTopic) {
+        let live = &self.topics[&of.topic.name];
+        let book = Book::opened((0..live.topic.queue_count()).map(|queue| live.first(queue)));
+        if self.keeps_accounts() && book != Book::default() && !self.accounts.books.contains_key(of) {
+            *self.book(of) = book;
+        }
+    }
+
+    /// Begins the accounts of a new consumer group in retry and dead-letter topics that already exist.
+    pub(super) fn open_own_books(&mut self, group: &Arc<str>) {
+        for name in [names::retry_topic(group), names::dlq_topic(group)] {
+            let Some(live) = self.topics.get(name.as_str()) else { continue };
+            self.open_book(&GroupTopic { group: Arc::clone(group), topic: live.topic.key().clone() });
+        }
+    }
+
+    pub(super) fn has_account(&self, of: &GroupTopic, tables: &Tables) -> bool {
+        let is_own = names::topic_group(&of.topic.name) == Some(&of.group) && self.groups.contains_key(&of.group);
+        !names::is_system_group(&of.group) && (is_own || self.has_offsets(of, tables))
+    }
+
+    fn accounts_in(&self, topic: &TopicKey, tables: &Tables) -> Vec<GroupTopic> {
+        let owner = names::topic_group(&topic.name).map(Arc::from);
+        let groups = tables.groups_of_topic(topic).into_iter().chain(self.changed_groups(topic).cloned()).chain(owner);
+        let all = BTreeSet::from_iter(groups).into_iter().map(|group| GroupTopic { group, topic: topic.clone() });
+        all.filter(|of| self.has_account(of, tables)).collect()
+    }
+
+    /// Whether a topic may have an account. The answer costs the same for any number of groups.
+    fn may_have_accounts(&self, topic: &TopicKey, tables: &Tables) -> bool {
+        names::is_group_topic(&topic.name)
+            || self.changed_groups(topic).next().is_some()
+            || tables.with_offsets(|offsets| offsets.groups_of(topic).next().is_some())
+    }
+
+    fn offset_of(&self, of: &GroupTopic, queue: u32, tables: &Tables) -> Option<u64> {
+        let key = GroupQueue { group: reader_of(of).into(), topic: of.topic.clone(), queue };
+        self.committed(&key, tables).map(|committed| committed.offset)
+    }
+
+    /// Records what a queue has lost since the group's offset last moved.
+    fn settle_queue(&mut self, of: &GroupTopic, queue: u32, offset: Option<u64>) {
+        let live = &self.topics[&of.topic.name];
+        let first = live.first(queue);
+        if offset.unwrap_or(0) >= first || !is_owed(&live.topic, queue, offset) {
+            return;
+        }
+        if self.accounts.books.get(of).is_none_or(|book| book.owed_from(queue, offset) < first) {
+            let deletions = self.accounts.deletions.get(&of.topic).cloned().unwrap_or_default();
+            self.book(of).settle(queue, offset, first, &deletions);
+        }
+    }
+
+    pub(super) fn settle(&mut self, of: &GroupTopic, tables: &Tables) {
+        for queue in 0..self.topics[&of.topic.name].topic.queue_count() {
+            self.settle_queue(of, queue, self.offset_of(of, queue, tables));
+        }
+    }
+
+    /// Updates the books before a group's offset moves to `to`. A group that keeps up changes no book.
+    pub(super) fn book_move(&mut self, key: &GroupQueue, to: u64, tables: &Tables) {
+        if !self.keeps_accounts() {
+            return;
+        }
+        let letters_of = names::dlq_topic_group(&key.topic.name);
+        if let Some(owner) = letters_of {
+            self.book_handled_letters(
+                GroupTopic { group: owner.into(), topic: key.topic.clone() },
+                key.queue,
+                to,
+                tables,
+            );
+        }
+        if letters_of == Some(&key.group) || names::is_system_group(&key.group) {
+            return;
+        }
+        let (of, queue) = (GroupTopic { group: Arc::clone(&key.group), topic: key.topic.clone() }, key.queue);
+        let from = self.committed(key, tables).map(|committed| committed.offset);
+        if from.is_none() && !self.has_account(&of, tables) {
+            self.open_book(&of);
+        }
+        self.settle_queue(&of, queue, from);
+        // A late commit can lie before the first retained message. Those messages are counted already.
+        let first = self.topics[&key.topic.name].first(queue);
+        let book = self.accounts.books.get(&of);
+        let undoes_skips = from > Some(to) && book.is_some_and(|book| book.has_skips_from(queue, to.max(first)));
+        let settled = (to < first).then_some(first);
+        if settled != book.and_then(|book| book.settled(queue)) {
+            self.book(&of).set_settled(queue, settled);
+        }
+        if undoes_skips {
+            self.book(&of).undo_skips(queue, to.max(first));
+        }
+    }
+
+    /// A dead letter is handled once any consumer group has passed it: a replay, or an application
+    /// that reads the dead letters.
+    fn book_handled_letters(&mut self, owner: GroupTopic, queue: u32, to: u64, tables: &Tables) {
+        if !self.has_account(&owner, tables) {
+            return;
+        }
+        let replayed = self.offset_of(&owner, queue, tables);
+        self.settle_queue(&owner, queue, replayed);
+        let book = self.book(&owner);
+        book.set_settled(queue, Some(book.owed_from(queue, replayed).max(to)));
+    }
+
+    /// Records what a reset skips: the offsets `moved`, and the popped messages if it `drops_popped`.
+    pub(super) fn book_skip(&mut self, key: &GroupQueue, moved: Range<u64>, drops_popped: bool, tables: &Tables) {
+        let of = GroupTopic { group: Arc::clone(&key.group), topic: key.topic.clone() };
+        if !self.keeps_accounts() || reader_of(&of) != &*of.group || !self.has_account(&of, tables) {
+            return;
+        }
+        self.settle_queue(&of, key.queue, Some(moved.start));
+        if drops_popped {
+            self.book_popped(key, moved.end, tables);
+        }
+        let skipped = moved.start.max(self.topics[&key.topic.name].first(key.queue))..moved.end;
+        if !skipped.is_empty() {
+            let booking = self.booking;
+            self.book(&of).record(key.queue, skipped, booking);
+        }
+    }
+
+    /// Records the popped, unacknowledged messages before `end` as missed.
+    pub(super) fn book_popped(&mut self, key: &GroupQueue, end: u64, tables: &Tables) {
+        let of = GroupTopic { group: Arc::clone(&key.group), topic: key.topic.clone() };
+        if !self.keeps_accounts() || !self.has_account(&of, tables) {
+            return;
+        }
+        // A popped message at or after the group's offset counts as waiting.
+        let end = end.min(self.offset_of(&of, key.queue, tables).unwrap_or(0));
+        let popped = self.pops.queue(key).into_iter().flat_map(QueuePops::iter).map(|(offset, _)| offset);
+        let (offsets, booking) = (Vec::from_iter(popped.take_while(|offset| *offset < end)), self.booking);
+        for run in offsets.chunk_by(|a, b| a + 1 == *b) {
+            self.book(&of).record(key.queue, run[0]..run[run.len() - 1] + 1, booking);
+        }
+    }
+
+    /// Records that the current command deletes these messages. Must precede the change of the
+    /// queues' first offsets.
+    pub(super) fn book_deletion(&mut self, topic: &TopicKey, ranges: &[DeletedRange], tables: &Tables) {
+        if !self.keeps_accounts() || ranges.is_empty() {
+            return;
+        }
+        if !self.may_have_accounts(topic, tables) {
+            return self.drop_deletions(topic);
+        }
+        let mut deletions = self.accounts.deletions.get(topic).map(|it| (**it).clone()).unwrap_or_default();
+        if !deletions.make_room() {
+            // The causes have alternated for all periods. Settled books need none of them.
+            for of in self.accounts_in(topic, tables) {
+                self.settle(&of, tables);
+            }
+            deletions = Default::default();
+        }
+        deletions.add(self.command_index, self.booking, ranges);
+        self.accounts.deletions.insert(topic.clone(), Arc::new(deletions));
+        self.changed_deletions.insert(topic.clone());
+    }
+
+    fn drop_deletions(&mut self, topic: &TopicKey) {
+        if self.accounts.deletions.remove(topic).is_some() {
+            self.changed_deletions.insert(topic.clone());
+        }
+    }
+
+    /// Closes the accounts in a topic that is about to be deleted. Only a book with losses stays.
+    pub(super) fn close_books(&mut self, topic: &TopicKey, tables: &Tables) {
+        if !self.keeps_accounts() {
+            return;
+        }
+        for of in self.accounts_in(topic, tables) {
+            let stored = self.book_remainder(&of, tables);
+            let Some(mut book) = self.take_book(&of).filter(|book| book.has_losses()) else { continue };
+            Arc::make_mut(&mut book).close(self.command_index, stored);
+            let closed = self.accounts.books_of(&of.group).filter(|(_, book)| book.closed_with.is_some());
+            if closed.count() < CLOSED_BOOKS_MAX {
+                *self.book(&of) = Arc::unwrap_or_clone(book);
+            } else {
+                let nameless = TopicKey { name: "".into(), incarnation: 0 };
+                self.book(&GroupTopic { group: of.group, topic: nameless }).add_totals(&book);
+            }
+        }
+        if let Some(owner) = names::retry_topic_group(&topic.name) {
+            self.forget_delayed_retries(owner);
+        }
+        self.drop_deletions(topic);
+    }
+
+    /// Records everything that a group has not consumed as missed. Returns the number of messages
+    /// that its queues have stored.
+    fn book_remainder(&mut self, of: &GroupTopic, tables: &Tables) -> u64 {
+        let (topic, booking, mut stored) = (Arc::clone(&self.topics[&of.topic.name].topic), self.booking, 0);
+        for queue in 0..topic.queue_count() {
+            let offset = self.offset_of(of, queue, tables);
+            if !is_owed(&topic, queue, offset) {
+                continue;
+            }
+            self.settle_queue(of, queue, offset);
+            self.book_popped(
+                &GroupQueue { group: Arc::clone(&of.group), topic: of.topic.clone(), queue },
+                u64::MAX,
+                tables,
+            );
+            let first = self.accounts.books.get(of).map_or(offset.unwrap_or(0), |book| book.owed_from(queue, offset));
+            let end = self.topics[&of.topic.name].next[queue as usize];
+            if first < end {
+                self.book(of).record(queue, first..end, booking);
+            }
+            stored += end;
+        }
+        stored
+    }
+
+    /// Marks a group's losses in a topic as noted, also those in deleted topics of that name.
+    pub(super) fn note_losses(&mut self, name: &AccountName, tables: &Tables) {
+        if let Some(live) = self.topics.get(name.topic.as_str()) {
+            let of = GroupTopic { group: name.group.as_str().into(), topic: live.topic.key().clone() };
+            if self.has_account(&of, tables) {
+                self.settle(&of, tables);
+            }
+        }
+        let keys = self.accounts.books_of(&name.group).map(|(key, _)| key.clone());
+        for key in Vec::from_iter(keys.filter(|key| *key.topic.name == name.topic)) {
+            self.book(&key).note();
+        }
+    }
+
+    /// Deletes the open books that deleted topics have left: those of groups without an account.
+    pub(super) fn drop_open_books(&mut self, goes: impl Fn(&TopicKey) -> bool) {
+        let gone = self.accounts.books.extract_if(.., |key, book| book.closed_with.is_none() && goes(&key.topic));
+        self.changed_books.extend(gone.map(|(key, _)| key));
+    }
+}

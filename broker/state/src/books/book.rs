@@ -1,0 +1,202 @@
+//! What one consumer group has missed in one topic.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use ledgermq_protocol::account::{Account, Cause, Missed};
+use prost::Message;
+
+use super::deletions::Deletions;
+use crate::command::Booking;
+
+/// Maximum number of records in a book. The oldest record goes first, and the totals stay.
+pub const RECORDS_MAX: usize = 256;
+
+/// The settled part of an account. An account without a book has missed nothing so far.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Book {
+    /// By queue id: the group is owed nothing before this offset, although its own offset is lower.
+    #[prost(btree_map = "uint32, uint64", tag = "1")]
+    settled: BTreeMap<u32, u64>,
+    /// Number of skipped and deleted messages, by the number of their cause.
+    #[prost(btree_map = "uint32, uint64", tag = "2")]
+    missed: BTreeMap<u32, u64>,
+    /// Number of messages that were deleted before the account began.
+    #[prost(uint64, tag = "3")]
+    uncounted: u64,
+    /// Number of the topic's messages that have become dead letters.
+    #[prost(uint64, tag = "4")]
+    pub(crate) dead_letters: u64,
+    /// Number of deleted messages that no operator has noted.
+    #[prost(uint64, tag = "5")]
+    unnoted: u64,
+    #[prost(message, repeated, tag = "6")]
+    records: Vec<Record>,
+    /// Once the queues are gone: the number of messages that they had stored.
+    #[prost(uint64, optional, tag = "7")]
+    pub closed_with: Option<u64>,
+    /// Raft index of the entry that closed the book.
+    #[prost(uint64, tag = "8")]
+    pub closed_index: u64,
+    /// Number of the topic's messages whose retry is not due yet.
+    #[prost(uint64, tag = "9")]
+    pub(crate) delayed_retries: u64,
+}
+
+/// Consecutive messages of one queue that the group has missed by one cause.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Record {
+    #[prost(uint32, tag = "1")]
+    queue: u32,
+    #[prost(uint64, tag = "2")]
+    first: u64,
+    #[prost(uint64, tag = "3")]
+    end: u64,
+    #[prost(message, required, tag = "4")]
+    booking: Booking,
+    #[prost(bool, tag = "5")]
+    is_noted: bool,
+}
+
+const RESET: u32 = Cause::Reset as u32;
+
+impl Book {
+    /// Returns the book of a group that begins in queues with these first offsets.
+    pub(crate) fn opened(first_offsets: impl Iterator<Item = u64>) -> Book {
+        let settled = BTreeMap::from_iter((0..).zip(first_offsets).filter(|(_, first)| *first > 0));
+        Book { uncounted: settled.values().sum(), settled, ..Book::default() }
+    }
+
+    /// Returns the offset from which on the group is owed a queue's messages, deleted or not.
+    pub(crate) fn owed_from(&self, queue: u32, offset: Option<u64>) -> u64 {
+        offset.max(self.settled(queue)).unwrap_or(0)
+    }
+
+    /// Returns the offset before which a queue owes nothing, unless the group's offset decides that.
+    pub(crate) fn settled(&self, queue: u32) -> Option<u64> {
+        self.settled.get(&queue).copied()
+    }
+
+    /// Records the messages that were deleted between the group's offset and `first`, the queue's
+    /// first retained message.
+    pub(crate) fn settle(&mut self, queue: u32, offset: Option<u64>, first: u64, deletions: &Deletions) {
+        let owed = self.owed_from(queue, offset)..first;
+        if owed.is_empty() {
+            return;
+        }
+        self.uncounted += owed.end - owed.start;
+        for (offsets, booking) in deletions.within(queue, owed) {
+            self.uncounted -= offsets.end - offsets.start;
+            self.record(queue, offsets, booking);
+        }
+        self.settled.insert(queue, first);
+    }
+
+    /// Sets the offset before which a queue owes nothing. With `None`, the group's offset decides.
+    pub(crate) fn set_settled(&mut self, queue: u32, offset: Option<u64>) {
+        match offset {
+            Some(offset) => self.settled.insert(queue, offset),
+            None => self.settled.remove(&queue),
+        };
+    }
+
+    /// Records that the group has missed these messages.
+    pub(crate) fn record(&mut self, queue: u32, offsets: Range<u64>, booking: Booking) {
+        let (messages, is_noted) = (offsets.end - offsets.start, booking.cause == RESET);
+        *self.missed.entry(booking.cause).or_default() += messages;
+        self.unnoted += if is_noted { 0 } else { messages };
+        let goes_on = |it: &&mut Record| {
+            (it.queue, it.end, it.booking.cause, it.is_noted) == (queue, offsets.start, booking.cause, is_noted)
+        };
+        match self.records.iter_mut().rev().find(goes_on) {
+            Some(earlier) => {
+                earlier.end = offsets.end;
+                let stored_from_ms = earlier.booking.stored_from_ms.min(booking.stored_from_ms);
+                earlier.booking = Booking { stored_from_ms, ..booking };
+            }
+            None => self.push(Record { queue, first: offsets.start, end: offsets.end, booking, is_noted }),
+        }
+    }
+
+    fn push(&mut self, record: Record) {
+        if self.records.len() >= RECORDS_MAX {
+            self.records.remove(0);
+        }
+        self.records.push(record);
+    }
+
+    /// Whether a reset has skipped a message at or after `offset`.
+    pub(crate) fn has_skips_from(&self, queue: u32, offset: u64) -> bool {
+        self.records.iter().any(|it| it.is_skip_in(queue) && it.end > offset)
+    }
+
+    /// Takes back the skips from `offset` on, because those messages come again.
+    pub(crate) fn undo_skips(&mut self, queue: u32, offset: u64) {
+        for record in self.records.iter_mut().filter(|it| it.is_skip_in(queue) && it.end > offset) {
+            let end = offset.max(record.first);
+            *self.missed.entry(RESET).or_default() -= record.end - end;
+            record.end = end;
+        }
+        self.records.retain(|record| record.first < record.end);
+    }
+
+    /// Marks all settled losses as noted.
+    pub(crate) fn note(&mut self) {
+        self.unnoted = 0;
+        self.records.iter_mut().for_each(|record| record.is_noted = true);
+    }
+
+    /// Whether any message was deleted unread.
+    pub(crate) fn has_losses(&self) -> bool {
+        self.missed.keys().any(|cause| *cause != RESET)
+    }
+
+    /// Ends the book of queues that have stored `messages` in all. The book must be settled.
+    pub(crate) fn close(&mut self, index: u64, messages: u64) {
+        self.settled.clear();
+        self.delayed_retries = 0;
+        (self.closed_with, self.closed_index) = (Some(messages), index);
+    }
+
+    /// Adds the totals of another closed book. Its records would mean nothing without their topic.
+    pub(crate) fn add_totals(&mut self, other: &Book) {
+        other.missed.iter().for_each(|(cause, count)| *self.missed.entry(*cause).or_default() += count);
+        self.uncounted += other.uncounted;
+        self.dead_letters += other.dead_letters;
+        self.unnoted += other.unnoted;
+        self.close(other.closed_index, self.closed_with.unwrap_or(0) + other.closed_with.unwrap_or(0));
+    }
+
+    /// Completes an account that has the counts of its retained messages.
+    pub(crate) fn fill(&self, account: &mut Account) {
+        let deleted = self.missed.iter().filter(|(cause, _)| **cause != RESET);
+        account.deleted = deleted.map(|(cause, count)| (Cause::of_number(*cause), *count)).collect();
+        account.skipped = self.missed.get(&RESET).copied().unwrap_or(0);
+        account.uncounted += self.uncounted;
+        (account.dead_letters, account.unnoted) = (self.dead_letters, self.unnoted);
+        account.delayed_retries = self.delayed_retries;
+        let others = account.lag() + account.skipped + account.deleted_total() + account.uncounted;
+        account.passed = account.stored.saturating_sub(others);
+    }
+
+    /// Returns the records, oldest first.
+    pub fn records(&self, broker_name: &str) -> Vec<Missed> {
+        self.records.iter().map(|record| record.shown(broker_name)).collect()
+    }
+}
+
+impl Record {
+    fn is_skip_in(&self, queue: u32) -> bool {
+        self.queue == queue && self.booking.cause == RESET
+    }
+
+    fn shown(&self, broker_name: &str) -> Missed {
+        let Booking { cause, at_ms, stored_from_ms, stored_to_ms, .. } = self.booking;
+        let mut missed = Missed::default();
+        (missed.broker_name, missed.queue) = (broker_name.to_owned(), self.queue);
+        (missed.first, missed.end, missed.cause) = (self.first, self.end, Cause::of_number(cause));
+        (missed.at_ms, missed.stored_from_ms, missed.stored_to_ms) = (at_ms, stored_from_ms, stored_to_ms);
+        missed.is_noted = self.is_noted;
+        missed
+    }
+}
