@@ -187,6 +187,8 @@ pub enum Error {
         topic.as_ref().map_or(String::new(), |topic| format!(" in {topic}"))
     )]
     NoOffsets { group: String, topic: Option<String> },
+    #[error("{} gave no account, so nothing is changed: see `ledgermq admin health`", .0.join(", "))]
+    AccountIncomplete(Vec<String>),
     #[error("{count} brokers have topic {topic}: name one")]
     SeveralBrokers { topic: String, count: usize },
     #[error("{0} is not a queue with an offset: write BROKER:QUEUE=OFFSET")]

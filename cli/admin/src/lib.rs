@@ -15,6 +15,7 @@
 //! ```text
 //! rights, dead_letters, reset     ACL entries; messages that were given up; moves a group's offsets
 //! journey                         what each consumer group has done with one message
+//! account                         what has become of a consumer group's messages
 //! quotas                          the rate limits of users and topics
 //! topics, consumer_groups, prune  lists, changes and deletes them
 //! resend, trace, lag, clients     sends a message again; its way; what is not consumed; who is connected
@@ -40,6 +41,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod account;
 pub mod as_node;
 pub mod backup;
 pub mod catalogue;

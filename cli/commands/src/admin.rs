@@ -4,6 +4,7 @@
 //! The logic is in [`ledgermq_admin`]. Commands that are hard to undo ask for confirmation
 //! (`terminal::confirm`). Read-only commands can be repeated periodically (`watch`).
 
+mod account;
 mod acl;
 pub mod alias;
 pub mod backup;

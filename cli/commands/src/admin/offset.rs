@@ -11,6 +11,7 @@ use ledgermq_admin::reset::{QueueOffset, Reset, Target, way_back};
 use ledgermq_client::ResetEffect;
 use serde_json::{Value, json};
 
+use super::account::{self, NoteArgs, RemoveArgs};
 use super::progress::{self, ShowArgs};
 use super::session::Session;
 use crate::terminal::{confirm, grouped, note, say, show_table};
@@ -19,7 +20,7 @@ use crate::terminal::{confirm, grouped, note, say, show_table};
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum OffsetCommand {
     /// Show the total lag of every consumer group. With --group, show that group's lag in each
-    /// queue
+    /// queue, its account in each topic, and the messages that it has missed
     Show(ShowArgs),
     /// Reset a consumer group's offsets in a topic to a time, offset or message. The consumers need
     /// not be stopped
@@ -29,6 +30,12 @@ pub(super) enum OffsetCommand {
     Set(SetArgs),
     /// Copy the offsets in a topic from one consumer group (--from) to another (--group)
     Clone(CloneArgs),
+    /// Note that a consumer group has missed messages. This ends the warning and the alert, and
+    /// keeps the records
+    Note(NoteArgs),
+    /// Remove a consumer group's offsets in a topic that it no longer reads. The group is then owed
+    /// nothing there
+    Remove(RemoveArgs),
 }
 
 impl OffsetCommand {
@@ -128,6 +135,8 @@ impl ResetArgs {
 pub(super) async fn run(session: &Session, command: OffsetCommand) -> Result<()> {
     match command {
         OffsetCommand::Show(args) => progress::show(session, &args).await,
+        OffsetCommand::Note(args) => account::note_losses(session, &args).await,
+        OffsetCommand::Remove(args) => account::remove(session, &args).await,
         OffsetCommand::Reset(args) => put(session, (&args.group, &args.topic), args.target()?, args.dry_run).await,
         OffsetCommand::Set(args) => {
             put(session, (&args.group, &args.topic), Target::Offsets(args.places), args.dry_run).await

@@ -1,19 +1,23 @@
 //! `ledgermq admin offset show`: shows the progress of consumer groups, as a summary or per queue.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use clap::Args;
-use ledgermq_admin::lag::{self, Sum};
-use ledgermq_admin::moment;
+use ledgermq_admin::account::Books;
+use ledgermq_admin::lag::{self, Progress, Sum};
+use ledgermq_admin::{Error, census, moment};
 use serde_json::{Value, json};
 
+use super::account;
 use super::session::Session;
 use crate::terminal::{Spare, grouped, say, show_narrow, show_table};
 
 /// Arguments of `admin offset show`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ShowArgs {
-    /// Show this consumer group's lag in each queue. Without this option, a summary of all groups
-    /// is shown
+    /// Show this consumer group's lag in each queue, and its accounts. Without this option, a
+    /// summary of all groups is shown
     #[arg(short, long)]
     group: Option<String>,
     /// Show only this topic
@@ -30,9 +34,24 @@ pub(super) async fn show(session: &Session, args: &ShowArgs) -> Result<()> {
 }
 
 async fn show_all(session: &Session) -> Result<()> {
-    let sums = lag::of_all(&session.cluster).await?;
+    let mut sums = lag::of_all(&session.cluster).await?;
+    let mut deleted = BTreeMap::new();
+    for row in census::groups(&session.cluster, &session.cluster.broker_names().await?).await?.known {
+        // A deleted group is owed its messages for as long as it has offsets.
+        sums.entry(row.name.clone()).or_insert(Sum { lag: row.lag.messages.cast_signed(), ..Sum::default() });
+        deleted.insert(row.name, row.deleted);
+    }
+    let deleted = |group: &String| deleted.get(group).copied().unwrap_or(0);
     if session.json {
-        let entry = |(group, sum): (&String, &Sum)| json!({"group": group, "topics": sum.topics, "lag": sum.lag, "messages_per_second": sum.rate});
+        let entry = |(group, sum): (&String, &Sum)| {
+            json!({
+                "group": group,
+                "topics": sum.topics,
+                "lag": sum.lag,
+                "messages_per_second": sum.rate,
+                "deleted_unread": deleted(group),
+            })
+        };
         say(sums.iter().map(entry).collect::<Value>());
         return Ok(());
     }
@@ -41,14 +60,28 @@ async fn show_all(session: &Session) -> Result<()> {
         return Ok(());
     }
     let row = |(group, sum): (&String, &Sum)| {
-        vec![group.clone(), sum.topics.to_string(), grouped(sum.lag.max(0) as u64), format!("{:.1}", sum.rate)]
+        vec![
+            group.clone(),
+            sum.topics.to_string(),
+            grouped(sum.lag.max(0) as u64),
+            format!("{:.1}", sum.rate),
+            grouped(deleted(group)),
+        ]
     };
-    show_table(&["GROUP", "TOPICS", "LAG", "MESSAGES / S"], &sums.iter().map(row).collect::<Vec<_>>());
+    show_table(
+        &["GROUP", "TOPICS", "LAG", "MESSAGES / S", "DELETED UNREAD"],
+        &sums.iter().map(row).collect::<Vec<_>>(),
+    );
     Ok(())
 }
 
 async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result<()> {
-    let progress = lag::of_group(&session.cluster, group, topic).await?;
+    // Without the accounts, which an older release lacks, the lag is still worth showing.
+    let books = Books::read(&session.cluster, group, topic).await.unwrap_or_default();
+    let progress = match lag::of_group(&session.cluster, group, topic).await {
+        Err(Error::NoOffsets { .. }) if !books.accounts.is_empty() => Progress::default(),
+        progress => progress?,
+    };
     let (places, rate, total) = (&progress.queues, progress.rate, progress.lag());
     if session.json {
         let queues = places.iter().map(|(queue, place)| {
@@ -64,7 +97,16 @@ async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result
             })
         });
         let queues: Value = queues.collect();
-        say(json!({"group": group, "lag": total, "messages_per_second": rate, "queues": queues}));
+        say(json!({
+            "group": group,
+            "lag": total,
+            "messages_per_second": rate,
+            "queues": queues,
+            "accounts": Value::from_iter(books.accounts.iter().map(account::to_json)),
+            "counts_since_ms": books.since_ms,
+            "not_counting": books.uncounting,
+            "silent": books.silent,
+        }));
         return Ok(());
     }
     let mut rows: Vec<_> = places.iter().collect();
@@ -85,5 +127,9 @@ async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result
     let spare = Spare { columns: &["LAST CONSUMED WAS STORED", "BROKER OFFSET", "CONSUMER OFFSET"], text: false };
     show_narrow(&heading, &rows.collect::<Vec<_>>(), spare);
     say(format_args!("{} messages behind, {rate:.1} consumed per second", grouped(total.max(0) as u64)));
+    if !books.accounts.is_empty() {
+        say("");
+        account::show(group, &books);
+    }
     Ok(())
 }
