@@ -3,6 +3,7 @@
 
 mod ages;
 pub mod findings;
+mod inherited;
 pub mod loss_log;
 
 use std::sync::Arc;
@@ -46,7 +47,7 @@ impl Standing {
 /// Fails if the log or a queue cannot be read.
 pub fn of_group(replica: &Replica, group: &Arc<str>) -> Result<Vec<Standing>, Refusal> {
     let now_ms = replica.log.time_ms();
-    let standings = replica.tables().statements(group, now_ms).into_iter().map(without_times);
+    let standings = without_times(replica, group, now_ms).into_iter();
     standings.map(|mut standing| add_times(replica, &mut standing, now_ms).map(|()| standing)).collect()
 }
 
@@ -55,7 +56,7 @@ pub fn of_group(replica: &Replica, group: &Arc<str>) -> Result<Vec<Standing>, Re
 pub fn of_all(replica: &Replica) -> Vec<Standing> {
     let (tables, now_ms) = (replica.tables(), replica.log.time_ms());
     let groups = tables.groups_with_accounts();
-    let mut all = Vec::from_iter(groups.iter().flat_map(|group| tables.statements(group, now_ms)).map(without_times));
+    let mut all = Vec::from_iter(groups.iter().flat_map(|group| without_times(replica, group, now_ms)));
     for standing in &mut all {
         if let Err(refusal) = add_times(replica, standing, now_ms) {
             tracing::debug!(%refusal, account = ?standing.statement.key, "the age of a backlog is unknown");
@@ -64,8 +65,10 @@ pub fn of_all(replica: &Replica) -> Vec<Standing> {
     all
 }
 
-fn without_times(statement: Statement) -> Standing {
-    Standing { statement, waiting_age_ms: None, popped_age_ms: None, retention_ms: None }
+fn without_times(replica: &Replica, group: &Arc<str>, now_ms: u64) -> Vec<Standing> {
+    let statements = replica.tables().statements(group, now_ms).into_iter();
+    let standing = |statement| Standing { statement, waiting_age_ms: None, popped_age_ms: None, retention_ms: None };
+    statements.filter(|statement| inherited::counts(replica, statement)).map(standing).collect()
 }
 
 fn add_times(replica: &Replica, standing: &mut Standing, now_ms: u64) -> Result<(), Refusal> {

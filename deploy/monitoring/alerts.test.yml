@@ -574,6 +574,41 @@ tests:
               summary: "g is over 100,000 messages behind in t."
               runbook_url: docs/metrics.md#consumers-fall-behind
 
+  - name: A loss stays loud across a change of leader, until it is noted
+    interval: 5s
+    input_series:
+      - series: ledgermq_consumer_unnoted_losses_messages{job="ledgermq", cluster="c", instance="n1", broker_name="a", consumer_group="g", topic="t"}
+        values: 30x4 stale
+      - series: ledgermq_consumer_unnoted_losses_messages{job="ledgermq", cluster="c", instance="n2", broker_name="a", consumer_group="g", topic="t"}
+        values: _x8 30x4 stale
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: LedgerMQMessagesDeletedUnread
+        exp_alerts: &missed
+          - exp_labels: { severity: warning, cluster: c, consumer_group: g, topic: t }
+            exp_annotations:
+              summary: "g has missed 30 messages of t. `ledgermq admin offset show -g g` lists their offsets and times."
+              runbook_url: docs/account.md#messages-were-deleted-unread
+      - { eval_time: 50s, alertname: LedgerMQMessagesDeletedUnread, exp_alerts: *missed }
+      - { eval_time: 130s, alertname: LedgerMQMessagesDeletedUnread }
+
+  - name: The nearest expiry of all Raft groups counts
+    interval: 5s
+    input_series:
+      - series: ledgermq_consumer_expiry_seconds{job="ledgermq", cluster="c", instance="n1", broker_name="a", consumer_group="g", topic="t"}
+        values: 7200x20
+      - series: ledgermq_consumer_expiry_seconds{job="ledgermq", cluster="c", instance="n2", broker_name="b", consumer_group="g", topic="t"}
+        values: 90x20
+    alert_rule_test:
+      - { eval_time: 55s, alertname: LedgerMQMessagesWillExpire }
+      - eval_time: 60s
+        alertname: LedgerMQMessagesWillExpire
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, consumer_group: g, topic: t }
+            exp_annotations:
+              summary: "Messages of t that g has not consumed expire in 1m 30s."
+              runbook_url: docs/account.md#messages-will-expire
+
   - name: Old dead letters at a new leader are no news
     interval: 5s
     input_series:

@@ -365,6 +365,31 @@ groups:
           summary: "{{ $labels.consumer_group }} is over 100,000 messages behind in {{ $labels.topic }}."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#consumers-fall-behind"
 
+      - alert: LedgerMQMessagesDeletedUnread
+        # The series moves with the leadership, and the alert must not end in between.
+        expr: |
+          sum by (cluster, consumer_group, topic) (
+            max by (cluster, broker_name, consumer_group, topic) (
+              max_over_time(ledgermq_consumer_unnoted_losses_messages[1m])
+            )
+          ) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.consumer_group }} has missed {{ $value }} messages of {{ $labels.topic }}.
+            `ledgermq admin offset show -g {{ $labels.consumer_group }}` lists their offsets and times.
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/account.md#messages-were-deleted-unread"
+
+      - alert: LedgerMQMessagesWillExpire
+        expr: min by (cluster, consumer_group, topic) (ledgermq_consumer_expiry_seconds)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            Messages of {{ $labels.topic }} that {{ $labels.consumer_group }} has not consumed
+            expire in {{ $value | humanizeDuration }}.
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/account.md#messages-will-expire"
+
       - alert: LedgerMQDeadLetters
         expr: sum by (cluster, consumer_group) (increase(ledgermq_consumer_dead_letters_total[10m])) > 0
         labels: { severity: warning }

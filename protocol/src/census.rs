@@ -110,8 +110,8 @@ pub struct GroupDetails {
     pub queues: Vec<QueueProgress>,
     /// The consumer group's accounts. A topic's name comes twice if the topic was created anew.
     pub accounts: Vec<Account>,
-    /// The time since which the Raft group counts losses, in ms since 1970. It is 0 if the group has
-    /// always done so, and absent below format level 4.
+    /// The time since which the Raft group counts losses, in ms since 1970. It is 0 if the group
+    /// has always done so, and absent below format level 4.
     pub counts_since_ms: Option<u64>,
 }
 

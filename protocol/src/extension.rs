@@ -98,6 +98,9 @@ pub mod code {
     /// Notes the losses of a consumer group in a topic, or removes its offsets there. The body is
     /// [`crate::account::AccountChange`]. The Raft group needs data format level 4.
     pub const LEDGER_CHANGE_ACCOUNT: i32 = 91160;
+    /// Sent by a retiring Raft group to the leader of the ordering group, which keeps its accounts.
+    /// The body is an encoded command of the log.
+    pub const LEDGER_INHERIT_BOOKS: i32 = 91163;
     /// Sent by a member to its group's stable address, to learn who answers there. No fields. The
     /// response has [`super::field::GROUP`], and the broker name as its remark.
     pub const LEDGER_WHICH_GROUP: i32 = 91082;
@@ -223,6 +226,7 @@ pub mod code {
             LEDGER_GROUP_DETAILS => Some("LEDGER_GROUP_DETAILS"),
             LEDGER_DELAYED_MESSAGES => Some("LEDGER_DELAYED_MESSAGES"),
             LEDGER_CHANGE_ACCOUNT => Some("LEDGER_CHANGE_ACCOUNT"),
+            LEDGER_INHERIT_BOOKS => Some("LEDGER_INHERIT_BOOKS"),
             LEDGER_LINK_STATUS => Some("LEDGER_LINK_STATUS"),
             LEDGER_LINK_STAGE => Some("LEDGER_LINK_STAGE"),
             LEDGER_LINK_COPY => Some("LEDGER_LINK_COPY"),

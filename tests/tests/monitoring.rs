@@ -8,9 +8,11 @@ mod queries;
 use std::fs::{File, read_to_string};
 use std::process::Command;
 
+use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, http_get};
 use ledgermq_tests::program;
 use ledgermq_tests::store::TestStore;
+use ledgermq_tests::wire::Connection;
 use serde_json::{Value, json};
 use yaml_rust2::YamlLoader;
 
@@ -46,6 +48,25 @@ fn produce(cluster: &Cluster, topic: &str) {
     run(cluster, &["produce", "--topic", topic, "hello"]);
 }
 
+/// Gives a consumer group a skipped, a deleted and a popped message, of which the last has expired.
+fn miss_messages(cluster: &Cluster) {
+    let reset =
+        |time| run(cluster, &["admin", "offset", "reset", "-g", "late", "-t", "Missed", "--time", time, "--yes"]);
+    run(cluster, &["admin", "subscription", "set", "late"]);
+    produce(cluster, "Missed");
+    reset("first");
+    reset("now");
+    produce(cluster, "Missed");
+    run(cluster, &["admin", "topic", "purge", "Missed", "--yes"]);
+    produce(cluster, "Missed");
+    let pop = [("consumerGroup", "late"), ("topic", "Missed"), ("queueId", "-1"), ("maxMsgNums", "1")];
+    let times = [("invisibleTime", "600000"), ("pollTime", "30000"), ("initMode", "0")];
+    let fields = Vec::from_iter(pop.into_iter().chain(times).map(|(name, value)| (name, value.to_owned())));
+    let mut leader = Connection::open(&cluster.await_leading("broker-a").unwrap()).unwrap();
+    leader.call(RequestCode::POP_MESSAGE, &fields, b"").unwrap().success("a pop").unwrap();
+    run(cluster, &["admin", "config", "retention_ms=1s", "--yes"]);
+}
+
 fn body(answer: &str) -> String {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200"), "{answer}");
@@ -60,10 +81,11 @@ pub(crate) fn pages() -> Vec<String> {
     run(&cluster, &["admin", "quota", "set", "Topic:Limited", "--send-bytes", "1"]);
     produce(&cluster, "Orders");
     run(&cluster, &["consume", "--topic", "Orders", "--group", "billing", "--max", "1"]);
+    miss_messages(&cluster);
     let mut page = String::new();
     let is_whole = || {
         page = body(&cluster.metrics_page(cluster.leader()?.id)?);
-        let series = ["ledgermq_consumer_lag_messages{", "ledgermq_member_up{", "ledgermq_placement_findings{"];
+        let series = ["ledgermq_consumer_expiry_seconds{", "ledgermq_member_up{", "ledgermq_placement_findings{"];
         Ok(series.iter().all(|series| page.contains(series)))
     };
     await_that("the leader shows the consumer", PATIENCE, is_whole).unwrap();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ledgermq_broker::replica::Replica;
 use ledgermq_net::beat;
 use ledgermq_placement::{
-    LAYOUT_LEVEL, Layout, OrderingGroup, Overview, Reports, Request, check_step, decide, first_layout, plan,
+    LAYOUT_KEY, LAYOUT_LEVEL, Layout, OrderingGroup, Overview, Reports, Request, check_step, decide, first_layout, plan,
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
@@ -19,9 +19,6 @@ use rand::{Rng, SeedableRng};
 use tokio::task::spawn_blocking;
 
 use crate::ordering::Keeper;
-
-/// The key of the layout's row in the catalogue.
-pub const LAYOUT_KEY: &str = "layout";
 
 /// Interval between two plans.
 const PLAN_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,6 +1,7 @@
-//! The handlers of the requests about users, the catalogue and the placement of replicas. They
-//! follow the rules of [`ledgermq_broker::handler`].
+//! The handlers of the requests about users, accounts, the catalogue and the placement of replicas.
+//! They follow the rules of [`ledgermq_broker::handler`].
 
+pub mod accounts;
 pub mod acl;
 pub mod catalogue;
 pub mod placement;

@@ -1,6 +1,7 @@
 //! A group leader's parts in the placement of replicas: what it reports, and the changes of members
 //! that the layout asks of it. See docs/internals/placement.md.
 
+mod accounts;
 pub mod holdings;
 pub mod leading;
 mod steps;

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ledgermq_broker_control::balancer::LAYOUT_KEY;
 use ledgermq_catalogue::{Entry, Item};
-use ledgermq_placement::{GroupState, Layout};
+use ledgermq_placement::{GroupState, LAYOUT_KEY, Layout};
 use ledgermq_protocol::topic::TopicConfig;
 use ledgermq_state::command::{CatalogueHead, MESSAGE_TYPE, TopicSettings};
 use ledgermq_state::tables::{RowVersion, Tables};

@@ -3,6 +3,7 @@
 
 mod access_copies;
 mod access_requests;
+mod accounts;
 mod addressees;
 mod batches;
 mod births;

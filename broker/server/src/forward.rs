@@ -181,8 +181,8 @@ impl Forwarder {
                 }
                 Leader::There(leader, term) => {
                     match self.forward(&request, &responder, (leader, term), deadline, is_pull).await {
-                        // The supposed leader did not execute the request: it no longer leads, or lacks
-                        // disk space. Retry, and relay this response if no other one arrives.
+                        // The supposed leader did not execute the request: it no longer leads, or
+                        // lacks disk space. Retry, and relay this response if no other one arrives.
                         Ok(answer) if answer.code == ResponseCode::SERVICE_NOT_AVAILABLE => {
                             refusal = Some(answer);
                             asked = Some((leader, term));

@@ -403,6 +403,8 @@ requests! {
 
         // Requests about the catalogue.
         code::LEDGER_CATALOGUE_COPY => AnyMember, Node, Peer, [is_private], task!(catalogue::copy, keeper, replica);
+        code::LEDGER_INHERIT_BOOKS => AnyMember, Node, Peer, [is_private],
+            task!(ledgermq_broker_control::handler::accounts::inherit, keeper);
         code::LEDGER_CATALOGUE_REPORT => AnyMember, Node, Peer, [is_private], task!(catalogue::report, keeper);
         code::LEDGER_CATALOGUE_ORDER => AnyMember, Named(rights::catalogue_order), Operator, [is_audited],
             task!(catalogue::order, keeper, replica);

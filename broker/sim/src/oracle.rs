@@ -226,6 +226,7 @@ impl Oracle {
             }
             Command::SetAccess(set) => self.access.take(set),
             Command::SetGrpc(set) => self.grpc.take(set),
+            Command::InheritBooks(_) => return Err("no simulated group is retired".to_owned()),
             Command::SetRequestMode(_) | Command::SetStart(_) | Command::SetMemberFilters(_) => {}
             Command::SetCatalogue(_) | Command::NotedChange(_) | Command::SetLink(_) => {
                 return Err("no host proposes this".to_owned());

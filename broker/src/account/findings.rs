@@ -52,7 +52,7 @@ fn loss(standing: &Standing) -> String {
 
 fn expiry(standing: &Standing, left_ms: u64) -> String {
     let key = &standing.statement.key;
-    let when = if left_ms == 0 { "now".to_owned() } else { format!("in {}", duration(left_ms)) };
+    let when = if left_ms == 0 { "at any moment".to_owned() } else { format!("in {}", duration(left_ms)) };
     let mend = if standing.statement.is_lag {
         "start its consumers, or lengthen the retention".to_owned()
     } else {

@@ -36,6 +36,8 @@ pub struct CatalogueProgress {
     pub followed: Mutex<(u64, u64)>,
     /// Why the group cannot follow an item, by the item's key.
     pub refused: Mutex<BTreeMap<String, String>>,
+    /// The retired Raft groups whose accounts this group has inherited, as far as they were read.
+    pub(crate) retired: Mutex<HashSet<String>>,
     /// What `ledgermq admin health` should report.
     pub problems: Mutex<Vec<String>>,
     /// The end of the permission that [`Self::may_delete`] reads.

@@ -45,7 +45,7 @@ use prost::Message;
 
 pub use access::{ACCESS_LEVEL, QUOTA_LEVEL, SetAccess};
 pub(crate) use account::BOOKING_LEN_MAX;
-pub use account::{ACCOUNT_LEVEL, AccountName, Booked, Booking};
+pub use account::{ACCOUNT_LEVEL, AccountName, Booked, Booking, InheritBooks, InheritedBook};
 pub use catalogue::{
     CATALOGUE_LEVEL, CatalogueHead, ItemNote, NotedChange, NumberedRow, ROW_KEY_LEN_MAX, ROW_VALUE_LEN_MAX,
     SetCatalogue,
@@ -174,6 +174,8 @@ pub enum Command {
     NoteLosses(AccountName),
     /// Removes a consumer group's offsets in one topic, with its account there.
     RemoveOffsets(AccountName),
+    /// Stores the accounts of a Raft group that is about to be retired.
+    InheritBooks(InheritBooks),
 }
 
 impl From<HistoryStep> for Command {
@@ -346,6 +348,7 @@ impl Command {
             Command::Booked(_) => 46,
             Command::NoteLosses(_) => 47,
             Command::RemoveOffsets(_) => 48,
+            Command::InheritBooks(_) => 49,
         }
     }
 
@@ -393,6 +396,7 @@ impl Command {
             Command::TrimQueues(body) => self.encode_body(body),
             Command::ChangeHistory(body) => self.encode_body(body),
             Command::Booked(body) => self.encode_body(body),
+            Command::InheritBooks(body) => self.encode_body(body),
             Command::NoteLosses(body) | Command::RemoveOffsets(body) => self.encode_body(body),
         }
     }
@@ -432,6 +436,7 @@ impl Command {
                 Command::TrimQueues(body) => body.encoded_len(),
                 Command::ChangeHistory(body) => body.encoded_len(),
                 Command::Booked(body) => body.encoded_len(),
+                Command::InheritBooks(body) => body.encoded_len(),
                 Command::NoteLosses(body) | Command::RemoveOffsets(body) => body.encoded_len(),
             }
     }
@@ -500,6 +505,7 @@ impl Command {
             46 => Booked::decode(body).map(Command::Booked),
             47 => AccountName::decode(body).map(Command::NoteLosses),
             48 => AccountName::decode(body).map(Command::RemoveOffsets),
+            49 => InheritBooks::decode(body).map(Command::InheritBooks),
             _ => return Err(unknown),
         };
         let command = command.map_err(|error| malformed(format!("command of kind {kind}: {error}")))?;
@@ -545,6 +551,7 @@ impl Command {
             Command::ChangeHistory(change) => change.check(),
             Command::Booked(booked) => well_formed("the booked command", booked::inner_command(booked).is_some()),
             Command::NoteLosses(name) | Command::RemoveOffsets(name) => name.check(),
+            Command::InheritBooks(inherit) => inherit.check(),
         }
     }
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ledgermq_state::command::{
-    AckMessages, CatalogueHead, ChangeInvisibleTime, CheckHalves, Command, CommitOffsets, DeleteSubscriptionGroup,
-    DeleteTopic, Genesis, GroupSettings, HalfCheck, HandOut, ItemNote, LockQueues, MarkGroups, Member, MoveTimers,
-    NotedChange, NumberedRow, OffsetCommit, PopMessages, PoppedQueue, PruneGroups, PutSubscriptionGroup, PutTopic,
-    QueueOfTopic, RaiseLevel, RenewPops, SetAccess, SetCatalogue, SetRequestMode, TimerRef, TopicSettings,
-    TruncatePrefix, UnlockQueues,
+    AccountName, AckMessages, Booking, CatalogueHead, ChangeInvisibleTime, CheckHalves, Command, CommitOffsets,
+    DeleteSubscriptionGroup, DeleteTopic, Genesis, GroupSettings, HalfCheck, HandOut, InheritBooks, InheritedBook,
+    ItemNote, LockQueues, MarkGroups, Member, MoveTimers, NotedChange, NumberedRow, OffsetCommit, PopMessages,
+    PoppedQueue, PruneGroups, PutSubscriptionGroup, PutTopic, QueueOfTopic, RaiseLevel, RenewPops, SetAccess,
+    SetCatalogue, SetRequestMode, TimerRef, TopicSettings, TruncatePrefix, UnlockQueues,
 };
 
 use crate::command_law;
@@ -41,6 +41,9 @@ fn commands() -> Vec<(&'static str, Command)> {
         offset: 300,
         popped_ms: 300,
     };
+    let booking = Booking { cause: 6, at_ms: 300, stored_from_ms: 1, stored_to_ms: 2, skips_popped: true };
+    let account = AccountName { group: "billing".into(), topic: "orders".into() };
+    let book = InheritedBook { name: account.clone(), incarnation: 7, book: vec![0x38, 1].into() };
     let timer = |due_ms| TimerRef { due_ms, first_pos: 300 };
     let head = CatalogueHead {
         epoch: 1,
@@ -151,6 +154,10 @@ fn commands() -> Vec<(&'static str, Command)> {
                 shared_by: 2,
             }),
         ),
+        ("booked.bin", Command::DeleteTopic(DeleteTopic { topic: "orders".into() }).booked(booking)),
+        ("note_losses.bin", Command::NoteLosses(account.clone())),
+        ("remove_offsets.bin", Command::RemoveOffsets(account.clone())),
+        ("inherit_books.bin", Command::InheritBooks(InheritBooks { from: "broker-d".into(), books: vec![book] })),
         ("raise_level.bin", Command::RaiseLevel(RaiseLevel { level: 2, at_ms: 0 })),
         ("mark_groups.bin", Command::MarkGroups(MarkGroups { groups: vec!["g".into()], unused_since_ms: Some(300) })),
         ("prune_groups.bin", Command::PruneGroups(PruneGroups { groups: vec!["g".into()], cutoff_ms: 300 })),

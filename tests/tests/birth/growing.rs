@@ -176,6 +176,8 @@ fn a_group_is_added_with_the_clusters_settings_and_retired_when_empty() -> Resul
     let retire = ["admin", "group", "retire", "broker-d", "--yes"];
     // Each answer must rest on the command before it, although leaders report only once a second.
     assert!(site.fail(&retire)?.contains("Orders"));
+    site.run(&["admin", "subscription", "set", "billing"])?;
+    site.run(&["admin", "offset", "reset", "-g", "billing", "-t", "Orders", "--time", "first", "--yes"])?;
     site.run(&["admin", "topic", "delete", "Orders", "--yes"])?;
     site.run(&["admin", "topic", "create", "Ordered", "--type", "fifo", "--broker", "broker-d"])?;
     assert!(site.fail(&retire)?.contains("Ordered"));
@@ -183,7 +185,16 @@ fn a_group_is_added_with_the_clusters_settings_and_retired_when_empty() -> Resul
     site.run(&retire)?;
     let is_deleted = || Ok((1..=3).all(|machine| !site.has(machine, "data/broker-d")));
     await_that("the replicas are deleted", DELETION_PATIENCE, is_deleted)?;
-    site.await_whole()
+    site.await_whole()?;
+
+    // The record of the unread message outlives its Raft group.
+    let shown: serde_json::Value =
+        serde_json::from_str(&site.run(&["admin", "offset", "show", "-g", "billing", "--json"])?)?;
+    let account = &shown["accounts"][0];
+    assert_eq!(account["deleted_unread"], json!({"topic_deletion": 1}), "{shown}");
+    assert_eq!((&account["missed"][0]["broker_name"], &account["unnoted"]), (&json!("broker-d"), &json!(1)));
+    assert!(site.run(&["admin", "offset", "note", "-g", "billing"])?.contains("has missed 1 "));
+    Ok(())
 }
 
 /// Returns a cluster with the ordering group on the machines 1 to 3, and `broker-b` on 4 to 6.

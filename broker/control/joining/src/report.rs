@@ -68,6 +68,7 @@ impl Reporter {
                 let name = &replica.identity().broker_name;
                 let leading = self.leading.entry(name.clone()).or_insert(led.remove(name).unwrap_or_default());
                 leading.complete(replica, view, *name == self.host.keeper().ordering_group()).await;
+                leading.hand_accounts_over(self.host.keeper(), replica, view);
             }
             let snapshot = replica.log.handle.snapshots();
             report.replicas.push(ReplicaReport {

@@ -14,6 +14,9 @@ pub type NodeAddress = String;
 /// The data format level from which a cluster has a layout.
 pub const LAYOUT_LEVEL: u32 = 3;
 
+/// The key of the layout's row in the catalogue.
+pub const LAYOUT_KEY: &str = "layout";
+
 /// Maximum number of members of one group, as in the replicated log.
 pub(crate) const MEMBERS_MAX: usize = 9;
 

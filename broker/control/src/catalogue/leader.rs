@@ -10,6 +10,7 @@ use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
 use ledgermq_catalogue::{Draft, Item, JOINED, Report, Rows};
 use ledgermq_dledger::Outcome;
+use ledgermq_placement::LAYOUT_KEY;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -22,7 +23,6 @@ use tokio::time::Instant;
 use super::gate::Gate;
 use super::handover;
 use super::plan::{Agenda, Plan};
-use crate::balancer::LAYOUT_KEY;
 use crate::handler::catalogue;
 use crate::ordering::{Comparison, Copier, Keeper};
 

@@ -12,7 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 use uuid::Uuid;
 
+use super::accounts::HandOver;
 use super::holdings::{bound_topics, holds, own_topics};
+use crate::ordering::Keeper;
 
 /// A look at what a group holds visits all its queues, so the next one waits this many times as
 /// long as the look took.
@@ -30,6 +32,7 @@ pub struct Leading {
     closing: JoinSet<Result<(), String>>,
     /// The outcome of the last such task, if the group has held nothing since.
     closed: Option<Result<(), String>>,
+    accounts: HandOver,
     /// Since when each learner has not answered.
     silent_learners: BTreeMap<Uuid, Instant>,
 }
@@ -71,6 +74,12 @@ impl Leading {
                 self.closing.spawn(close(Arc::clone(replica)));
             }
         }
+    }
+
+    /// Follows [`Self::complete`]. A drained group that holds nothing else still holds its
+    /// accounts.
+    pub fn hand_accounts_over(&mut self, keeper: &Arc<Keeper>, replica: &Arc<Replica>, view: &mut GroupView) {
+        self.accounts.hold(keeper, replica, view);
     }
 
     fn add_unreached(&mut self, view: &mut GroupView) {

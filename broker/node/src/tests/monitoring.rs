@@ -1,6 +1,7 @@
 //! The statistics that rocketmq-exporter and the dashboard read.
 
-use ledgermq_protocol::heartbeat::{ConsumerData, HeartbeatData};
+use ledgermq_protocol::account::{AccountAction, AccountChange};
+use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
 use ledgermq_protocol::message::id::parse_offset_id;
@@ -105,23 +106,18 @@ async fn pulled_messages_are_in_flight_while_a_consumer_holds_them() {
     cluster.stop().await;
 }
 
-/// A topic that the group no longer subscribes to shows no lag. Otherwise its backlog alarm would
-/// never end.
+/// Two services may share a consumer group. The lag of a stopped one must not vanish.
 #[tokio::test]
-async fn an_unsubscribed_topic_shows_no_lag() {
+async fn a_topic_shows_its_lag_until_the_offsets_are_removed() {
     let (cluster, mut client) = with_messages().await;
     client.beat("c", "g", "Other", "*", 8).await;
-    for (field, queues) in [(("unused", ""), 0), (("topic", "T"), 0), (("topicList", "T"), 4)] {
-        let request = ask(RequestCode::GET_CONSUME_STATS, &[("consumerGroup", "g"), field]);
-        assert_eq!(read::<ConsumeStats>(&client.ask(request).await).offset_table.len(), queues, "{field:?}");
-    }
-    assert_eq!(totals(&mut client).await.0, 0);
-
-    // A consumer that assigns its queues manually lists no subscriptions in its heartbeat.
-    let consumer = ConsumerData { group_name: "g".into(), ..ConsumerData::default() };
-    let data = HeartbeatData { client_id: "c".into(), consumer_data_set: vec![consumer], ..HeartbeatData::default() };
-    assert_eq!(client.ask(ask(RequestCode::HEART_BEAT, &[]).with_body(data.to_json())).await.code, 0);
+    let request = ask(RequestCode::GET_CONSUME_STATS, &[("consumerGroup", "g")]);
+    assert_eq!(read::<ConsumeStats>(&client.ask(request).await).offset_table.len(), 4);
     assert_eq!(totals(&mut client).await.0, 1);
+
+    let removal = AccountChange { group: "g".into(), topic: "T".into(), action: AccountAction::Remove };
+    client.change(ask(code::LEDGER_CHANGE_ACCOUNT, &[]).with_body(removal.to_json())).await;
+    assert_eq!(totals(&mut client).await.0, 0);
     cluster.stop().await;
 }
 

@@ -53,6 +53,14 @@ async fn a_reset_backwards_counts_the_messages_that_it_keeps() {
     check_reset(3, 2, 0, 1).await;
 }
 
+/// Offset 3 is acknowledged, so a reset to it is a replay. A reset to offset 6 repeats nothing.
+#[tokio::test]
+async fn a_reset_that_repeats_no_acknowledged_message_is_a_skip() {
+    check_reset(4, 3, 0, 2).await;
+    check_reset(4, 6, 2, 0).await;
+    check_reset(3, 6, 0, 2).await;
+}
+
 #[tokio::test]
 async fn a_reset_forwards_counts_the_messages_that_it_drops() {
     check_reset(3, 7, 2, 0).await;

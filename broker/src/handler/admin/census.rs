@@ -159,7 +159,8 @@ fn queues_of(replica: &Replica, statement: &Statement) -> Result<Vec<QueueProgre
             deleted: committed.map_or(0, |committed| topic.min_offset(queue).saturating_sub(committed)),
         })
     };
-    // A retry topic has an account from its creation on, but is of no interest before its first use.
+    // A retry topic has an account from its creation on, but is of no interest before its first
+    // use.
     let is_used = topic.messages() > 0 || tables.start_ms(group, topic.key()).is_some();
     (0..topic.settings().read_queues).filter(|_| is_used).map(progress).collect()
 }

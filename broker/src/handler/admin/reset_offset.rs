@@ -41,7 +41,8 @@ use crate::reading::from_disk;
 use crate::replica::Replica;
 use crate::replica::log::outcome;
 
-/// `mqadmin` reads its clock for `now` before it connects. A time this recent therefore means `now`.
+/// `mqadmin` reads its clock for `now` before it connects. A time this recent therefore means
+/// `now`.
 const NOW_MS: u64 = 10_000;
 
 /// Resets a group's offsets in one topic, and responds with the new offsets.

@@ -7,10 +7,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ledgermq_protocol::names;
+use prost::Message;
 
 use super::live::LiveState;
 use crate::books::{Book, DeletedRange};
-use crate::command::{ACCOUNT_LEVEL, AccountName, Booking};
+use crate::command::{ACCOUNT_LEVEL, AccountName, Booking, InheritBooks, InheritedBook};
 use crate::tables::{AccountEffect, Effect, GroupQueue, GroupTopic, QueuePops, Tables, TopicKey, is_owed, reader_of};
 
 /// Maximum number of deleted topics in which a consumer group keeps a book. The totals of further
@@ -71,7 +72,8 @@ impl LiveState {
         }
     }
 
-    /// Begins the accounts of a new consumer group in retry and dead-letter topics that already exist.
+    /// Begins the accounts of a new consumer group in retry and dead-letter topics that already
+    /// exist.
     pub(super) fn open_own_books(&mut self, group: &Arc<str>) {
         for name in [names::retry_topic(group), names::dlq_topic(group)] {
             let Some(live) = self.topics.get(name.as_str()) else { continue };
@@ -122,7 +124,8 @@ impl LiveState {
         }
     }
 
-    /// Updates the books before a group's offset moves to `to`. A group that keeps up changes no book.
+    /// Updates the books before a group's offset moves to `to`. A group that keeps up changes no
+    /// book.
     pub(super) fn book_move(&mut self, key: &GroupQueue, to: u64, tables: &Tables) {
         if !self.keeps_accounts() {
             return;
@@ -145,7 +148,8 @@ impl LiveState {
             self.open_book(&of);
         }
         self.settle_queue(&of, queue, from);
-        // A late commit can lie before the first retained message. Those messages are counted already.
+        // A late commit can lie before the first retained message. Those messages are counted
+        // already.
         let first = self.topics[&key.topic.name].first(queue);
         let book = self.accounts.books.get(&of);
         let undoes_skips = from > Some(to) && book.is_some_and(|book| book.has_skips_from(queue, to.max(first)));
@@ -170,7 +174,8 @@ impl LiveState {
         book.set_settled(queue, Some(book.owed_from(queue, replayed).max(to)));
     }
 
-    /// Records what a reset skips: the offsets `moved`, and the popped messages if it `drops_popped`.
+    /// Records what a reset skips: the offsets `moved`, and the popped messages if it
+    /// `drops_popped`.
     pub(super) fn book_skip(&mut self, key: &GroupQueue, moved: Range<u64>, drops_popped: bool, tables: &Tables) {
         let of = GroupTopic { group: Arc::clone(&key.group), topic: key.topic.clone() };
         if !self.keeps_accounts() || reader_of(&of) != &*of.group || !self.has_account(&of, tables) {
@@ -239,7 +244,7 @@ impl LiveState {
             let stored = self.book_remainder(&of, tables);
             let Some(mut book) = self.take_book(&of).filter(|book| book.has_losses()) else { continue };
             Arc::make_mut(&mut book).close(self.command_index, stored);
-            let closed = self.accounts.books_of(&of.group).filter(|(_, book)| book.closed_with.is_some());
+            let closed = self.accounts.books_of(&of.group).filter(|(_, book)| book.closed_index > 0);
             if closed.count() < CLOSED_BOOKS_MAX {
                 *self.book(&of) = Arc::unwrap_or_clone(book);
             } else {
@@ -292,9 +297,28 @@ impl LiveState {
         }
     }
 
-    /// Deletes the open books that deleted topics have left: those of groups without an account.
-    pub(super) fn drop_open_books(&mut self, goes: impl Fn(&TopicKey) -> bool) {
-        let gone = self.accounts.books.extract_if(.., |key, book| book.closed_with.is_none() && goes(&key.topic));
+    /// Deletes the books that have nothing to tell once these topics are gone: those of groups
+    /// without an account, and inherited ones without losses.
+    pub(super) fn drop_idle_books(&mut self, topics: &BTreeSet<&TopicKey>) {
+        let names = BTreeSet::from_iter(topics.iter().map(|topic| &topic.name));
+        let is_idle = |book: &Book| book.closed_with.is_none() || !book.has_losses();
+        let gone = self.accounts.books.extract_if(.., |key, book| names.contains(&key.topic.name) && is_idle(book));
         self.changed_books.extend(gone.map(|(key, _)| key));
     }
+
+    /// Stores the books of a retiring Raft group.
+    pub(super) fn inherit_books(&mut self, InheritBooks { from, books }: InheritBooks) {
+        for InheritedBook { name, incarnation, book } in books {
+            let Some(book) = Book::decode(book).ok().filter(|book| book.closed_with.is_some()) else { continue };
+            let topic = TopicKey { name: name.topic.into(), incarnation: inherited_incarnation(&from, incarnation) };
+            *self.book(&GroupTopic { group: name.group.into(), topic }) = book;
+        }
+    }
+}
+
+/// Returns a number that sets an inherited book apart from all others in topics of its name. No
+/// Raft index has the highest bit.
+fn inherited_incarnation(from: &str, incarnation: u64) -> u64 {
+    let source = [from.as_bytes(), &incarnation.to_be_bytes()].concat();
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &source) | 1 << 63
 }

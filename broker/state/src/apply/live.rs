@@ -131,6 +131,7 @@ impl LiveState {
             }
             Command::TakeUpResets(taken) => self.set_offsets(taken, tables, Self::take_up),
             Command::NoteLosses(name) => self.note_losses(&name, tables),
+            Command::InheritBooks(inherit) => self.inherit_books(inherit),
             Command::RemoveOffsets(name) => self.remove_offsets(&name, tables),
             Command::LockQueues(lock) => self.lock_queues(&lock),
             Command::UnlockQueues(unlock) => self.unlock_queues(&unlock),
@@ -250,7 +251,7 @@ impl LiveState {
         self.forget_pops(self.pops.of_topics(goes), |of| goes(&of.topic));
         self.forget_member_filters(|of| goes(&of.topic));
         self.forget_starts(|of| goes(&of.topic));
-        self.drop_open_books(goes);
+        self.drop_idle_books(&keys);
         for live in topics {
             self.effects.extend(live.topic.dedup().map(|window| Effect::DedupEnded(window.since())));
             self.effects.extend(live.history.map(|_| Effect::HistorySet(live.topic.key().clone(), None)));

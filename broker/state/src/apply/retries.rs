@@ -36,8 +36,8 @@ impl LiveState {
         }
     }
 
-    /// Returns the account to which a record for `group_topic` belongs, and opens it if necessary. A
-    /// pulling consumer can send a message back before its first commit.
+    /// Returns the account to which a record for `group_topic` belongs, and opens it if necessary.
+    /// A pulling consumer can send a message back before its first commit.
     fn origin(&mut self, group_topic: &str, record: &RecordRef<'_>, tables: &Tables) -> Option<GroupTopic> {
         let (group, _) =
             self.groups.get_key_value(names::topic_group(group_topic).filter(|_| self.keeps_accounts())?)?;

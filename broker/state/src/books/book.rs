@@ -41,6 +41,12 @@ pub struct Book {
     /// Number of the topic's messages whose retry is not due yet.
     #[prost(uint64, tag = "9")]
     pub(crate) delayed_retries: u64,
+    /// In an inherited book: the broker name that had the queues.
+    #[prost(string, tag = "10")]
+    origin: String,
+    /// In an inherited book: the broker name that has handed it over last.
+    #[prost(string, optional, tag = "11")]
+    pub handed_by: Option<String>,
 }
 
 /// Consecutive messages of one queue that the group has missed by one cause.
@@ -72,7 +78,8 @@ impl Book {
         offset.max(self.settled(queue)).unwrap_or(0)
     }
 
-    /// Returns the offset before which a queue owes nothing, unless the group's offset decides that.
+    /// Returns the offset before which a queue owes nothing, unless the group's offset decides
+    /// that.
     pub(crate) fn settled(&self, queue: u32) -> Option<u64> {
         self.settled.get(&queue).copied()
     }
@@ -179,8 +186,22 @@ impl Book {
         account.passed = account.stored.saturating_sub(others);
     }
 
-    /// Returns the records, oldest first.
+    /// Returns the settled book as the retiring Raft group `broker_name` hands it over. Its queues
+    /// have stored `messages` in all.
+    pub fn handed_over(&self, broker_name: &str, messages: u64) -> Book {
+        let mut book = self.clone();
+        // The heir must not log the losses as new ones.
+        book.close(0, messages);
+        if book.handed_by.replace(broker_name.to_owned()).is_none() {
+            broker_name.clone_into(&mut book.origin);
+        }
+        book
+    }
+
+    /// Returns the records, oldest first. `broker_name` is that of the Raft group that has the
+    /// book.
     pub fn records(&self, broker_name: &str) -> Vec<Missed> {
+        let broker_name = if self.handed_by.is_some() { &self.origin } else { broker_name };
         self.records.iter().map(|record| record.shown(broker_name)).collect()
     }
 }

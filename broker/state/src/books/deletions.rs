@@ -6,7 +6,8 @@ use prost::Message;
 
 use crate::command::Booking;
 
-/// Maximum number of periods of a topic. More periods would make the times of old losses more exact.
+/// Maximum number of periods of a topic. More periods would make the times of old losses more
+/// exact.
 pub const PERIODS_MAX: usize = 12;
 
 /// The offsets that one queue has lost in a deletion.
@@ -47,7 +48,8 @@ impl Deletions {
     pub(crate) fn add(&mut self, index: u64, booking: Booking, ranges: &[DeletedRange]) {
         let mut ends = self.periods.last().map_or(&self.begins, |last| &last.ends).clone();
         for DeletedRange { queue, offsets } in ranges {
-            // The queue's earlier messages were gone before any period, so no period may claim them.
+            // The queue's earlier messages were gone before any period, so no period may claim
+            // them.
             if offset_in(&ends, *queue) != offsets.start {
                 set_offset(&mut self.begins, *queue, offsets.start);
                 self.periods.iter_mut().for_each(|period| set_offset(&mut period.ends, *queue, offsets.start));

@@ -1,5 +1,5 @@
-//! The commands of the account: a deletion or reset with its cause and times, and an operator's
-//! changes.
+//! The commands of the account: a deletion or reset with its cause and times, an operator's
+//! changes, and the books of a retired Raft group.
 
 use bytes::Bytes;
 use ledgermq_protocol::account::Cause;
@@ -69,6 +69,39 @@ pub struct AccountName {
     /// The topic. An empty name means the sum of the closed accounts that no longer have a name.
     #[prost(string, tag = "2")]
     pub topic: String,
+}
+
+/// Stores the closed accounts of a Raft group that is about to be retired. A repeated command
+/// replaces its earlier copies.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct InheritBooks {
+    /// The broker name that hands the books over.
+    #[prost(string, tag = "1")]
+    pub from: String,
+    /// The books.
+    #[prost(message, repeated, tag = "2")]
+    pub books: Vec<InheritedBook>,
+}
+
+/// One book of an [`InheritBooks`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct InheritedBook {
+    /// The consumer group and the topic.
+    #[prost(message, required, tag = "1")]
+    pub name: AccountName,
+    /// The topic's incarnation in the Raft group that hands the book over.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    /// The encoded, closed book.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub book: Bytes,
+}
+
+impl InheritBooks {
+    pub(super) fn check(&self) -> Result<(), CommandError> {
+        well_formed("the broker's name", names::is_broker_name(&self.from))?;
+        self.books.iter().try_for_each(|book| book.name.check())
+    }
 }
 
 impl AccountName {

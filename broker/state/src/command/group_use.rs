@@ -68,6 +68,7 @@ impl Command {
             // The stamper and apply take the booking off first.
             Command::Booked(_)
             | Command::NoteLosses(_)
+            | Command::InheritBooks(_)
             | Command::Genesis(_)
             | Command::PutTopic(_)
             | Command::DeleteTopic(_)

@@ -322,6 +322,7 @@ fn admit_command(
         | Command::SetStart(_)
         | Command::TrimQueues(_)
         | Command::NoteLosses(_)
+        | Command::InheritBooks(_)
         | Command::RemoveOffsets(_) => {}
         Command::UnlockQueues(unlock) => unlock.queues.retain(|queue| is_alive(projection, queue)),
         Command::TruncatePrefix(truncate) => projection.kept_pos = truncate.pos,

@@ -91,8 +91,8 @@ pub(crate) mod meta {
     /// Key prefix, followed by a consumer group and a topic as in the family `modes`. The value is
     /// a `Book`. Exists from data format level 4 on.
     pub(crate) const BOOK_PREFIX: &[u8] = b"book\0";
-    /// Key prefix, followed by a topic's name. The value is its `Deletions`. Exists from data format
-    /// level 4 on.
+    /// Key prefix, followed by a topic's name. The value is its `Deletions`. Exists from data
+    /// format level 4 on.
     pub(crate) const DELETIONS_PREFIX: &[u8] = b"deletions\0";
     /// Key prefix, followed by the `u64` log position at which a run (sorted batch) of the key
     /// index starts. The value is a [`super::RunRow`].

@@ -10,9 +10,11 @@ use std::sync::Arc;
 
 use ledgermq_protocol::account::Account;
 use ledgermq_protocol::names;
+use prost::Message;
 
 use super::{GroupQueue, GroupTopic, QueuePops, Tables, Topic, TopicKey};
 use crate::books::{Book, Deletions};
+use crate::command::{AccountName, InheritedBook};
 
 /// The stored parts of all accounts.
 #[derive(Debug, Default)]
@@ -51,7 +53,8 @@ pub struct Statement {
     pub backlog: Vec<QueueBacklog>,
     /// The settled book, with the records.
     pub book: Arc<Book>,
-    /// Whether the backlog counts as lag. A group's dead letters do only if the group consumes them.
+    /// Whether the backlog counts as lag. A group's dead letters do only if the group consumes
+    /// them.
     pub is_lag: bool,
 }
 
@@ -118,7 +121,8 @@ pub(crate) fn is_owed(topic: &Topic, queue: u32, offset: Option<u64>) -> bool {
 }
 
 impl Tables {
-    /// Visits the stored parts of the accounts. The apply thread cannot change them during the call.
+    /// Visits the stored parts of the accounts. The apply thread cannot change them during the
+    /// call.
     pub fn with_accounts<R>(&self, visit: impl FnOnce(&Accounts) -> R) -> R {
         visit(&self.accounts.read())
     }
@@ -229,6 +233,15 @@ impl Statement {
         (account.topic, account.stored, account.is_closed) = (key.topic.name.to_string(), book.closed_with?, true);
         book.fill(&mut account);
         Some(Statement { key: key.clone(), account, backlog: Vec::new(), book: Arc::clone(book), is_lag: false })
+    }
+
+    /// Returns the account as the retiring Raft group `broker_name` hands it over.
+    pub fn handed_over(&self, broker_name: &str) -> InheritedBook {
+        InheritedBook {
+            name: AccountName { group: self.key.group.to_string(), topic: self.key.topic.name.to_string() },
+            incarnation: self.key.topic.incarnation,
+            book: self.book.handed_over(broker_name, self.account.stored).encode_to_vec().into(),
+        }
     }
 
     /// Returns the number of unconsumed messages in one queue.

@@ -341,6 +341,7 @@ fn users() -> Vec<Case> {
         case(READ_USERS, fields(code::LEDGER_QUOTA_LIST, "")),
         case("Node", sync),
         case("Node", fields(code::LEDGER_CATALOGUE_COPY, "")),
+        case("Node", fields(code::LEDGER_INHERIT_BOOKS, "")).answered(Answer::INVALID_PARAMETER),
         case("Node", fields(code::LEDGER_CATALOGUE_REPORT, "")).answered(Answer::INVALID_PARAMETER),
         case("Topic:T=Get|List", fields(code::LEDGER_CATALOGUE_TOPIC, "topic=T")),
         case(CLUSTER_UPDATE, order(json!({"settings": {"values": {"retention_ms": ""}}}))),

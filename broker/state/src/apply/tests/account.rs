@@ -263,6 +263,20 @@ fn retries_and_dead_letters_are_owed_to_their_group() {
     assert_eq!(counts, [(1, 2, 0), (4, 1, 0), (0, 0, 5)]);
 }
 
+/// The heir has a topic of the same name and incarnation, and may get the books twice.
+#[test]
+fn a_retired_groups_account_lives_on_in_its_heir() {
+    let (mut retiring, mut heir) = (World::new(), World::new());
+    retiring.run([retiring.commit("g", 2), retiring.trim("A", 5, Cause::Purge), retiring.commit("g", 10)]);
+    let [statement] = retiring.machine.tables().statements(&"g".into(), 0).try_into().unwrap();
+    let inherit =
+        Command::InheritBooks(InheritBooks { from: "broker-d".into(), books: vec![statement.handed_over("broker-d")] });
+    heir.run([heir.commit("g", 10), inherit.clone(), inherit, Command::NoteLosses(name("A"))]);
+    let [own, inherited] = heir.restart().accounts("g").try_into().unwrap();
+    assert_eq!((own.passed, inherited.passed, inherited.deleted_total(), inherited.unnoted), (10, 7, 3, 0));
+    assert_eq!(inherited.records[0].broker_name, "broker-d");
+}
+
 /// An earlier release applies the same log, and must reach the same state.
 #[test]
 fn the_account_begins_with_its_level() {
