@@ -3,7 +3,7 @@
 //! ```text
 //! receive with auto_renew --> table of handles --> after a third of the invisible time: RenewPops
 //! a handle leaves the table:  message settled, client disconnected or terminated, three hours,
-//!                             attempt id repeated
+//!                             the consumer group's timeout, attempt id repeated
 //! ```
 //! A renewal extends a message's invisible time and keeps its receipt handle valid, at every node
 //! and under every leader. Only the node that has delivered a message renews it: no other node
@@ -15,7 +15,9 @@
 //! receive stays open and the client returns. The client may have missed the response at the break.
 //!
 //! A response that was written to the socket can still arrive after its call's deadline. The client
-//! then drops the response, and repeats the call with the same attempt id.
+//! then drops the response, and repeats the call with the same attempt id. After other errors, such
+//! as a stream that a proxy resets, Java takes a new id. The node cannot tell that loss from a slow
+//! listener, so only a time limit ends those renewals.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -28,6 +30,7 @@ use ledgermq_grpc::pb::{self, Code};
 use ledgermq_net::beat;
 use ledgermq_protocol::extension::code;
 use ledgermq_security::Caller;
+use ledgermq_state::command::GroupSettings;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::task::JoinSet;
@@ -36,7 +39,7 @@ use tokio::time::{Instant, timeout};
 use super::call::Call;
 use super::failure::Failure;
 use super::gateway::Gateway;
-use super::receipt::{self, Subscription, final_failure};
+use super::receipt::{self, Receipt, Subscription, final_failure};
 use super::sessions::{Presence, Sessions};
 
 /// Default and maximum invisible time, in ms, of a message whose invisible time the node keeps
@@ -376,7 +379,7 @@ pub(super) struct Renew {
 /// The response to [`Renew`].
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Renewed {
-    /// For each handle, whether its consumer still holds the message.
+    /// For each handle, whether its consumer still holds the message and may get another renewal.
     #[prost(bool, repeated, tag = "1")]
     is_valid: Vec<bool>,
 }
@@ -389,7 +392,27 @@ pub(super) async fn renew(gateway: &Arc<Gateway>, call: &Call, request: Renew) -
     let of = Subscription::of(request.group.as_ref(), request.topic.as_ref())?;
     let action = (code::LEDGER_RENEW_POPS, request.invisible_ms);
     let validities = receipt::present((&group, call), of, action, &request.handles).await?;
-    Ok(Renewed { is_valid: validities.iter().map(|validity| *validity == Ok(Validity::Valid)).collect() })
+    let mut is_valid: Vec<bool> = validities.iter().map(|validity| *validity == Ok(Validity::Valid)).collect();
+    let replica = group.replica();
+    if let Some(timeout_ms) = replica.tables().group(of.group).and_then(|settings| consume_timeout_ms(&settings)) {
+        // The renewal that reaches the timeout is a message's last one.
+        let (handles, visible_ms) =
+            (group.handles().await?, replica.log.clock_ms().saturating_add(request.invisible_ms));
+        for (handle, is_valid) in request.handles.iter().zip(&mut is_valid) {
+            let receipt = Receipt::open(handles, of, handle);
+            *is_valid &= receipt.is_ok_and(|receipt| visible_ms < receipt.pop.popped_ms + timeout_ms);
+        }
+    }
+    Ok(Renewed { is_valid })
+}
+
+/// Returns the time for which a consumer group's listeners may keep a message, if an operator has
+/// chosen one. RocketMQ's tools always send the default, so the default must not cut off a listener
+/// that relies on [`RENEWED_MAX`].
+fn consume_timeout_ms(settings: &GroupSettings) -> Option<u64> {
+    let minutes = settings.consume_timeout_minutes;
+    let is_chosen = minutes > 0 && minutes != GroupSettings::standard().consume_timeout_minutes;
+    is_chosen.then(|| u64::from(minutes.unsigned_abs()) * 60_000)
 }
 
 #[cfg(test)]
@@ -468,6 +491,15 @@ mod tests {
         renew_all(batches, renew).await;
         let count = |broker| asked.lock().iter().filter(|asked| *asked == broker).count();
         assert_eq!((count("dead"), count("live")), (REQUESTS_MAX, 20 * REQUESTS_MAX));
+    }
+
+    /// A listener of a group with default settings must keep its three hours.
+    #[test]
+    fn only_a_chosen_timeout_bounds_the_renewals() {
+        let of = |consume_timeout_minutes| {
+            consume_timeout_ms(&GroupSettings { consume_timeout_minutes, ..GroupSettings::standard() })
+        };
+        assert_eq!([-1, 0, 15, 1, 16].map(of), [None, None, None, Some(60_000), Some(960_000)]);
     }
 
     /// A consumer that never acknowledges must neither fill the node's memory nor keep its messages

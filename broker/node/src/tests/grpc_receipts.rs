@@ -3,6 +3,7 @@
 
 use ledgermq_grpc::pb::{self, Code, ReceiveMessageRequest};
 use ledgermq_grpc::time::duration;
+use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 
 use super::fixture::*;
 use super::grpc_client::Headers;
@@ -185,6 +186,22 @@ async fn the_messages_of_a_cancelled_response_are_given_back() {
     drop(response);
     let is_given_back = || held_at(&cluster, 0).iter().all(|(_, held)| held.visible_ms < before[0].1.visible_ms);
     await_that("the messages are given back", is_given_back).await;
+    cluster.stop().await;
+}
+
+/// A response that a proxy has dropped must block an ordered queue only until the group's timeout.
+#[tokio::test]
+async fn the_timeout_of_a_group_ends_the_renewals() {
+    let impatient = SubscriptionGroupConfig { consume_timeout_minute: 1, consume_message_orderly: true, ..group() };
+    let (cluster, _producer) = with_messages(1, 1, impatient).await;
+    let client = cluster.grpc(0).await;
+    assert_eq!(shown(&receive(&client, renewed(1)).await), [("m0", 1)]);
+    let popped_ms = held(&cluster).await[0].1.popped_ms;
+    cluster.set_clocks(120_000).await;
+    await_that("the message is renewed", || held_at(&cluster, 0)[0].1.visible_ms > popped_ms + 120_000).await;
+    let clock = &cluster.nodes[0].replicas[0].log;
+    await_that("the renewals end", || held_at(&cluster, 0)[0].1.visible_ms < clock.time_ms()).await;
+    assert_eq!(shown(&receive(&client, waiting(1)).await), [("m0", 2)]);
     cluster.stop().await;
 }
 

@@ -93,7 +93,7 @@ pub struct GroupSettings {
     /// RocketMQ's `groupSysFlag`; stored but not interpreted.
     #[prost(int32, tag = "11")]
     pub sys_flag: i32,
-    /// Minutes after which a consumer sends an unfinished message back for retry.
+    /// Minutes for which a gRPC push consumer may keep a message. The default sets no such limit.
     #[prost(int32, tag = "12")]
     pub consume_timeout_minutes: i32,
     /// The subscription group's attributes, by name.
