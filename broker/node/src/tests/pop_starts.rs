@@ -1,7 +1,10 @@
-//! Where a new consumer group starts in a topic whose first messages retention has deleted.
+//! Where a new consumer group starts in a topic that already has messages.
 
+use ledgermq_dledger::{FAULT_TIME_MAX, Fault};
 use ledgermq_grpc::pb::FilterType;
 use ledgermq_grpc::pb::settings::PubSub;
+use ledgermq_protocol::heartbeat::{ConsumeFromWhere, HeartbeatData};
+use ledgermq_protocol::json::Body;
 use ledgermq_protocol::pop::RequestMode;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pop::{INIT_LAST, PopMessage};
@@ -159,5 +162,55 @@ async fn a_raft_group_that_gets_the_topic_later_starts_at_its_first_message() {
     spread.client("broker-c").await.change(typed_topic("T", "NORMAL")).await;
     spread.age(("broker-c", 0)).await;
     assert_eq!(pop(&spread, ("broker-c", 0)).await, ["old"]);
+    spread.stop().await;
+}
+
+/// Asks for an offset of the group g, as a consumer with CONSUME_FROM_TIMESTAMP. `None` makes the
+/// client search by its time.
+async fn offset_by_time(spread: &Spread, topic: &str, (broker, queue): (&str, i32)) -> Option<u64> {
+    let request = heartbeat_request("client", "g", topic, "*", 1);
+    let mut heartbeat = HeartbeatData::from_json(&request.body).unwrap();
+    heartbeat.consumer_data_set[0].consume_from_where = ConsumeFromWhere::Timestamp;
+    let mut client = spread.client(broker).await;
+    client.change(request.with_body(heartbeat.to_json())).await;
+    client.offset("g", topic, queue).await.ext.get("offset").map(|offset| offset.parse().unwrap())
+}
+
+/// A new group must start at its time in all queues, also after its first commit. It must not skip
+/// the messages of a queue that was empty at its start, or that it reaches much later.
+#[tokio::test]
+async fn only_a_new_group_starts_at_its_time() {
+    let spread = Spread::start("NORMAL").await;
+    for broker in BROKERS {
+        spread.store((broker, 0), "old", 1).await;
+    }
+    // A Raft group that responds late makes the answer 0, so a busy machine needs further tries.
+    let searched = async |queue| while offset_by_time(&spread, "T", queue).await.is_some() {};
+    tokio::time::timeout(PATIENCE, searched(("broker-a", 0))).await.expect("the client searches");
+    spread.client("broker-a").await.change(update_request("g", "T", 0, 1)).await;
+    tokio::time::timeout(PATIENCE, searched(("broker-c", 0))).await.expect("the client searches");
+
+    spread.store(("broker-c", 1), "new", 1).await;
+    assert_eq!(offset_by_time(&spread, "T", ("broker-c", 1)).await, Some(0));
+    let late = spread.leader("broker-c");
+    let later_ms = late.log.time_ms() + 100_000;
+    assert!(late.faults.play(Fault::ClockOff(120_000), FAULT_TIME_MAX));
+    await_that("the clock has moved", || late.log.time_ms() > later_ms).await;
+    assert_eq!(offset_by_time(&spread, "T", ("broker-c", 0)).await, Some(0));
+    spread.stop().await;
+}
+
+/// A group with offsets in one Raft group must get all messages of another one, and its retries.
+#[tokio::test]
+async fn a_group_that_already_consumes_skips_nothing_by_its_time() {
+    let spread = Spread::start("NORMAL").await;
+    spread.change_all(create_fifo_group("g")).await;
+    spread.client("broker-a").await.change(update_request("g", "T", 0, 0)).await;
+    spread.leader("broker-a").log.read_barrier().await.unwrap();
+    spread.store(("broker-c", 0), "unread", 1).await;
+    spread.client("broker-c").await.produce("%RETRY%g", 0, "retry", "").await;
+    for topic in ["T", "%RETRY%g"] {
+        assert_eq!(offset_by_time(&spread, topic, ("broker-c", 0)).await, Some(0), "{topic}");
+    }
     spread.stop().await;
 }

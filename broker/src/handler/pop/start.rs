@@ -6,6 +6,9 @@
 //!
 //! The time of the start is stored too. A Raft group that was down at that time, or gets the topic
 //! later, asks the topic's other Raft groups for the time. So all have one start.
+//!
+//! A consumer that asks for a time searches for its offsets itself. Its group's start only tells a
+//! new group from one that already consumes the topic.
 
 use std::sync::Arc;
 
@@ -23,6 +26,10 @@ use crate::reading::time::{Precision, first_offset_since};
 use crate::replica::log::outcome;
 use crate::replica::starts::StartsQuestion;
 use crate::replica::{Replica, commits};
+
+/// Time after its start for which a consumer group counts as new in a topic. Its members share out
+/// the queues within 20 s.
+const NEW_GROUP_MS: u64 = 60_000;
 
 /// Whether a consumer group has an offset in each read queue of a topic.
 pub fn is_started(replica: &Replica, group: &str, topic: &Topic) -> bool {
@@ -56,22 +63,64 @@ pub(crate) async fn start_at(
     store_offsets(replica, group, topic, &arrival, start_ms).await
 }
 
-/// Returns where a push consumer starts in a queue in which its group has no offset. Returns `None`
-/// if that is for the client to decide.
+/// Returns where a pulling consumer starts in a queue in which its group has no offset. Returns
+/// `None` if that is for the client to decide.
+///
+/// A young queue is read from its first message. Otherwise CONSUME_FROM_LAST_OFFSET would skip the
+/// first messages of a new topic.
 pub(crate) async fn of_pulling(replica: &Arc<Replica>, group: &str, topic: &Topic, queue: u32) -> Option<u64> {
     let consumers = &replica.clients.consumers;
-    // The heartbeat of Java's pull consumers names the last offset, whatever their settings are.
-    let starts_last = consumers.consumption(group).is_some_and(|it| {
-        it.from_where == ConsumeFromWhere::LastOffset && it.consume_type == ConsumeType::Passively && !it.broadcasting
-    });
+    let first_if_young = is_young(topic, queue).then_some(0);
     // Clients read a retry topic from its first message.
     let is_subscribed = !consumers.has_unsubscribed(group, topic.name()) && !names::is_retry_topic(topic.name());
-    if !starts_last || !is_subscribed || replica.tables().level() < START_LEVEL {
+    let Some(consumption) = consumers.consumption(group) else { return first_if_young };
+    if consumption.broadcasting || !is_subscribed || replica.tables().level() < START_LEVEL {
+        return first_if_young;
+    }
+    match consumption.from_where {
+        // The heartbeat of Java's pull consumers names the last offset, whatever their settings.
+        ConsumeFromWhere::LastOffset if consumption.consume_type == ConsumeType::Passively => {
+            let arrival = Arrival::now(replica, topic);
+            let start_ms = find_start(replica, group, topic, &arrival).await;
+            let offsets = arrival.offsets(replica, topic, vec![queue], start_ms).await;
+            offsets.ok().and_then(|mut offsets| offsets.pop()).or(first_if_young)
+        }
+        ConsumeFromWhere::Timestamp if may_search_by_time(replica, group, topic, queue).await => None,
+        _ => first_if_young,
+    }
+}
+
+/// Whether a consumer with CONSUME_FROM_TIMESTAMP may skip the messages before its time.
+///
+/// A client's time often moves with each restart: Java's default is half an hour before its start.
+/// So only a new consumer group may skip, and only in a queue with messages from before the group's
+/// start. Any other group would lose messages in an added queue, or in a Raft group that was down.
+async fn may_search_by_time(replica: &Arc<Replica>, group: &str, topic: &Topic, queue: u32) -> bool {
+    let now_ms = replica.log.time_ms();
+    let Some(start_ms) = find_certain_start(replica, group, topic, now_ms).await else { return false };
+    if now_ms.saturating_sub(start_ms) > NEW_GROUP_MS {
+        return false;
+    }
+    let (Ok(topic), replica) = (topic_named(replica, topic.name()), Arc::clone(replica)) else { return false };
+    let search = move || first_offset_since(&replica, (&topic, queue), start_ms, Precision::ExactOrEarlier);
+    matches!(from_disk("the start of a consumer group", search).await, Ok(Ok(1..)))
+}
+
+/// Like [`find_start`], but returns `None` if a silent Raft group may be the only one that knows
+/// the consumer group.
+async fn find_certain_start(replica: &Arc<Replica>, group: &str, topic: &Topic, now_ms: u64) -> Option<u64> {
+    settle(replica, group).await;
+    if let Some(start_ms) = replica.tables().start_ms(group, topic.key()) {
+        return Some(start_ms);
+    }
+    let question = StartsQuestion { topic: topic.name().to_string(), group: Some(group.to_owned()) };
+    let elsewhere = replica.starts_elsewhere(question).await;
+    if elsewhere.is_partial && elsewhere.starts_ms.is_empty() {
         return None;
     }
-    let arrival = Arrival::now(replica, topic);
-    let start_ms = find_start(replica, group, topic, &arrival).await;
-    arrival.offsets(replica, topic, vec![queue], start_ms).await.ok()?.pop()
+    let start_ms = elsewhere.starts_ms.into_values().fold(now_ms, u64::min);
+    store_start(replica, group, topic, start_ms).await;
+    Some(start_ms)
 }
 
 /// A topic's queues when a request has arrived. They are read before any wait, or a consumer group

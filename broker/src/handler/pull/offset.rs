@@ -24,7 +24,6 @@ use crate::connection::ticket::failed;
 use crate::handler::answer::{Handled, committed, confirm_leader, require_leader, success};
 use crate::handler::parse::{check_group, header};
 use crate::handler::pop::start;
-use crate::reading::checks::is_young;
 use crate::replica::{Replica, commits};
 
 /// Responds with a group's offset in a queue.
@@ -59,9 +58,7 @@ pub(crate) async fn flush_group_offsets(replica: &Replica, group: &str) -> Resul
     confirm_leader(replica).await
 }
 
-/// Returns the committed offset. If the group has none, returns the group's start, or 0 as long as
-/// the queue is short and still has its first message. Otherwise CONSUME_FROM_LAST_OFFSET would
-/// skip the first messages of a new topic.
+/// Returns the committed offset. If the group has none, returns where it starts.
 async fn stored_or_start(replica: &Arc<Replica>, query: &QueryConsumerOffset, topic: Option<&Topic>) -> Option<u64> {
     let topic = topic?;
     let queue = u32::try_from(query.queue_id).ok()?;
@@ -72,8 +69,7 @@ async fn stored_or_start(replica: &Arc<Replica>, query: &QueryConsumerOffset, to
         return None;
     }
     // Boxing this rare work keeps the task of every other query small.
-    let start = Box::pin(start::of_pulling(replica, &query.consumer_group, topic, queue)).await;
-    start.or(is_young(topic, queue).then_some(0))
+    Box::pin(start::of_pulling(replica, &query.consumer_group, topic, queue)).await
 }
 
 /// Decides which offset is stored for the consumer group when one member commits `offset`. It
