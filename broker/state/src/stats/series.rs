@@ -58,16 +58,23 @@ impl Series {
     }
 
     /// Returns the newest sample that is at least `over_ms` old, or else the oldest sample.
+    ///
+    /// Only the finest ring that spans `over_ms` counts. That ring drops its old samples while the
+    /// counter stands still, and a coarser ring's sample would bring back growth from long ago.
     fn since(&self, now_ms: u64, over_ms: u64) -> Sample {
-        let all = || self.rings.iter().flat_map(|ring| &ring.samples);
-        let old_enough = |sample: &&Sample| sample.at_ms + over_ms <= now_ms;
-        let newest = all().filter(old_enough).max_by_key(|sample| sample.at_ms);
-        let oldest = newest.or_else(|| all().min_by_key(|sample| sample.at_ms));
-        *oldest.expect("a series begins with a sample")
+        let [.., coarsest] = &self.rings;
+        let ring = self.rings.iter().find(|ring| ring.span_ms() >= over_ms).unwrap_or(coarsest);
+        let old_enough = ring.samples.iter().rfind(|sample| sample.at_ms + over_ms <= now_ms);
+        *old_enough.or(ring.samples.first()).expect("a ring begins with a sample")
     }
 }
 
 impl Ring {
+    /// Returns the time between the first and the last sample of a full ring.
+    fn span_ms(&self) -> u64 {
+        self.every_ms * (self.keep as u64 - 1)
+    }
+
     fn sample(&mut self, sample: Sample) {
         if self.samples.iter().all(|old| old.count == sample.count) {
             // Idle counters are the most common ones, so their sample must not allocate.
@@ -131,6 +138,24 @@ mod tests {
     fn a_burst_is_spread_over_a_sample_interval() {
         let series = Series::new(1_000, 0);
         assert!((series.figures(1_068, 5_000).stats_minute.tps - 500.0).abs() < 1e-9);
+    }
+
+    /// A stopped producer or consumer must show no growth once its last message has left a period,
+    /// and a later message must not bring the earlier ones back.
+    #[test]
+    fn growth_ends_with_its_period() {
+        let mut series = Series::new(0, 0);
+        for now in (SAMPLE_INTERVAL_MS..2 * DAY_MS).step_by(SAMPLE_INTERVAL_MS as usize) {
+            series.sample(now, 200);
+            let BrokerStatsData { stats_minute, stats_hour, stats_day } = series.figures(now, 200);
+            for (item, end_ms) in [(stats_minute, 70_000), (stats_hour, 70 * MINUTE_MS), (stats_day, 25 * HOUR_MS)] {
+                assert_eq!(item.sum, if now < end_ms { 200 } else { 0 }, "{end_ms} at {now}");
+            }
+            if now >= 70_000 {
+                assert_eq!([10_000, MINUTE_MS].map(|over_ms| series.rate(now, 200, over_ms)), [0.0; 2], "at {now}");
+                assert_eq!(series.figures(now + 1, 201).stats_minute.sum, 1, "at {now}");
+            }
+        }
     }
 
     /// An idle topic keeps almost no samples, and its rate is not averaged over the idle time when
