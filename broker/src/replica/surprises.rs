@@ -1,7 +1,7 @@
-//! Sends that succeed, but do something else than their producer expects.
+//! Sends and send-backs that do something else than their client expects.
 //!
-//! RocketMQ's clients show no remark of a successful send. The log, `ledgermq admin health` and a
-//! counter therefore tell the operator.
+//! RocketMQ's clients show no remark of a successful send, and hide a failed send-back. The log,
+//! `ledgermq admin health` and a counter therefore tell the operator.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::delay_levels::DelayLevels;
+use ledgermq_protocol::names;
 use parking_lot::Mutex;
 
 use super::Replica;
@@ -30,6 +31,8 @@ pub(crate) enum Surprise {
     MissingDelayLevel(i64),
     /// The message names light message queues. It is stored in its topic only.
     Lmq,
+    /// A consumer sends back a message that the log lacks. Its retry topic gets no copy.
+    UnknownSendBack,
 }
 
 impl Surprise {
@@ -43,6 +46,12 @@ impl Surprise {
                 "topic {topic} got messages for light message queues (LMQ), which are not supported: the messages are \
                  in the topic, but consumers of %LMQ% names get nothing; consume the topic with a tag or SQL92 filter"
             ),
+            Surprise::UnknownSendBack => format!(
+                "consumer group {} sent back messages that this Raft group does not have, as after retention or a \
+                 migration: a Java consumer stores the retry itself, but a Go consumer repeats the message and \
+                 commits no later offset; repair its listener or restart it",
+                names::retry_topic_group(topic).unwrap_or(topic)
+            ),
         }
     }
 }
@@ -52,6 +61,7 @@ impl Surprise {
 pub struct Surprises {
     pub missing_delay_levels: Sends,
     pub lmq: Sends,
+    pub unknown_send_backs: Sends,
 }
 
 /// The sends with one kind of surprise.
@@ -111,6 +121,7 @@ impl Replica {
         let sends = match surprise {
             Surprise::MissingDelayLevel(_) => &self.clients.surprises.missing_delay_levels,
             Surprise::Lmq => &self.clients.surprises.lmq,
+            Surprise::UnknownSendBack => &self.clients.surprises.unknown_send_backs,
         };
         if sends.note(topic, surprise, Instant::now())
             && let Some(held_back) = LINES.pass()
@@ -121,8 +132,12 @@ impl Replica {
 
     /// Describes the surprising sends of the last hour, in one sentence for each topic.
     pub(crate) fn surprising_sends(&self) -> Vec<String> {
-        let (Surprises { missing_delay_levels, lmq }, levels) = (&self.clients.surprises, self.config().delay_levels());
-        [missing_delay_levels, lmq].iter().flat_map(|sends| sends.problems(&levels, Instant::now())).collect()
+        let Surprises { missing_delay_levels, lmq, unknown_send_backs } = &self.clients.surprises;
+        let levels = self.config().delay_levels();
+        [missing_delay_levels, lmq, unknown_send_backs]
+            .iter()
+            .flat_map(|sends| sends.problems(&levels, Instant::now()))
+            .collect()
     }
 }
 

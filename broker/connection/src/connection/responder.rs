@@ -273,7 +273,7 @@ impl Responder {
 ///
 /// For the first, a temporary error would lose the message. For the second, the client reads an
 /// error as an empty list and drops all its queues.
-pub fn misreads_refusals(request_code: i32, language: Language) -> bool {
+fn misreads_refusals(request_code: i32, language: Language) -> bool {
     let misread = matches!(request_code, RequestCode::CONSUMER_SEND_MSG_BACK | RequestCode::GET_CONSUMER_LIST_BY_GROUP);
     misread && language == Language::Go
 }

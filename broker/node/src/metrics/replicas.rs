@@ -216,6 +216,12 @@ const COUNTERS: &[Figure] = &[
         |replica| replica.clients.surprises.lmq.count(),
     ),
     (
+        "ledgermq_unknown_send_backs_total",
+        "Number of requests in which a consumer sent back a message that the log does not have. Such a request \
+             stores no retry.",
+        |replica| replica.clients.surprises.unknown_send_backs.count(),
+    ),
+    (
         "ledgermq_dedup_forgotten_early_total",
         "Number of message ids that deduplication evicted before dedup.window.ms had passed, for lack of \
              memory. Duplicates of those messages are stored again. If it grows, raise the topic's \

@@ -269,7 +269,7 @@ async fn a_message_that_is_given_back_comes_again_and_ends_as_a_dead_letter() {
 }
 
 /// A leader that no quorum confirms may lack messages, so it must not respond to a send-back that
-/// the message is gone. A Go consumer would take that response for a successful send-back.
+/// the message is gone.
 #[tokio::test]
 async fn only_a_confirmed_leader_says_that_a_message_is_gone() {
     let cluster = Cluster::start(3).await;

@@ -6,6 +6,7 @@ use ledgermq_broker::replica::wall_clock_ms;
 use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS;
 use ledgermq_protocol::extension::field::RETRY_AFTER_MS;
+use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::headers::pull::FLAG_SUBSCRIPTION;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::TimerRef;
@@ -14,6 +15,7 @@ use uuid::Uuid;
 
 use super::delays::back_request;
 use super::fixture::*;
+use super::measures::{figure, page};
 use super::tools::{problems, setting, settings_change};
 use crate::BrokerNode;
 
@@ -116,5 +118,27 @@ async fn a_send_for_lmq_is_stored_and_reported() {
     let reported = problems(&mut client).await;
     assert!(reported.len() == 1 && reported[0].contains("Mqtt got messages for light message"), "{reported:?}");
     assert_eq!(cluster.nodes[0].replicas[0].clients.surprises.lmq.count(), 1);
+    cluster.stop().await;
+}
+
+/// A Go consumer drops its message after any response to a send-back. It must get none if no retry
+/// was stored, and the operator must learn of that.
+#[tokio::test]
+async fn a_send_back_without_a_message_is_no_success() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    client.beat("c", "g", "T", "*", 1).await;
+    client.group_exists(&cluster, "g").await;
+    let mut go = cluster.leader_client().await;
+    go.send(RemotingCommand { language: Language::Go, ..back_request("g", 3, 0, None) }).await;
+    let counted = &cluster.nodes[0].replicas[0].clients.surprises.unknown_send_backs;
+    await_that("the send-back is counted", || counted.count() == 1).await;
+    let of_java = go.send(back_request("g", 3, 0, None)).await;
+    let first = go.next().await;
+    assert_eq!((first.opaque, first.code), (of_java, ResponseCode::SYSTEM_ERROR));
+
+    let reported = problems(&mut client).await;
+    assert!(reported.len() == 1 && reported[0].starts_with("consumer group g sent back"), "{reported:?}");
+    assert_eq!(figure(&page(&cluster).await, "ledgermq_unknown_send_backs_total{broker_name=\"broker-a\"}"), 2);
     cluster.stop().await;
 }

@@ -27,7 +27,7 @@ use ledgermq_state::tables::Topic;
 use ledgermq_state::wait::{Delay, Wait};
 
 use super::named_message;
-use crate::connection::responder::{Responder, misreads_refusals};
+use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::handler::answer::{Handled, success};
 use crate::handler::parse::{check_group, header};
@@ -57,11 +57,6 @@ pub async fn send_back(replica: Arc<Replica>, request: RemotingCommand, responde
             }
         }
         Disposal::Unwanted => Ok(success()),
-        // The message to retry no longer exists, but report success. This client would misread an
-        // error response, so the broker never sends it one, and without a response it would repeat
-        // the request endlessly.
-        Disposal::Gone(_) if misreads_refusals(request.code, request.language) => Ok(success()),
-        Disposal::Gone(refusal) => Err(refusal),
     }
 }
 
@@ -77,9 +72,6 @@ enum Disposal {
     /// Ignore the sent-back message: its consumer group has no retry queues, which disables
     /// retries.
     Unwanted,
-    /// The log no longer has the message that the consumer sent back. On this error, the Java
-    /// client sends the whole message itself.
-    Gone(Refusal),
 }
 
 async fn prepare(
@@ -103,8 +95,11 @@ async fn prepare(
         return Ok(Disposal::Unwanted);
     }
     let Some(bytes) = named_message::find(replica, &asked).await? else {
+        // The consumer has the only copy. After this error, Java sends the whole message itself. Go
+        // drops the message after any response, so it gets none, and calls its listener again.
+        replica.warn_of_send(&names::retry_topic(&asked.group), Surprise::UnknownSendBack);
         let remark = format!("look message by offset failed, {}", asked.physical_offset);
-        return Ok(Disposal::Gone(Refusal::new(ResponseCode::SYSTEM_ERROR, remark)));
+        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
     };
     // Without this check, a consumer could copy any message into its own retry topic.
     require_for_message(replica, responder, &bytes, &[Action::Sub])?;
