@@ -30,6 +30,7 @@ pub mod stable;
 pub mod starts;
 pub(crate) mod surprises;
 pub mod topic_locks;
+mod unattended;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

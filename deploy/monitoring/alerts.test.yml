@@ -641,6 +641,23 @@ tests:
               summary: "a has transactions that no producer decides."
               runbook_url: docs/messaging.md#transactions
 
+  - name: A transaction without a producer is named, unless a producer returns
+    interval: 5s
+    input_series:
+      - series: ledgermq_transaction_oldest_unattended_seconds{job="ledgermq", cluster="c", instance="n1", broker_name="a", producer_group="gone"}
+        values: 0+5x70
+      - series: ledgermq_transaction_oldest_unattended_seconds{job="ledgermq", cluster="c", instance="n1", broker_name="a", producer_group="back"}
+        values: 0+5x55 stale
+    alert_rule_test:
+      - { eval_time: 300s, alertname: LedgerMQTransactionsUnattended }
+      - eval_time: 305s
+        alertname: LedgerMQTransactionsUnattended
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, producer_group: gone }
+            exp_annotations:
+              summary: "gone has undecided transactions, and no producer."
+              runbook_url: docs/messaging.md#transactions
+
   - name: A retired group is no outage, but a vanished group is
     interval: 5s
     input_series:

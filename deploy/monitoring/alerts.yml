@@ -404,3 +404,12 @@ groups:
         annotations:
           summary: "{{ $labels.broker_name }} has transactions that no producer decides."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/messaging.md#transactions"
+
+      - alert: LedgerMQTransactionsUnattended
+        expr: max by (cluster, producer_group) (ledgermq_transaction_oldest_unattended_seconds) > 240
+        # A new leader knows no producer at first.
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.producer_group }} has undecided transactions, and no producer."
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/messaging.md#transactions"

@@ -12,7 +12,7 @@ use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_tests::cluster::{Cluster, PATIENCE, await_that, http_get};
 use ledgermq_tests::program;
 use ledgermq_tests::store::TestStore;
-use ledgermq_tests::wire::Connection;
+use ledgermq_tests::wire::{Connection, send_fields};
 use serde_json::{Value, json};
 use yaml_rust2::YamlLoader;
 
@@ -67,6 +67,13 @@ fn miss_messages(cluster: &Cluster) {
     run(cluster, &["admin", "config", "retention_ms=1s", "--yes"]);
 }
 
+/// Stores a half message in the first Raft group, and leaves it without a producer.
+fn abandon_transaction(cluster: &Cluster, topic: &str) {
+    let mut leader = Connection::open(&cluster.await_leading("broker-a").unwrap()).unwrap();
+    let fields = send_fields("gone", topic, 0, "TRAN_MSG\u{1}true\u{2}CHECK_IMMUNITY_TIME_IN_SECONDS\u{1}2\u{2}");
+    leader.call(RequestCode::SEND_MESSAGE_V2, &fields, b"half").unwrap().success("send").unwrap();
+}
+
 fn body(answer: &str) -> String {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200"), "{answer}");
@@ -80,12 +87,18 @@ pub(crate) fn pages() -> Vec<String> {
     let (cluster, namesrv_http) = watched(&store.options(&[]));
     run(&cluster, &["admin", "quota", "set", "Topic:Limited", "--send-bytes", "1"]);
     produce(&cluster, "Orders");
+    abandon_transaction(&cluster, "Orders");
     run(&cluster, &["consume", "--topic", "Orders", "--group", "billing", "--max", "1"]);
     miss_messages(&cluster);
     let mut page = String::new();
     let is_whole = || {
         page = body(&cluster.metrics_page(cluster.leader()?.id)?);
-        let series = ["ledgermq_consumer_expiry_seconds{", "ledgermq_member_up{", "ledgermq_placement_findings{"];
+        let series = [
+            "ledgermq_consumer_expiry_seconds{",
+            "ledgermq_member_up{",
+            "ledgermq_placement_findings{",
+            "ledgermq_transaction_oldest_unattended_seconds{",
+        ];
         Ok(series.iter().all(|series| page.contains(series)))
     };
     await_that("the leader shows the consumer", PATIENCE, is_whole).unwrap();

@@ -9,6 +9,7 @@ mod quotas;
 mod replicas;
 mod store;
 mod traffic;
+mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,6 +91,7 @@ impl Sources {
         measures::add(replicas, &mut metrics);
         members::add(&statuses.collect::<Vec<_>>(), &mut metrics);
         traffic::add(replicas, self.series_max, &mut metrics);
+        transactions::add(replicas, self.series_max, &mut metrics);
         placement::add(replicas, &mut metrics);
         if let Some(archive) = &self.archive {
             store::add(archive, replicas, &mut metrics);

@@ -23,7 +23,7 @@ use ledgermq_protocol::message::properties::{self, PropertyError, name};
 
 use crate::wait::Delay;
 
-pub use halves::{Decision, FoundHalf};
+pub use halves::{Decision, FoundHalf, Unattended};
 
 /// Adds the producer group and the transaction id to a half message's properties. An existing
 /// producer group property takes precedence over `group`.

@@ -16,6 +16,8 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde_json::{Value, json};
 
 use super::fixture::*;
+use super::measures::{figure, page};
+use super::tools::problems;
 use super::*;
 
 /// Pull flags: wait for a message, and take the subscription from the header.
@@ -210,6 +212,41 @@ async fn producers_are_asked_until_the_message_is_parked() {
     assert_eq!(bodies(&pulled), ["U1", "U0"]);
     assert_eq!(replica.tables().waiting().halves, 1, "the patient one");
     drop(replica);
+    cluster.stop().await;
+}
+
+/// A half message without a producer is never parked. `health` and a gauge must name its producer
+/// group instead, until a producer returns.
+#[tokio::test]
+async fn half_messages_without_a_producer_are_reported() {
+    let cluster = Cluster::start_with(1, check_at_each_step).await;
+    let (mut operator, mut producer) = (cluster.leader_client().await, cluster.leader_client().await);
+    for (group, immunity_s) in [("early", 300), ("early", 500), ("late", 600), ("patient", 3_600)] {
+        let given = format!(
+            "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}{group}\u{2}CHECK_IMMUNITY_TIME_IN_SECONDS\u{1}{immunity_s}\u{2}"
+        );
+        place(&producer.ask(send_request("T", 0, b"half", &given)).await);
+    }
+    drop(producer);
+    cluster.await_applied().await;
+    let producers = &cluster.nodes[0].replicas[0].clients.producers;
+    await_that("the producer is gone", || !producers.is_live("early") && !producers.is_live("late")).await;
+    assert_eq!(problems(&mut operator).await, [""; 0]);
+
+    cluster.set_clocks(3 * STEP_MS).await;
+    let series = |group: &str| {
+        format!("ledgermq_transaction_oldest_unattended_seconds{{broker_name=\"broker-a\",producer_group=\"{group}\"}}")
+    };
+    let shown = page(&cluster).await;
+    assert!(figure(&shown, &series("early")) > 590 && figure(&shown, &series("late")) > 290, "{shown}");
+    assert!(!shown.contains(&series("patient")), "{shown}");
+    let reported = problems(&mut operator).await;
+    assert!(reported.len() == 2 && reported[0].starts_with("producer group early has no producer"), "{reported:?}");
+
+    let mut returned = cluster.leader_client().await;
+    place(&returned.ask(send_request("T", 0, b"half", "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}early\u{2}")).await);
+    let reported = problems(&mut operator).await;
+    assert!(reported.len() == 1 && reported[0].starts_with("producer group late"), "{reported:?}");
     cluster.stop().await;
 }
 

@@ -128,6 +128,7 @@ fn table(replica: &Replica, with_accounts: bool) -> BTreeMap<String, String> {
         if with_accounts { findings::problems(replica, PROBLEMS_MAX) } else { Vec::new() },
         replica.shared_topics(PROBLEMS_MAX),
         replica.surprising_sends(),
+        replica.unattended_problems(PROBLEMS_MAX),
         replica.catalogue.problems.lock().clone(),
         paused_retention(replica).unwrap_or_default(),
         shortened_retentions(replica),

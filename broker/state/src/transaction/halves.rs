@@ -4,6 +4,7 @@
 //! These functions read applied rows and records, and block on the disk. Just before proposing, the
 //! leader verifies that each message is still pending.
 
+use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 
@@ -30,6 +31,18 @@ const CHECKED_MAX: usize = 512;
 /// A batch of transaction checks takes no further message once its records total this many bytes. A
 /// single message may be larger.
 const CHECKED_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum number of producer groups without a producer that one search finds. Each costs a lookup.
+const UNATTENDED_MAX: usize = 1_024;
+
+/// A producer group that has due transaction checks, but no producer to ask.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unattended {
+    /// Name of the producer group.
+    pub group: String,
+    /// Time for which the group's oldest check has been due.
+    pub overdue_ms: u64,
+}
 
 /// The decision on a half message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,6 +150,26 @@ impl WaitingMessages {
             }
         }
         Ok(unasked)
+    }
+
+    /// Returns the producer groups that have due checks and no connected producer, with the longest
+    /// wait first. The search reads one row for each producer group.
+    ///
+    /// # Errors
+    /// [`KvError`] when the store fails.
+    pub fn unattended(&self, now_ms: u64, is_live: &dyn Fn(&str) -> bool) -> Result<Vec<Unattended>, KvError> {
+        let mut all: Vec<Unattended> = Vec::new();
+        while all.len() < UNATTENDED_MAX {
+            let (behind, mut next) = (all.last().map_or("", |last| &last.group), None);
+            self.rows.each_check(now_ms, behind, &|group| !is_live(group), &mut |group, due_ms, _| {
+                next = Some(Unattended { group: group.to_owned(), overdue_ms: now_ms - due_ms });
+                ControlFlow::Break(())
+            })?;
+            let Some(next) = next else { break };
+            all.push(next);
+        }
+        all.sort_by_key(|it| Reverse(it.overdue_ms));
+        Ok(all)
     }
 
     /// Returns the producer that sent a half message, and the message's real topic; `None` if its
