@@ -7,6 +7,8 @@ use ledgermq_tests::wire::{Answer, Connection, send_fields};
 use serde_json::{Value, json};
 
 const SEND: i32 = 310;
+const MAX_OFFSET: i32 = 30;
+const SEND_BACK: i32 = 36;
 const RECALL: i32 = 370;
 const POP: i32 = 200_050;
 
@@ -33,6 +35,7 @@ fn resets_recalls_and_resends_account_for_every_message() {
     resets(&cluster, &mut leaders);
     recalls(&cluster, &mut leaders);
     resends(&cluster, &mut leaders[0]);
+    replays(&cluster, &mut leaders);
 }
 
 /// The preview, the undo command and a clone must account for the unacknowledged popped messages of
@@ -89,4 +92,23 @@ fn resends(cluster: &Cluster, leader: &mut Connection) {
     let resent = admin(cluster, "message resend FORWARDED -t Bills");
     let shown = admin(cluster, &format!("message show {} -t Bills", resent[0]["sent_as"].as_str().unwrap()));
     assert_eq!(shown["topic"], "Bills");
+}
+
+/// A replay must leave a Raft group that no longer has the topic, because no gRPC consumer polls
+/// there.
+fn replays(cluster: &Cluster, leaders: &mut [Connection]) {
+    let [a, b, c] = leaders else { panic!("the cluster has three Raft groups") };
+    admin(cluster, "subscription set workers");
+    admin(cluster, "config auto_create_topics=false");
+    let sent = send(c, "UNIQ_KEY=DEAD;");
+    let id = sent.fields["msgId"].as_str().unwrap();
+    let position = i64::from_str_radix(&id[id.len() - 16..], 16).unwrap();
+    let fields = [("offset", position.to_string()), ("group", "workers".to_owned()), ("delayLevel", "-1".to_owned())];
+    c.call(SEND_BACK, &fields, &[]).unwrap().success("send back").unwrap();
+    admin(cluster, "topic leave Bills --broker broker-c --discard-unread");
+    let is_replayed = || Ok(admin(cluster, "dlq replay -g workers")["replayed"] == 1);
+    await_that("the dead letter is replayed", PATIENCE, is_replayed).unwrap();
+    let queue = [("topic", "%RETRY%workers".to_owned()), ("queueId", "0".to_owned())];
+    let copies = |leader: &mut Connection| leader.call(MAX_OFFSET, &queue, &[])?.number("offset");
+    await_that("the copy is with the topic", PATIENCE, || Ok(copies(a)? + copies(b)? > 0)).unwrap();
 }

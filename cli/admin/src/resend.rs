@@ -4,7 +4,12 @@
 //! can forge that name, and a resend runs with the operator's rights. So the name counts as proved
 //! only if that topic has the original.
 
-use ledgermq_client::{FoundMessage, Message, Producer, ProducerConfig, ReceivedMessage, SendReceipt};
+use std::collections::BTreeSet;
+
+use ledgermq_client::{
+    Admin, CallError, FoundMessage, Message, MessageQueue, Producer, ProducerConfig, ReceivedMessage, RouteProblem,
+    SendReceipt,
+};
 use ledgermq_protocol::message::properties::name;
 use ledgermq_protocol::names;
 
@@ -82,6 +87,7 @@ impl Plan {
 /// Producer that resends stored messages.
 pub struct Resender {
     producer: Producer,
+    admin: Admin,
     /// The only consumer group to resend to, or `None` for all groups.
     group: Option<String>,
 }
@@ -89,7 +95,8 @@ pub struct Resender {
 impl Resender {
     /// Creates a producer that resends to the consumer group `group`, or to all groups.
     pub fn new(cluster: &Cluster, group: Option<String>) -> Result<Self> {
-        Ok(Self { producer: cluster.client.producer(ProducerConfig::new(PRODUCER_GROUP))?, group })
+        let producer = cluster.client.producer(ProducerConfig::new(PRODUCER_GROUP))?;
+        Ok(Self { producer, admin: cluster.admin.clone(), group })
     }
 
     /// Finds the message of `topic` with this id, and checks where its copy would go.
@@ -114,18 +121,38 @@ impl Resender {
 
     pub(crate) async fn send(&self, found: &FoundMessage) -> Result<SendReceipt> {
         let message = copy(&found.message, self.group.as_deref())?;
-        // A gRPC consumer polls only the broker names that have its topic. So a copy for one group
-        // stays with the original, if the retry topic is there.
-        let retry_queues = match self.group {
-            Some(_) => self.producer.queues(message.topic()).await.unwrap_or_default(),
-            None => Vec::new(),
-        };
-        let sent = match retry_queues.iter().find(|queue| queue.broker_name == found.broker_name) {
-            Some(queue) => self.producer.send_to(&message, queue).await,
-            None => self.producer.send(&message).await,
+        let sent = if self.group.is_some() {
+            // A Raft group that lacks the retry topic creates it for this send.
+            let (broker_name, topic) = (self.retry_broker(found).await?, message.topic().to_owned());
+            self.producer.send_to(&message, &MessageQueue { broker_name, queue_id: 0, topic }).await
+        } else {
+            self.producer.send(&message).await
         };
         sent.map_err(|source| Error::NotResent { id: found.message.id().into_owned(), source })
     }
+
+    /// Returns the Raft group for a copy to one consumer group. A gRPC consumer polls only the Raft
+    /// groups that have its topic.
+    async fn retry_broker(&self, found: &FoundMessage) -> Result<String> {
+        let own = found.broker_name.as_str();
+        match self.admin.route(first_topic(&found.message)).await {
+            Ok(route) => Ok(best_broker(route.read_queues(), route.write_queues(), own).to_owned()),
+            // A replay needs neither the topic nor a right on it: Remoting consumers read the retry
+            // topic in all Raft groups.
+            Err(CallError::NoRoute(RouteProblem::TopicNotExist(_))) => Ok(own.to_owned()),
+            Err(error) if error.is_denied() => Ok(own.to_owned()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Chooses among the Raft groups in which a topic is read. Those that take sends come first,
+/// because a Raft group that drains, or that the topic is leaving, takes none. Among equals, the
+/// message stays in its `own` Raft group.
+fn best_broker<'a>(read: &'a [MessageQueue], written: &[MessageQueue], own: &'a str) -> &'a str {
+    let open: BTreeSet<&str> = written.iter().map(|queue| queue.broker_name.as_str()).collect();
+    let brokers = read.iter().map(|queue| queue.broker_name.as_str());
+    brokers.max_by_key(|broker| (open.contains(broker), *broker == own)).unwrap_or(own)
 }
 
 /// Returns the message with the same id and body in the topic that a retry or dead letter names.
@@ -168,4 +195,28 @@ fn copy(original: &ReceivedMessage, group: Option<&str>) -> Result<Message> {
     };
     let kept = original.properties().filter(|(name, _)| !DELIVERY_PROPERTIES.contains(name));
     Ok(kept.fold(message.with_flag(original.flag()), |message, (name, value)| message.with_property(name, value)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A copy must go where its consumers poll, and must not hold up a Raft group that drains.
+    #[test]
+    fn a_copy_goes_to_an_open_raft_group_of_its_topic() {
+        let queues = |brokers: &str| -> Vec<MessageQueue> {
+            let queue = |name: char| MessageQueue { broker_name: name.to_string(), queue_id: 0, topic: "T".to_owned() };
+            brokers.chars().map(queue).collect()
+        };
+        for (case, read, written, chosen) in [
+            ("all is well", "abc", "abc", "b"),
+            ("the topic has left", "a", "a", "a"),
+            ("the own group drains", "abc", "a", "a"),
+            ("the own group is write-only", "a", "ab", "a"),
+            ("the topic is read-only", "abc", "", "b"),
+            ("the topic is write-only", "", "a", "b"),
+        ] {
+            assert_eq!(best_broker(&queues(read), &queues(written), "b"), chosen, "{case}");
+        }
+    }
 }
