@@ -263,7 +263,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: c, instance: n1 }
             exp_annotations:
-              summary: "The clock of n1 differs from the other nodes."
+              summary: "The clock of n1 differs from the other nodes, or has leaped."
               runbook_url: docs/metrics.md#a-clock-is-wrong
 
   - name: A replica may abstain while it catches up

@@ -154,7 +154,7 @@ groups:
         for: 15s
         labels: { severity: warning }
         annotations:
-          summary: "The clock of {{ $labels.instance }} differs from the other nodes."
+          summary: "The clock of {{ $labels.instance }} differs from the other nodes, or has leaped."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-clock-is-wrong"
 
       - alert: LedgerMQReplicaAbstains

@@ -22,6 +22,7 @@ pub(crate) mod gathering;
 mod health;
 mod incoming;
 mod leadership;
+mod leap;
 mod level;
 mod measures;
 mod members;
@@ -551,8 +552,7 @@ impl<S: Stamper> GroupCore<S> {
     /// not be judged by the time before the pause.
     pub fn set_clock(&mut self, clock: Clock) {
         assert!(clock.mono >= self.clock.mono, "the monotonic clock went back");
-        self.clock = clock;
-        self.health.own_clock(clock);
+        self.read_clock(clock);
     }
 
     /// Processes the effects of all inputs since the last call and adds the resulting work to

@@ -7,6 +7,7 @@ mod damage;
 mod disks;
 mod elections;
 mod founders;
+mod leaps;
 mod levels;
 mod replayed;
 mod rig;

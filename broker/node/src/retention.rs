@@ -12,7 +12,7 @@ use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
 use ledgermq_net::beat;
 use ledgermq_state::command::CATALOGUE_LEVEL;
-use ledgermq_state::retention::{Backlog, Conditions, LOOK_INTERVAL, Planner, Retention, Step};
+use ledgermq_state::retention::{AgeTime, Backlog, Conditions, LOOK_INTERVAL, Planner, Retention, Step};
 use ledgermq_state::stamp::Answer;
 use ledgermq_state::store::KvError;
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ pub(super) async fn retain(replica: Arc<Replica>, group_dir: PathBuf) {
 }
 
 /// Runs the retention passes. Each sets the [`topic_retention::AgeClock`].
-async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: watch::Sender<Option<u64>>) {
+async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: watch::Sender<Option<AgeTime>>) {
     let mut looks = beat::every(LOOK_INTERVAL);
     let planner = Arc::new(Mutex::new(Planner::new(replica.applied.waiting.clone())));
     let mut warned: Option<Instant> = None;
@@ -59,7 +59,7 @@ async fn delete_segments(replica: Arc<Replica>, group_dir: PathBuf, age_clock: w
         }
         let first_step = move |planner: &mut Planner| planner.look(&conditions).and_then(|()| planner.step());
         let mut next = plan(&replica, &planner, first_step).await;
-        age_clock.send_replace(planner.lock().steady_ms().filter(|_| !is_paused));
+        age_clock.send_replace(planner.lock().age_time().filter(|_| !is_paused));
         while let Some(step) = next {
             // A topic may have got a longer retention since the start of the pass.
             if !histories.settle(&replica, own_ms).await {

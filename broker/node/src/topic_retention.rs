@@ -10,6 +10,7 @@ use ledgermq_catalogue::Item;
 use ledgermq_net::beat;
 use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
+use ledgermq_state::retention::AgeTime;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{Tables, Topic, TopicKey};
 use tokio::sync::watch;
@@ -24,9 +25,9 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Longest time between two searches of a topic.
 const INTERVAL_MAX: Duration = Duration::from_secs(300);
 
-/// The time by which the leader judges ages, in ms since 1970. It is `None` on a follower, and
-/// while nothing may be deleted by age.
-pub(super) type AgeClock = watch::Receiver<Option<u64>>;
+/// The time by which the leader judges ages. It is `None` on a follower, and while nothing may be
+/// deleted by age.
+pub(super) type AgeClock = watch::Receiver<Option<AgeTime>>;
 
 /// Trims the topics while `clock` has a time. Runs until it is dropped.
 pub(super) async fn expire(replica: &Arc<Replica>, clock: AgeClock) {
@@ -63,8 +64,8 @@ async fn expire_topic(
     topic: &Arc<Topic>,
     retention_ms: u64,
 ) -> Result<(), Refusal> {
-    let Some(now_ms) = *clock.borrow() else { return Ok(()) };
-    let first_offsets = first_offsets_since(replica, topic, now_ms.saturating_sub(retention_ms)).await?;
+    let Some(young_ms) = clock.borrow().as_ref().map(|time| time.young_ms(retention_ms)) else { return Ok(()) };
+    let first_offsets = first_offsets_since(replica, topic, young_ms).await?;
     let booking = booking_for(replica, topic, &first_offsets, Cause::TopicRetention).await;
     // The search may have waited for the disk, and an operator may have stepped in meanwhile.
     let is_allowed = clock.borrow().is_some() && is_in_force(replica, topic, retention_ms);

@@ -31,6 +31,7 @@ use std::time::{Duration, Instant};
 
 use ledgermq_dledger::log::FirstFrame;
 
+pub use self::age::AgeTime;
 use self::age::{Ages, SteadyClock};
 pub use self::backlog::Backlog;
 pub use self::disk::{DiskPlanner, LogOnDisk, MEASUREMENT_LAG, missing_bytes};
@@ -118,7 +119,7 @@ pub struct Planner {
     ages: Ages,
     clock: SteadyClock,
     /// The time of the last retention pass, unless the clock was unknown or had jumped.
-    steady_ms: Option<i64>,
+    age_time: Option<AgeTime>,
     /// The new log start that retention is working towards, with the settings that produced it. It
     /// is kept until reached: copying pending messages lengthens the log, so a recomputed goal
     /// would keep moving.
@@ -147,7 +148,7 @@ impl Planner {
             waiting,
             ages: Ages::default(),
             clock: SteadyClock::default(),
-            steady_ms: None,
+            age_time: None,
             pursued: None,
             starts: Vec::new(),
             expired_end: 0,
@@ -236,14 +237,14 @@ impl Planner {
         self.is_stuck
     }
 
-    /// Returns the time of the last retention pass in ms since 1970; `None` if it was unknown or
-    /// the clock had recently jumped.
-    pub fn steady_ms(&self) -> Option<u64> {
-        self.steady_ms.map(i64::unsigned_abs)
+    /// Returns the time of the last retention pass; `None` if it was unknown or the clock had
+    /// recently jumped.
+    pub fn age_time(&self) -> Option<AgeTime> {
+        self.age_time.clone()
     }
 
     fn read_clock(&mut self, conditions: &Conditions) {
-        self.steady_ms = conditions.reached_ms.and_then(|ms| self.clock.read(conditions.now, ms as i64));
+        self.age_time = conditions.reached_ms.and_then(|ms| self.clock.read(conditions.now, ms as i64));
     }
 
     fn measure(&mut self, conditions: &Conditions) -> Look {
@@ -258,9 +259,10 @@ impl Planner {
         if self.own_entries.end > self.waiting.tables.applied_index() && !plant::on(Bug::CopiesCarriedAgain) {
             starts.truncate(starts.partition_point(|start| start.index < self.own_entries.start) + 1);
         }
-        let kept_ms = i64::try_from(retention.ms).unwrap_or(i64::MAX);
-        let young_ms = self.steady_ms.filter(|_| kept_ms > 0).map(|now_ms| now_ms.saturating_sub(kept_ms));
-        let old_segments = young_ms.map_or(0, |young_ms| self.ages.count_old(log, &starts, young_ms));
+        let old_segments = match &self.age_time {
+            Some(time) if retention.ms > 0 => self.ages.count_old(log, &starts, time.young_ms(retention.ms) as i64),
+            _ => 0,
+        };
         Look { starts, old_segments, end, bytes_max: retention.bytes, missing_bytes }
     }
 

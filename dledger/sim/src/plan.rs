@@ -114,6 +114,8 @@ impl Plan {
                 lag_hold_bytes: u64::MAX,
                 lag_hold: Duration::MAX,
                 lag_hold_when_short: Duration::MAX,
+                // A run lasts seconds, and must reach the rules for a clock that stays wrong.
+                clock_leap_hold: Duration::ZERO,
                 ..GroupTuning::default()
             },
             buggify: false,

@@ -9,14 +9,15 @@
 //! Peers send their wall clock in control messages. Network delay makes a peer's clock look slow,
 //! never fast, so the reading furthest ahead in the last seconds counts.
 //!
-//! When the local clock jumps, the recorded differences are shifted by the same amount. So a leader
-//! notices the jump at once, and takes store times from the group's clocks until it has handed
-//! over. With only two clocks there is no median. The local clock then counts as wrong if its own
-//! jumps explain the difference.
+//! A replica first ignores a leap of its own clock ([`super::leap`]). When it follows the leap, the
+//! recorded differences are shifted by the same amount. So a leader notices the jump at once, and
+//! takes store times from the group's clocks until it has handed over. With only two clocks there
+//! is no median. The local clock then counts as wrong if its own jumps explain the difference.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::leap::{JUDGED_AFTER, SteadyWall};
 use super::published::PublishedState;
 use super::role::Unfit;
 use super::{Clock, GroupCore};
@@ -26,6 +27,8 @@ use crate::types::RaftId;
 
 /// Length of a measuring window. A peer's clock difference is remembered for one to two windows.
 const CLOCK_WINDOW: Duration = Duration::from_secs(2);
+
+const _: () = assert!(JUDGED_AFTER.as_millis() >= 2 * CLOCK_WINDOW.as_millis());
 
 /// Threshold for detecting a jump of the wall clock, in ms. The clock has jumped if it moves more
 /// than this against the monotonic clock between two iterations of the raft loop.
@@ -42,6 +45,7 @@ pub(super) const DISK_LATENCY_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Health {
     clocks: BTreeMap<RaftId, HeardClock>,
+    wall: SteadyWall,
     /// How far the local wall clock is ahead of the monotonic one, in ms. `None` before the first
     /// reading.
     wall_ahead: Option<i64>,
@@ -76,7 +80,7 @@ impl HeardClock {
 impl Health {
     /// Records the local wall clock and monotonic clock. If the wall clock has jumped, adjusts the
     /// recorded offsets of the peers' clocks by the jump.
-    pub(super) fn own_clock(&mut self, clock: Clock) {
+    fn own_clock(&mut self, clock: Clock) {
         let ahead = clock.wall_ms.cast_signed().saturating_sub(clock.mono.as_millis() as i64);
         let step = self.wall_ahead.replace(ahead).map_or(0, |before| ahead.saturating_sub(before));
         if step.abs() > CLOCK_STEP_MS {
@@ -168,7 +172,22 @@ impl<S: Stamper> GroupCore<S> {
         if self.is_damaged() {
             return Some(Unfit::Damaged);
         }
-        (self.clock_error_ms() != 0).then_some(Unfit::ClockOff)
+        // The only voter has no member to which it could hand over.
+        let has_leaped = self.health.wall.leap_ms().is_some() && self.membership.voters.len() > 1;
+        (has_leaped || self.clock_error_ms() != 0).then_some(Unfit::ClockOff)
+    }
+
+    /// Takes a reading of the local clocks, without a recent leap of the wall clock.
+    pub(super) fn read_clock(&mut self, clock: Clock) {
+        let had_leaped = self.health.wall.leap_ms().is_some();
+        self.clock = self.health.wall.read(clock, &self.tuning);
+        self.health.own_clock(self.clock);
+        match (had_leaped, self.health.wall.leap_ms()) {
+            (false, Some(leap_ms)) => tracing::warn!(group = %self.group, leap_ms, "the wall clock has leaped, and \
+                is ignored for now: check the time synchronisation"),
+            (true, None) => tracing::info!(group = %self.group, "the wall clock counts again"),
+            _ => {}
+        }
     }
 
     /// Returns the correction from the local wall clock to the group's time, in ms. It is 0 if the
@@ -193,14 +212,20 @@ impl<S: Stamper> GroupCore<S> {
     /// Records the wall clock that a peer's message carried.
     pub(super) fn note_peer_clock(&mut self, peer: RaftId, wall_ms: u64) {
         let ahead_ms = wall_ms.cast_signed().saturating_sub(self.clock.wall_ms.cast_signed());
-        self.health.heard_clock(peer, ahead_ms, self.clock.mono);
+        let now = self.clock.mono;
+        self.health.heard_clock(peer, ahead_ms, now);
         if !self.is_off(ahead_ms) {
             self.health.stepped_ms = 0;
+        }
+        if self.health.wall.awaits_judgement(now) {
+            // A follower hears only its leader, and has no median.
+            let peers_ahead_ms = self.health.median_ahead_ms(&self.membership.voters, now).unwrap_or(ahead_ms);
+            self.health.wall.judge(peers_ahead_ms, &self.tuning);
         }
     }
 
     fn is_off(&self, ms: i64) -> bool {
-        Duration::from_millis(ms.unsigned_abs()) > self.tuning.clock_off_max
+        self.tuning.is_clock_off(ms)
     }
 
     /// Returns the store time for new entries, in ms since 1970: the wall clock, corrected if it is

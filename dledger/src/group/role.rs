@@ -45,9 +45,10 @@ pub enum Unfit {
     /// [`GroupTuning::disk_hang`](crate::group::GroupTuning::disk_hang).
     #[error("its disk hangs")]
     DiskHangs,
-    /// The replica should not lead, because its wall clock differs from its group's median by more
-    /// than [`GroupTuning::clock_off_max`](crate::group::GroupTuning::clock_off_max).
-    #[error("its wall clock differs too much from the other members' clocks")]
+    /// The replica should not lead, because its wall clock has just leaped, or differs from its
+    /// group's median, by more than
+    /// [`GroupTuning::clock_off_max`](crate::group::GroupTuning::clock_off_max).
+    #[error("its wall clock differs too much from the other members' clocks, or has just leaped")]
     ClockOff,
     /// The replica may lack entries that it has acknowledged. The replica abstains from elections
     /// until those entries are back in its log.

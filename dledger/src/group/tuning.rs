@@ -86,6 +86,9 @@ pub struct GroupTuning {
     /// Maximum difference between a replica's wall clock and the median of its group's clocks. A
     /// replica whose clock is further off should not lead.
     pub clock_off_max: Duration,
+    /// Time for which a replica ignores a leap of its wall clock by more than
+    /// [`GroupTuning::clock_off_max`]. It covers a few polls of a time server.
+    pub clock_leap_hold: Duration,
     /// Maximum lag of a member, in bytes, up to which the old log segments that it needs are kept.
     /// A member that lags more may need a snapshot.
     pub lag_hold_bytes: u64,
@@ -108,6 +111,13 @@ pub struct GroupTuning {
     /// Maximum bytes of queued proposals, by their size hints. A single larger proposal is accepted
     /// into an empty queue.
     pub queue_bytes_max: usize,
+}
+
+impl GroupTuning {
+    /// Whether two clocks that are `apart_ms` apart differ too much.
+    pub(super) fn is_clock_off(&self, apart_ms: i64) -> bool {
+        Duration::from_millis(apart_ms.unsigned_abs()) > self.clock_off_max
+    }
 }
 
 impl Default for GroupTuning {
@@ -137,6 +147,7 @@ impl Default for GroupTuning {
             disk_hang: Duration::from_secs(2),
             commit_stall_ticks: 60,
             clock_off_max: Duration::from_secs(2),
+            clock_leap_hold: Duration::from_secs(300),
             lag_hold_bytes: 20 << 30,
             lag_hold: Duration::from_secs(3_600),
             lag_hold_when_short: Duration::from_secs(3),

@@ -167,7 +167,10 @@ fn an_unfit_replica_says_so_and_takes_no_leadership() {
     all[old].disk_blocked = false;
     all[next].clock.wall_ms += 3_600_000;
     for _ in 0..10 {
-        all.iter_mut().for_each(|one| one.clock.mono += Duration::from_millis(500));
+        for one in &mut all {
+            one.clock.mono += Duration::from_millis(500);
+            one.clock.wall_ms += 500;
+        }
         all[next].core.tick();
         exchange(&mut all, &[1, 2, 3]);
     }

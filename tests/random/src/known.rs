@@ -26,7 +26,7 @@ enum Scope {
     Moment,
 }
 
-pub(crate) const KNOWN: [Known; 12] = [
+pub(crate) const KNOWN: [Known; 11] = [
     Known {
         name: "a stalled node carries out an old order",
         scope: Scope::Moment,
@@ -96,12 +96,6 @@ pub(crate) const KNOWN: [Known; 12] = [
         scope: Scope::Run,
         is_formed: |shape, _| shape.reads_clicks || (shape.trims_logs && shape.has_retries),
         symptoms: &[(Rule::Undelivered, CLICKS), (Rule::Undelivered, "fails-once")],
-    },
-    Known {
-        name: "the store times stay ahead after the clocks of a majority were wrong",
-        scope: Scope::Moment,
-        is_formed: |_, items| items.iter().filter(|item| matches!(item, Item::WrongClock { .. })).count() >= 2,
-        symptoms: &[(Rule::Messages, "early")],
     },
 ];
 

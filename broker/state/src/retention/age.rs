@@ -1,6 +1,6 @@
 //! Determines the age of log segments, using a clock that is distrusted after a jump.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use ledgermq_dledger::log::view::ViewError;
@@ -23,6 +23,9 @@ const CLOCK_STEP_MAX_MS: u64 = 2_000;
 /// Time for which deletion by age is suspended after a clock jump, so that an operator can correct
 /// a wrong clock.
 const CLOCK_REST: Duration = Duration::from_secs(60);
+
+/// Number of clock jumps that the ages of messages allow for.
+const JUMPS_MAX: usize = 16;
 
 /// A function that reads the log entry with a given Raft index. It returns `None` beyond the
 /// readable range.
@@ -136,16 +139,54 @@ fn search(frame_at: FrameAt<'_>, from: u64, to: u64) -> Result<LastMessage, View
 pub(super) struct SteadyClock {
     last: Option<(Instant, i64)>,
     rests_until: Option<Instant>,
+    jumps: VecDeque<Jump>,
+}
+
+/// A jump of the wall clock, in ms.
+#[derive(Debug, Clone, Copy)]
+struct Jump {
+    to_ms: i64,
+    by_ms: i64,
+}
+
+/// The time by which retention judges ages.
+#[derive(Debug, Clone)]
+pub struct AgeTime {
+    now_ms: i64,
+    /// The last jumps of the clock, oldest first.
+    jumps: VecDeque<Jump>,
+}
+
+impl AgeTime {
+    /// Returns the store time from which messages are younger than `retention_ms`. A jump of the
+    /// clock adds nothing to an age, because no consumer could read during that time.
+    pub fn young_ms(&self, retention_ms: u64) -> u64 {
+        let by_clock_ms = self.now_ms.saturating_sub_unsigned(retention_ms);
+        let mut young_ms = by_clock_ms;
+        for jump in self.jumps.iter().rev() {
+            if young_ms >= jump.to_ms {
+                break;
+            }
+            young_ms = young_ms.saturating_sub(jump.by_ms);
+        }
+        // After a jump back, a later time would reach the messages that were stored since.
+        young_ms.min(by_clock_ms).max(0).unsigned_abs()
+    }
 }
 
 impl SteadyClock {
-    pub(super) fn read(&mut self, mono: Instant, wall_ms: i64) -> Option<i64> {
+    pub(super) fn read(&mut self, mono: Instant, wall_ms: i64) -> Option<AgeTime> {
         let expected = self.last.map_or(wall_ms, |(at, ms)| ms + mono.duration_since(at).as_millis() as i64);
         if wall_ms.abs_diff(expected) > CLOCK_STEP_MAX_MS {
             self.rests_until = Some(mono + CLOCK_REST);
+            if self.jumps.len() == JUMPS_MAX {
+                self.jumps.pop_front();
+            }
+            self.jumps.push_back(Jump { to_ms: wall_ms, by_ms: wall_ms.saturating_sub(expected) });
         }
         self.last = Some((mono, wall_ms));
-        self.rests_until.is_none_or(|until| mono >= until).then_some(wall_ms)
+        let has_rested = self.rests_until.is_none_or(|until| mono >= until);
+        has_rested.then(|| AgeTime { now_ms: wall_ms, jumps: self.jumps.clone() })
     }
 }
 
@@ -163,13 +204,18 @@ mod tests {
         let began = Instant::now();
         let at = |s: u64| began + Duration::from_secs(s);
         let mut clock = SteadyClock::default();
-        assert_eq!(clock.read(began, 1_000_000), Some(1_000_000));
-        assert_eq!(clock.read(at(1), 1_001_100), Some(1_001_100));
-        assert_eq!(clock.read(at(2), 1_002_000 + 3_600_000), None);
-        assert_eq!(clock.read(at(3), 1_003_000 + 3_600_000), None);
-        assert_eq!(clock.read(at(4), 1_004_000), None, "and back");
-        assert_eq!(clock.read(at(63), 1_063_000), None);
-        assert_eq!(clock.read(at(64), 1_064_000), Some(1_064_000));
+        let mut young_ms = |s, wall_ms| clock.read(at(s), wall_ms).map(|time| time.young_ms(100_000));
+        assert_eq!(young_ms(0, 1_000_000), Some(900_000));
+        assert_eq!(young_ms(1, 1_001_000), Some(901_000));
+        assert_eq!(young_ms(2, 1_002_000 + 3_600_000), None);
+        assert_eq!(young_ms(4, 1_004_000), None, "and back");
+        assert_eq!(young_ms(63, 1_063_000), None);
+        assert_eq!(young_ms(64, 1_064_000), Some(964_000));
+        assert_eq!(young_ms(200, 1_200_000), Some(1_100_000));
+
+        assert_eq!(young_ms(300, 1_300_000 + 3_600_000), None, "a jump that lasts");
+        assert_eq!(young_ms(399, 1_399_000 + 3_600_000), Some(1_299_000));
+        assert_eq!(young_ms(400, 1_400_000 + 3_600_000), Some(1_300_000 + 3_600_000));
     }
 
     /// A segment's age is that of its last message, however many commands follow that message.
