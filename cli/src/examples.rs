@@ -110,6 +110,7 @@ const EXAMPLES: &[&str] = &[
     "ledgermq admin raft promote 10.0.0.4 -g broker-a",
     "ledgermq admin raft remove 10.0.0.1 -g broker-a",
     "ledgermq admin raft move 10.0.0.2 --client 10.0.0.9:10911 -g broker-a",
+    "ledgermq admin raft reset-time",
     "ledgermq admin raft history -g broker-a",
     "ledgermq admin raft unsafe-recover -g broker-a -c broker.toml",
     "ledgermq admin upgrade finish",

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledgermq_protocol::extension::code;
+use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{CreateTopic, DeleteTopicInNamesrv};
@@ -293,6 +293,19 @@ impl Admin {
     /// As [`Self::change_members`].
     pub async fn raise_level(&self, addr: &str, level: u32) -> Result<(), CallError> {
         self.order(addr, code::LEDGER_RAISE_LEVEL, &serde_json::json!({ "level": level })).await.map(drop)
+    }
+
+    /// Sets a broker name's store times back to its clocks, and returns by how much. That is zero
+    /// if they were not ahead. LedgerMQ 0.4.0 and later only.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] if the Raft group is ahead and below data format level 4. The call is
+    /// safe to repeat.
+    pub async fn reset_time(&self, broker_name: &str) -> Result<Duration, CallError> {
+        let request = RemotingCommand::request(code::LEDGER_RESET_TIME, 0);
+        let (_, answer) = self.change_at_leader(broker_name, &request).await?;
+        let set_back_ms = answer.ext.get(field::SET_BACK_MS);
+        Ok(Duration::from_millis(set_back_ms.and_then(|ms| ms.parse().ok()).unwrap_or(0)))
     }
 
     /// Returns a page of the undecided half messages at the leader at `addr` (a Remoting address).

@@ -266,6 +266,21 @@ tests:
               summary: "The clock of n1 differs from the other nodes, or has leaped."
               runbook_url: docs/metrics.md#a-clock-is-wrong
 
+  - name: The store times stay ahead after the clocks were repaired
+    interval: 5s
+    input_series:
+      - series: ledgermq_store_time_ahead_seconds{job="ledgermq", cluster="c", instance="n1", broker_name="a"}
+        values: 20x3 3600x20
+    alert_rule_test:
+      - { eval_time: 70s, alertname: LedgerMQStoreTimesAhead }
+      - eval_time: 90s
+        alertname: LedgerMQStoreTimesAhead
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: c, broker_name: a }
+            exp_annotations:
+              summary: "The store times of a are ahead of the clocks."
+              runbook_url: docs/metrics.md#the-store-times-are-ahead
+
   - name: A replica may abstain while it catches up
     interval: 5s
     input_series:

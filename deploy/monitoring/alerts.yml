@@ -157,6 +157,14 @@ groups:
           summary: "The clock of {{ $labels.instance }} differs from the other nodes, or has leaped."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#a-clock-is-wrong"
 
+      - alert: LedgerMQStoreTimesAhead
+        expr: max by (cluster, broker_name) (ledgermq_store_time_ahead_seconds) > 60
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The store times of {{ $labels.broker_name }} are ahead of the clocks."
+          runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/metrics.md#the-store-times-are-ahead"
+
       - alert: LedgerMQReplicaAbstains
         expr: ledgermq_abstains == 1
         for: 5m

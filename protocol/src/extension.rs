@@ -120,6 +120,9 @@ pub mod code {
     /// Asks a group's leader to raise the group's data format level. The JSON body has `level`. The
     /// response comes before the commit; [`LEDGER_RAFT_STATUS`] shows the applied level.
     pub const LEDGER_RAISE_LEVEL: i32 = 91008;
+    /// Sets a Raft group's store times back to its clocks, if they are ahead. No fields. The
+    /// response has [`super::field::SET_BACK_MS`]. The Raft group needs data format level 4.
+    pub const LEDGER_RESET_TIME: i32 = 91170;
     /// Asks a Raft group's leader to list or delete unused consumer groups. The bodies are defined
     /// in [`crate::prune`]. The Raft group needs data format level 2.
     pub const LEDGER_PRUNE_GROUPS: i32 = 91009;
@@ -241,6 +244,7 @@ pub mod code {
             LEDGER_DECIDE_HALF_MESSAGE => Some("LEDGER_DECIDE_HALF_MESSAGE"),
             LEDGER_ROOM => Some("LEDGER_ROOM"),
             LEDGER_RAISE_LEVEL => Some("LEDGER_RAISE_LEVEL"),
+            LEDGER_RESET_TIME => Some("LEDGER_RESET_TIME"),
             LEDGER_PRUNE_GROUPS => Some("LEDGER_PRUNE_GROUPS"),
             LEDGER_NODE_REPORT => Some("LEDGER_NODE_REPORT"),
             LEDGER_PLACEMENT => Some("LEDGER_PLACEMENT"),
@@ -298,6 +302,8 @@ pub mod key {
 
 /// Names of the header fields that the extensions use.
 pub mod field {
+    /// How far a Raft group's store times were set back, in ms. 0 if they were not ahead.
+    pub const SET_BACK_MS: &str = "ledgermqSetBackMs";
     /// Topic of a route watch (a long poll for route changes).
     pub const TOPIC: &str = "topic";
     /// The header field with a route's version: an opaque, non-zero 64-bit number in decimal. A

@@ -34,6 +34,11 @@ impl StuckMessages {
         queues.entry(key.clone()).or_default().extend(offsets.into_iter().map(|offset| (offset, until_ms)));
     }
 
+    /// Ends all skip periods. After the clock was set back, they would last far too long.
+    pub fn clear(&self) {
+        self.queues.lock().clear();
+    }
+
     /// Returns the first time after `now_ms` at which pops stop skipping a message of a queue.
     pub fn next_end_ms(&self, key: &GroupQueue, now_ms: u64) -> Option<u64> {
         self.queues.lock().get(key)?.values().copied().filter(|until_ms| *until_ms > now_ms).min()

@@ -8,7 +8,7 @@ use ledgermq_broker::connection::places::Rank;
 use ledgermq_broker::connection::responder::Responder;
 use ledgermq_broker::handler::admin::{
     backup, broker_config, broker_stats, census, clean_up, client_calls, clone_offset, connections, consume_stats,
-    link, old_messages, prune, reset_offset, rewind, runtime_info, subscription_group, topic, topic_stats,
+    link, old_messages, prune, reset_offset, reset_time, rewind, runtime_info, subscription_group, topic, topic_stats,
 };
 use ledgermq_broker::handler::client::{client_config, consumer_list, grpc_report, heartbeat};
 use ledgermq_broker::handler::lookup::{delayed, query_message, queue_units, view_message};
@@ -369,6 +369,8 @@ requests! {
             task!(members::change, replica, links);
         code::LEDGER_RAISE_LEVEL => AnyMember, ClusterUpdate, Operator, [is_private, is_audited],
             task!(upgrade::raise_level);
+        code::LEDGER_RESET_TIME => Leader, ClusterUpdate, Operator, [is_private, is_audited, is_repeatable],
+            task!(reset_time::reset_time);
         code::LEDGER_NODE_REPORT => AnyReplica, Node, Peer, [is_private], task!(placement::node_report, keeper);
         code::LEDGER_PLACEMENT => AnyReplica, Named(rights::placement), Operator, [is_private],
             task!(placement::placement, replica, keeper);

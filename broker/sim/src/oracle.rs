@@ -137,6 +137,7 @@ impl Oracle {
         self.groups.take(&command)?;
         match command {
             Command::RaiseLevel(step) => self.level = self.level.max(step.level),
+            Command::SetTimeBack(_) => return Err("no simulated client sets the time back".to_owned()),
             Command::PruneGroups(prune) => prune.groups.iter().try_for_each(|group| self.prune(group))?,
             Command::Genesis(genesis) => {
                 self.level = self.level.max(genesis.log_format);

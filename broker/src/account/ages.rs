@@ -14,9 +14,15 @@ const REMEMBERED_MAX: usize = 1 << 16;
 /// A queue's id, and an offset in that queue.
 type Place = (u32, u64);
 
-/// Returns the store time of the oldest message at these places, in ms since 1970. The result is
-/// remembered, because each scrape asks again for every stopped consumer group.
+/// Returns the store time of the oldest message at these places, in ms since 1970.
 pub(super) fn oldest_store_ms(replica: &Replica, topic: &Topic, places: &[Place]) -> Result<Option<u64>, Refusal> {
+    let stored_ms = remembered_oldest(replica, topic, places)?;
+    let times = replica.tables().store_times(replica.log.time_ms());
+    Ok(stored_ms.map(|stored_ms| times.counted_ms(stored_ms)))
+}
+
+/// Remembers each result, because each scrape asks again for every stopped consumer group.
+fn remembered_oldest(replica: &Replica, topic: &Topic, places: &[Place]) -> Result<Option<u64>, Refusal> {
     if places.is_empty() {
         return Ok(None);
     }

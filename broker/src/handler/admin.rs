@@ -17,6 +17,7 @@ pub(super) mod one_group;
 pub mod prune;
 pub mod readers;
 pub mod reset_offset;
+pub mod reset_time;
 pub mod rewind;
 pub mod runtime_info;
 pub mod subscription_group;

@@ -1,5 +1,5 @@
 //! Converts between store times and queue offsets, in the log and in the history. All calls block.
-//! Times are in ms since 1970, and never decrease within a queue.
+//! Times are in ms since 1970. They count as [`ledgermq_state::tables::StoreTimes`] says.
 
 use std::ops::Range;
 
@@ -37,13 +37,15 @@ pub(crate) fn first_offset_since(
 ) -> Result<u64, Refusal> {
     for _ in 0..SEARCHES_MAX {
         let local = topic.local_offsets(queue);
-        let found = search_log(replica, (topic, queue), local.clone(), time_ms)?;
+        let times = replica.tables().store_times(replica.log.time_ms());
+        let is_since = |store_ms| times.counted_ms(store_ms) >= time_ms;
+        let found = search_log(replica, (topic, queue), local.clone(), is_since)?;
         let remote = topic.remote_offsets(queue);
         if remote.is_empty() || found > remote.end {
             return Ok(found);
         }
         if remote.end == local.start {
-            return search_history(replica, (topic, queue), remote, time_ms, precision);
+            return search_history(replica, (topic, queue), remote, is_since, precision);
         }
     }
     Err(store_busy())
@@ -55,13 +57,13 @@ fn search_log(
     replica: &Replica,
     (topic, queue): (&Topic, u32),
     mut offsets: Range<u64>,
-    time_ms: u64,
+    is_since: impl Fn(u64) -> bool,
 ) -> Result<u64, Refusal> {
     // The first message is often young, and one read shows that.
     let mut middle = offsets.start;
     while !offsets.is_empty() {
         match local_record(replica, topic, queue, middle)? {
-            Some(record) if store_ms(&record)?.unsigned_abs() >= time_ms => offsets.end = middle,
+            Some(record) if is_since(store_ms(&record)?.unsigned_abs()) => offsets.end = middle,
             _ => offsets.start = middle + 1,
         }
         middle = offsets.start.midpoint(offsets.end);
@@ -73,15 +75,15 @@ fn search_history(
     replica: &Replica,
     (topic, queue): (&Topic, u32),
     offsets: Range<u64>,
-    time_ms: u64,
+    is_since: impl Fn(u64) -> bool + Copy,
     precision: Precision,
 ) -> Result<u64, Refusal> {
     let queue = queue_of(replica, topic, queue)?;
-    let listed = replica.history.rows.section_since(queue, offsets.clone(), time_ms);
+    let listed = replica.history.rows.section_since(queue, offsets.clone(), is_since);
     let found = match listed.map_err(|error| failed(replica, error))? {
         None => offsets.end,
-        Some(listed) if listed.section.first_ms >= time_ms => listed.section.first,
-        Some(listed) => match look_up(replica, |reader| reader.first_since(queue, &listed, time_ms)) {
+        Some(listed) if is_since(listed.section.first_ms) => listed.section.first,
+        Some(listed) => match look_up(replica, |reader| reader.first_since(queue, &listed, is_since)) {
             Err(_) if precision == Precision::ExactOrEarlier => listed.section.first,
             found => found?,
         },

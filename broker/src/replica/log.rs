@@ -157,6 +157,11 @@ impl Log {
         self.time_ms().max(self.stamped_ms())
     }
 
+    /// Returns how far the log's last timestamp is ahead of the Raft group's time, in ms.
+    pub fn ahead_ms(&self) -> u64 {
+        self.tables.last_store_ms().saturating_sub(self.time_ms())
+    }
+
     /// Returns a lower bound for the time that the leader assigns to new log entries, in ms
     /// since 1970.
     fn stamped_ms(&self) -> u64 {

@@ -31,6 +31,7 @@ mod recovery;
 mod retention;
 mod retries;
 mod round;
+mod set_back;
 mod snapshot;
 mod start;
 mod timers;

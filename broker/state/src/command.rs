@@ -29,6 +29,7 @@ mod link;
 mod locks;
 mod member_filters;
 mod pop;
+mod set_back;
 mod settings;
 mod start;
 mod timers;
@@ -67,6 +68,7 @@ pub use pop::{
     ACKS_PER_COMMAND_MAX, AckMessages, ChangeInvisibleTime, HandOut, INVISIBLE_MS_MAX, POPPED_MESSAGES_MAX,
     POPPED_QUEUES_MAX, PopMessages, PoppedQueue, RenewPops, SetRequestMode,
 };
+pub use set_back::{SET_BACK_LEVEL, SetTimeBack};
 pub use settings::{
     ATTRIBUTE_NAME_LEN_MAX, ATTRIBUTE_VALUE_LEN_MAX, ATTRIBUTES_MAX, GroupSettings, MESSAGE_TYPE, QUEUES_PER_TOPIC_MAX,
     RETRY_POLICY_LEN_MAX, SettingsError, TopicSettings, perm,
@@ -144,6 +146,8 @@ pub enum Command {
     SetRequestMode(SetRequestMode),
     /// Records when a consumer group has started in a topic.
     SetStart(SetStart),
+    /// Brings the log's time back to the leader's clock.
+    SetTimeBack(SetTimeBack),
     /// Records the different filters with which the members of a consumer group read a topic.
     SetMemberFilters(SetMemberFilters),
     /// Raises the Raft group's data format level. Only the log layer proposes it, never a request
@@ -333,6 +337,7 @@ impl Command {
             Command::ChangeInvisibleTime(_) => 20,
             Command::SetRequestMode(_) => 21,
             Command::SetStart(_) => 42,
+            Command::SetTimeBack(_) => 50,
             Command::RaiseLevel(_) => level::RAISE_LEVEL_KIND,
             Command::MarkGroups(_) => 23,
             Command::PruneGroups(_) => 24,
@@ -384,6 +389,7 @@ impl Command {
             Command::RenewPops(body) => self.encode_body(body),
             Command::SetRequestMode(body) => self.encode_body(body),
             Command::SetStart(body) => self.encode_body(body),
+            Command::SetTimeBack(body) => self.encode_body(body),
             Command::SetMemberFilters(body) => self.encode_body(body),
             Command::RaiseLevel(body) => self.encode_body(body),
             Command::MarkGroups(body) => self.encode_body(body),
@@ -424,6 +430,7 @@ impl Command {
                 Command::RenewPops(body) => body.encoded_len(),
                 Command::SetRequestMode(body) => body.encoded_len(),
                 Command::SetStart(body) => body.encoded_len(),
+                Command::SetTimeBack(body) => body.encoded_len(),
                 Command::SetMemberFilters(body) => body.encoded_len(),
                 Command::RaiseLevel(body) => body.encoded_len(),
                 Command::MarkGroups(body) => body.encoded_len(),
@@ -490,6 +497,7 @@ impl Command {
             20 => ChangeInvisibleTime::decode(body).map(Command::ChangeInvisibleTime),
             21 => SetRequestMode::decode(body).map(Command::SetRequestMode),
             42 => SetStart::decode(body).map(Command::SetStart),
+            50 => SetTimeBack::decode(body).map(Command::SetTimeBack),
             level::RAISE_LEVEL_KIND => RaiseLevel::decode(body).map(Command::RaiseLevel),
             23 => MarkGroups::decode(body).map(Command::MarkGroups),
             24 => PruneGroups::decode(body).map(Command::PruneGroups),
@@ -538,6 +546,7 @@ impl Command {
             Command::RenewPops(renewal) => renewal.check(),
             Command::SetRequestMode(set) => set.check(),
             Command::SetStart(set) => set.check(),
+            Command::SetTimeBack(set) => well_formed("the time", set.to_ms > 0),
             Command::SetMemberFilters(set) => set.check(),
             Command::RaiseLevel(step) => step.check(),
             Command::MarkGroups(mark) => group_use::check_groups(&mark.groups),

@@ -260,7 +260,10 @@ impl Planner {
             starts.truncate(starts.partition_point(|start| start.index < self.own_entries.start) + 1);
         }
         let old_segments = match &self.age_time {
-            Some(time) if retention.ms > 0 => self.ages.count_old(log, &starts, time.young_ms(retention.ms) as i64),
+            Some(time) if retention.ms > 0 => {
+                let times = self.waiting.tables.store_times(time.now_ms.unsigned_abs());
+                self.ages.count_old(log, &starts, times, time.young_ms(retention.ms) as i64)
+            }
             _ => 0,
         };
         Look { starts, old_segments, end, bytes_max: retention.bytes, missing_bytes }

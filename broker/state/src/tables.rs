@@ -22,6 +22,7 @@ mod pops;
 mod request_mode;
 mod resets;
 mod starts;
+mod store_times;
 mod timer;
 mod topic;
 mod topic_changes;
@@ -45,6 +46,7 @@ pub use locks::{GroupQueue, QueueLock};
 pub use offsets::{CommittedOffset, GroupOffset};
 pub use pops::HandedOutMessage;
 pub use request_mode::{GroupMode, GroupTopic};
+pub use store_times::StoreTimes;
 pub use timer::{Half, TimerPlace, WaitingCounts};
 pub use topic::{Topic, TopicKey};
 
@@ -97,6 +99,7 @@ pub struct Tables {
     topics_version: AtomicU64,
     groups_version: AtomicU64,
     last_store_ms: AtomicU64,
+    set_back_ms: AtomicU64,
     /// Number of offset resets that no consumer has picked up yet. Duplicated here so that every
     /// pull can read it without the lock on the offsets; it is nearly always 0.
     resets: AtomicUsize,
@@ -601,6 +604,7 @@ impl Tables {
         }
         self.topics_version.store(at.topics_version, Ordering::Release);
         self.groups_version.store(at.groups_version, Ordering::Release);
+        self.set_back_ms.store(at.set_back_ms, Ordering::Release);
         self.last_store_ms.store(at.last_store_ms, Ordering::Release);
         *self.waiting.write() = at.waiting;
         *self.applied.write() = at.frame;
@@ -636,6 +640,7 @@ impl Tables {
         *self.kept.write() = other.kept();
         self.topics_version.store(other.topics_version(), Ordering::Release);
         self.groups_version.store(other.groups_version(), Ordering::Release);
+        self.set_back_ms.store(other.set_back_ms.load(Ordering::Acquire), Ordering::Release);
         self.last_store_ms.store(other.last_store_ms(), Ordering::Release);
         *self.waiting.write() = other.waiting();
         *self.applied.write() = other.applied();
@@ -661,5 +666,6 @@ pub struct AppliedMarks {
     pub(crate) topics_version: u64,
     pub(crate) groups_version: u64,
     pub(crate) last_store_ms: u64,
+    pub(crate) set_back_ms: u64,
     pub(crate) waiting: WaitingCounts,
 }

@@ -34,6 +34,7 @@ mod quota;
 mod raft;
 mod recover;
 mod resend;
+mod reset_time;
 mod revision;
 mod secrets;
 mod session;
@@ -328,6 +329,8 @@ enum RaftCommand {
     Replace(members::ReplaceArgs),
     /// Change the addresses of a member
     Move(members::MoveArgs),
+    /// Set the store times back to the nodes' clocks, after those clocks were ahead
+    ResetTime,
     /// Last resort when a majority is permanently lost: make this stopped node's replica the only
     /// member of its group
     UnsafeRecover(recover::RecoverArgs),
@@ -432,6 +435,7 @@ async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
             RaftCommand::Remove(of) => members::remove(session, of).await,
             RaftCommand::Replace(of) => members::replace(session, of).await,
             RaftCommand::Move(of) => members::move_member(admin, of, *json).await,
+            RaftCommand::ResetTime => reset_time::reset_time(session).await,
             RaftCommand::UnsafeRecover(_) => unreachable!("handled before the session is created"),
         },
     }

@@ -69,17 +69,22 @@ impl Reader {
         }
     }
 
-    /// Returns the offset of a section's first message that was stored at or after `time_ms`, or
+    /// Returns the offset of a section's first message whose store time satisfies `is_since`, or
     /// the section's end.
     ///
     /// # Errors
     /// The section's pack cannot be read.
-    pub fn first_since(&self, queue: HistoryQueue, listed: &ListedSection, time_ms: u64) -> Result<u64, HistoryError> {
+    pub fn first_since(
+        &self,
+        queue: HistoryQueue,
+        listed: &ListedSection,
+        is_since: impl Fn(u64) -> bool,
+    ) -> Result<u64, HistoryError> {
         let (pack, footer) = self.open(listed)?;
-        let entry = footer.blocks_from(queue, 0).iter().find(|entry| entry.last_ms >= time_ms);
+        let entry = footer.blocks_from(queue, 0).iter().find(|entry| is_since(entry.last_ms));
         let Some(entry) = entry else { return Ok(listed.section.end) };
         let block = self.block_of(&pack, entry)?;
-        let older = block.decoded().take_while(|(record, _)| (record.store_timestamp_ms() as u64) < time_ms);
+        let older = block.decoded().take_while(|(record, _)| !is_since(record.store_timestamp_ms() as u64));
         Ok(block.offsets().start + older.count() as u64)
     }
 

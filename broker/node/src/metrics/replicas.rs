@@ -131,6 +131,11 @@ const GAUGES: &[Figure] = &[
         "Time by which a mirror is behind RocketMQ, otherwise 0. It grows while no `admin link create` runs.",
         |replica| link_progress(replica).lag_seconds(replica.log.time_ms()).unwrap_or(0),
     ),
+    (
+        "ledgermq_store_time_ahead_seconds",
+        "Time by which the store times of new messages are ahead of the group's clocks. 0 on a follower and a mirror.",
+        |replica| if replica.serves() && !replica.tables().is_mirror() { replica.log.ahead_ms() / 1_000 } else { 0 },
+    ),
     ("ledgermq_topics", "Number of topics in the group, excluding retry and dead-letter topics.", |replica| {
         replica.tables().topic_count().saturating_sub(replica.tables().group_topic_count()) as u64
     }),

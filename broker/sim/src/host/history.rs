@@ -203,8 +203,10 @@ impl Remote<'_> {
         };
         reader.with_key(&query, &mut visit).map_err(unreadable)?;
         let offsets = self.first..self.first + self.messages.len() as u64;
-        let section = reader.rows.section_since(self.queue, offsets, time_ms).map_err(unreadable)?;
-        let by_time = section.map(|it| reader.first_since(self.queue, &it, time_ms)).transpose().map_err(unreadable)?;
+        let is_since = |store_ms| store_ms >= time_ms;
+        let section = reader.rows.section_since(self.queue, offsets, is_since).map_err(unreadable)?;
+        let by_time =
+            section.map(|it| reader.first_since(self.queue, &it, is_since)).transpose().map_err(unreadable)?;
         let older = self.messages.partition_point(|stored| stored.store_ms < wanted.store_ms) as u64;
         let found = [
             by_position.is_some_and(|record| is_record_of(wanted, &record)),

@@ -130,6 +130,7 @@ fn table(replica: &Replica, with_accounts: bool) -> BTreeMap<String, String> {
         replica.surprising_sends(),
         replica.unattended_problems(PROBLEMS_MAX),
         replica.catalogue.problems.lock().clone(),
+        Vec::from_iter(super::reset_time::problem(replica)),
         paused_retention(replica).unwrap_or_default(),
         shortened_retentions(replica),
         replica.history.problems(replica.tables(), PROBLEMS_MAX),

@@ -46,6 +46,7 @@ pub fn review_due(replica: &Replica) {
     let (reviewed_ms, now_ms) = (alarms.reviewed_ms(), replica.log.clock_ms());
     if now_ms + SMALL_STEP_MS < reviewed_ms {
         alarms.clear();
+        replica.clients.stuck.clear();
     }
     if alarms.begin_completion() {
         let all: Vec<GroupQueue> = replica.tables().with_pops(|pops| pops.iter().map(|(key, _)| key.clone()).collect());

@@ -23,6 +23,9 @@ pub(super) fn digest(machine: &BrokerMachine) -> Result<u64, ApplyError> {
     let tables = &machine.tables;
     let mut parts = Parts(Digest::new(CrcAlgorithm::Crc64Nvme));
     parts.number(tables.last_store_ms());
+    if let Some(set_back_ms) = tables.set_back_ms() {
+        parts.number(set_back_ms);
+    }
     parts.number(tables.topics_version());
     parts.number(tables.groups_version());
     parts.bytes(&tables.genesis().map(|genesis| genesis.encode_to_vec()).unwrap_or_default());

@@ -59,6 +59,8 @@ pub(super) struct LiveState {
     pub(super) kept: FirstKeptFrame,
     pub(super) timers: LiveTimers,
     pub(super) last_store_ms: u64,
+    /// The time to which the log was last set back, or 0.
+    pub(super) set_back_ms: u64,
     pub(super) topics_version: u64,
     pub(super) groups_version: u64,
     pub(super) accounts: Accounts,
@@ -161,6 +163,7 @@ impl LiveState {
             | Command::ChangeHistory(_)
             | Command::MoveTimers(_)
             | Command::CheckHalves(_)
+            | Command::SetTimeBack(_)
             | Command::SetLink(_) => {
                 unreachable!("BrokerMachine applies this command itself, because it needs files or the store")
             }

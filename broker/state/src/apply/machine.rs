@@ -315,8 +315,9 @@ impl BrokerMachine {
             self.write_batch(applied.index)?;
         }
         if self.stored < applied.index {
-            let LiveState { last_store_ms, topics_version, groups_version, .. } = self.live;
-            let row = AppliedRow { last_store_ms, topics_version, groups_version, ..AppliedRow::new(applied) };
+            let LiveState { last_store_ms, set_back_ms, topics_version, groups_version, .. } = self.live;
+            let row =
+                AppliedRow { last_store_ms, set_back_ms, topics_version, groups_version, ..AppliedRow::new(applied) };
             let row = row.with_waiting(self.live.timers.counts());
             self.batch.put(Family::Meta, rows::meta::APPLIED, &row.encode_to_vec());
             self.stored = applied.index;
@@ -325,6 +326,7 @@ impl BrokerMachine {
     }
 
     fn publish(&mut self) {
+        self.tables.raise_last_store_ms(self.live.last_store_ms);
         for advance in &mut self.touched {
             let key = advance.topic.key();
             let Some(live) = self.live.topics.get_mut(&key.name).filter(|live| live.topic.key() == key) else {
@@ -345,9 +347,9 @@ impl BrokerMachine {
                 self.unpunched.insert((key, queue));
             }
         }
-        let LiveState { last_store_ms, topics_version, groups_version, .. } = self.live;
-        let waiting = self.live.timers.counts();
-        let at = AppliedMarks { frame: self.applied.at, topics_version, groups_version, last_store_ms, waiting };
+        let LiveState { last_store_ms, set_back_ms, topics_version, groups_version, .. } = self.live;
+        let (frame, waiting) = (self.applied.at, self.live.timers.counts());
+        let at = AppliedMarks { frame, topics_version, groups_version, last_store_ms, set_back_ms, waiting };
         self.tables.publish(&self.live.effects, at);
     }
 
@@ -569,6 +571,10 @@ impl BrokerMachine {
             Command::MoveTimers(timers) => self.move_timers(index, &timers),
             Command::CheckHalves(checks) => self.check_halves(index, &checks),
             Command::SetLink(set) => self.set_link(index, *set),
+            Command::SetTimeBack(set) => {
+                self.live.set_time_back(set.to_ms, &mut self.batch);
+                Ok(())
+            }
             command => {
                 self.live.command(index, command, &self.tables);
                 Ok(())

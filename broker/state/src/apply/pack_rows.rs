@@ -69,18 +69,18 @@ impl PackRows {
         Ok(found)
     }
 
-    /// Returns the first section of `offsets` that ends at or after `time_ms`.
+    /// Returns the first section of `offsets` whose last store time satisfies `is_since`.
     pub fn section_since(
         &self,
         queue: HistoryQueue,
         mut offsets: Range<u64>,
-        time_ms: u64,
+        is_since: impl Fn(u64) -> bool,
     ) -> Result<Option<ListedSection>, KvError> {
         let mut found = None;
         while !offsets.is_empty() {
             let middle = offsets.start.midpoint(offsets.end);
             match self.section(queue, middle)? {
-                Some(row) if row.section.last_ms >= time_ms => (offsets.end, found) = (row.section.first, Some(row)),
+                Some(row) if is_since(row.section.last_ms) => (offsets.end, found) = (row.section.first, Some(row)),
                 Some(row) => offsets.start = row.section.end,
                 // A trim has deleted this message during the search.
                 None => offsets.start = middle + 1,

@@ -176,7 +176,7 @@ impl LiveState {
         }
     }
 
-    fn change_pops(&mut self, key: GroupQueue, changes: Vec<PopChange>) {
+    pub(super) fn change_pops(&mut self, key: GroupQueue, changes: Vec<PopChange>) {
         if !changes.is_empty() {
             self.pops.change(&key, &changes);
             self.effects.push(Effect::PopsChanged { key, changes });

@@ -140,6 +140,7 @@ fn load(kv: &dyn Kv, tables: &Tables, applied: &AppliedRow) -> Result<LiveState,
         kept: FirstKeptFrame { index: keep.index, pos: keep.pos },
         timers: LiveTimers::new(applied.waiting()),
         last_store_ms: applied.last_store_ms,
+        set_back_ms: applied.set_back_ms,
         topics_version: applied.topics_version,
         groups_version: applied.groups_version,
         ..LiveState::default()
@@ -237,6 +238,7 @@ fn load(kv: &dyn Kv, tables: &Tables, applied: &AppliedRow) -> Result<LiveState,
         topics_version: applied.topics_version,
         groups_version: applied.groups_version,
         last_store_ms: applied.last_store_ms,
+        set_back_ms: applied.set_back_ms,
         waiting: applied.waiting(),
     };
     tables.publish(&effects, at);

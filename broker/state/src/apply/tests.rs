@@ -19,6 +19,7 @@ mod queues;
 mod resets;
 mod retention;
 mod semantics;
+mod set_back;
 mod snapshot;
 mod starts;
 mod timers;

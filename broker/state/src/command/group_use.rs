@@ -79,6 +79,7 @@ impl Command {
             | Command::PutHalfTopic(_)
             | Command::CheckHalves(_)
             | Command::SetMemberFilters(_)
+            | Command::SetTimeBack(_)
             | Command::RaiseLevel(_)
             | Command::SetAccess(_)
             | Command::SetCatalogue(_)

@@ -62,6 +62,7 @@ impl Command {
             Command::RaiseLevel(_) => FIRST_LEVEL,
             Command::MarkGroups(_) | Command::PruneGroups(_) => GROUP_USE_LEVEL,
             Command::SetStart(_) => super::START_LEVEL,
+            Command::SetTimeBack(_) => super::SET_BACK_LEVEL,
             Command::SetMemberFilters(_) => super::MEMBER_FILTERS_LEVEL,
             Command::SetCatalogue(_) | Command::NotedChange(_) => super::CATALOGUE_LEVEL,
             Command::SetLink(_) => super::LINK_LEVEL,

@@ -124,6 +124,14 @@ fn golden_bytes_of_a_start() {
     assert_eq!(Command::decode(1, set.encode()).unwrap(), set);
 }
 
+/// The encoding of `SetTimeBack` must never change, because old logs must stay readable.
+#[test]
+fn golden_bytes_of_a_set_back() {
+    let set = Command::SetTimeBack(SetTimeBack { to_ms: 300 });
+    assert_eq!(set.encode(), &b"\x32\0\x01\0\x08\xac\x02"[..]);
+    assert_eq!(Command::decode(1, set.encode()).unwrap(), set);
+}
+
 /// The encoding of `TrimQueues` must never change, because old logs must stay readable.
 #[test]
 fn golden_bytes_of_a_trim() {

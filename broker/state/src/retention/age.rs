@@ -8,6 +8,8 @@ use ledgermq_dledger::log::{FirstFrame, LogView};
 use ledgermq_dledger::{Frame, LogPos};
 use ledgermq_protocol::message::record::Records;
 
+use crate::tables::StoreTimes;
+
 /// Maximum number of log entries that one retention pass reads, backwards, to find a segment's last
 /// message. It takes several passes if more entries without messages follow that message, as with
 /// idle producers and active consumers.
@@ -50,12 +52,18 @@ pub(super) struct Ages {
 
 impl Ages {
     /// Counts the leading segments of `starts` that have no message stored at or after `young_ms`.
-    pub(super) fn count_old(&mut self, log: &LogView, starts: &[FirstFrame], young_ms: i64) -> usize {
+    pub(super) fn count_old(
+        &mut self,
+        log: &LogView,
+        starts: &[FirstFrame],
+        times: StoreTimes,
+        young_ms: i64,
+    ) -> usize {
         let Some(begin) = starts.first() else { return 0 };
         self.last = self.last.split_off(&begin.pos);
         let frame_at = |index| log.frames(index, 0).map(|frames| frames.into_iter().next());
         let is_old = |pair: &&[FirstFrame]| match self.last_ms(&frame_at, &pair[0], &pair[1]) {
-            Ok(last_ms) => last_ms.is_some_and(|last_ms| last_ms < young_ms),
+            Ok(last_ms) => last_ms.is_some_and(|last_ms| counted_ms(times, last_ms) < young_ms),
             // An unreadable segment does not count as old. Repairing it is the scrubber's job.
             Err(error) => {
                 tracing::debug!(%error, "cannot determine the age of a segment");
@@ -67,9 +75,15 @@ impl Ages {
 
     /// Like [`Self::count_old`], but continues the searches that would take further passes. If they
     /// take too long, every segment counts as old, so that the forecast stays an upper bound.
-    pub(super) fn count_old_at_once(&mut self, log: &LogView, starts: &[FirstFrame], young_ms: i64) -> usize {
+    pub(super) fn count_old_at_once(
+        &mut self,
+        log: &LogView,
+        starts: &[FirstFrame],
+        times: StoreTimes,
+        young_ms: i64,
+    ) -> usize {
         for _ in 0..FORECAST_SEARCHES_MAX {
-            let old = self.count_old(log, starts, young_ms);
+            let old = self.count_old(log, starts, times, young_ms);
             if !matches!(starts.get(old).and_then(|start| self.last.get(&start.pos)), Some(LastMessage::Before(_))) {
                 return old;
             }
@@ -79,14 +93,14 @@ impl Ages {
 
     /// Returns the age at `now_ms` of each segment between two of `starts`. A segment whose last
     /// message is not found yet counts as being as young as the segment after it.
-    pub(super) fn ages_ms(&mut self, log: &LogView, starts: &[FirstFrame], now_ms: u64) -> Vec<u64> {
+    pub(super) fn ages_ms(&mut self, log: &LogView, starts: &[FirstFrame], times: StoreTimes, now_ms: u64) -> Vec<u64> {
         let Some(begin) = starts.first() else { return Vec::new() };
         self.last = self.last.split_off(&begin.pos);
         let frame_at = |index| log.frames(index, 0).map(|frames| frames.into_iter().next());
         let (mut ages_ms, mut age_ms) = (vec![0; starts.len() - 1], 0);
         for (at, pair) in starts.windows(2).enumerate().rev() {
             if let Ok(Some(last_ms)) = self.last_ms(&frame_at, &pair[0], &pair[1]) {
-                ages_ms[at] = now_ms.saturating_sub(last_ms.max(0).unsigned_abs());
+                ages_ms[at] = now_ms.saturating_sub(counted_ms(times, last_ms).max(0).unsigned_abs());
                 // A segment without messages says nothing about the age of those before it.
                 age_ms = if last_ms == i64::MIN { age_ms } else { ages_ms[at] };
             } else {
@@ -112,6 +126,15 @@ impl Ages {
             LastMessage::Before(_) => None,
             LastMessage::StoredAt(ms) => Some(ms),
         })
+    }
+}
+
+/// Returns the time that counts for a segment's last message.
+fn counted_ms(times: StoreTimes, last_ms: i64) -> i64 {
+    match last_ms {
+        // These mark a segment without messages, and an undecodable record.
+        i64::MIN | i64::MAX => last_ms,
+        _ => times.counted_ms(last_ms.cast_unsigned()).cast_signed(),
     }
 }
 
@@ -152,7 +175,7 @@ struct Jump {
 /// The time by which retention judges ages.
 #[derive(Debug, Clone)]
 pub struct AgeTime {
-    now_ms: i64,
+    pub(super) now_ms: i64,
     /// The last jumps of the clock, oldest first.
     jumps: VecDeque<Jump>,
 }

@@ -15,7 +15,12 @@ pub fn forecast_start(log: &LogView, tables: &Tables, retention: Retention, now_
     starts.retain(|start| start.pos.0 <= end);
     let old_segments = match retention.ms {
         0 => 0,
-        ms => Ages::default().count_old_at_once(log, &starts, now_ms.saturating_sub(ms) as i64),
+        ms => Ages::default().count_old_at_once(
+            log,
+            &starts,
+            tables.store_times(now_ms),
+            now_ms.saturating_sub(ms) as i64,
+        ),
     };
     let look = Look { starts, old_segments, end, bytes_max: retention.bytes, missing_bytes: 0 };
     look.uncounted().map_or(0, |goal| goal.first.pos.0)

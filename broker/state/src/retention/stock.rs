@@ -41,7 +41,7 @@ impl Stock {
         let Some((last, _)) = blocks.last() else { return Ok(Vec::from_iter(gone)) };
         borders.truncate(last + 1);
         let consumed = Backlog::of(tables, &self.queues).consumed_between(&borders);
-        let ages_ms = self.ages.ages_ms(log, &starts[..=*last], now_ms);
+        let ages_ms = self.ages.ages_ms(log, &starts[..=*last], tables.store_times(now_ms), now_ms);
         let mut from = 0;
         let candidate = |(to, freed_bytes): (usize, u64)| {
             let segments = std::mem::replace(&mut from, to)..to;

@@ -107,6 +107,7 @@ fn alters_mirror(command: &Command, stage: Stage) -> bool {
         | Command::ChangeInvisibleTime(_)
         | Command::RenewPops(_)
         | Command::CheckHalves(_)
+        | Command::SetTimeBack(_)
         | Command::TrimQueues(_)
         | Command::TruncatePrefix(_) => true,
         _ => false,

@@ -85,6 +85,6 @@ pub(super) fn lives(projection: &Projection, hand_out: &HandOut) -> bool {
 /// Returns the timestamp for a POP command. It is never earlier than that of a previous log entry,
 /// under any leader, or than `seen_ms`, the time that the request handler used.
 fn stamp(projection: &mut Projection, seen_ms: u64, now_ms: u64) -> u64 {
-    projection.last_store_ms = seen_ms.max(now_ms).max(projection.last_store_ms);
+    projection.last_store_ms = projection.command_ms(seen_ms, now_ms);
     projection.last_store_ms
 }

@@ -32,8 +32,10 @@ pub(super) struct Projection {
     pub(super) group_topics: usize,
     /// Total number of queues over all topics.
     pub(super) queues: usize,
-    /// The last store timestamp assigned. The next one is never smaller.
+    /// The last store timestamp assigned. Only [`Self::set_time_back`] lowers it.
     pub(super) last_store_ms: u64,
+    /// The time to which the log was last set back.
+    set_back_ms: Option<u64>,
     /// Log position before which messages are deleted.
     pub(super) kept_pos: u64,
     /// Raft index of this leader's last entry that begins a topic's history, or 0.
@@ -82,11 +84,32 @@ pub(super) struct ProjectedTopic {
     rotation: u32,
 }
 
+/// Time after a set-back in which a handler may still have read the old time, in ms. A handler
+/// waits no longer for its proposal.
+const OLD_TIME_LINGERS_MS: u64 = 10_000;
+
 impl Projection {
+    /// Lowers the last timestamp to `to_ms`.
+    pub(super) fn set_time_back(&mut self, to_ms: u64) {
+        if to_ms < self.last_store_ms {
+            (self.last_store_ms, self.set_back_ms) = (to_ms, Some(to_ms));
+        }
+    }
+
+    /// Returns the timestamp for a command whose handler has read the time `seen_ms`. It is never
+    /// before the log's last timestamp.
+    pub(super) fn command_ms(&self, seen_ms: u64, now_ms: u64) -> u64 {
+        // A time from before the set-back would take the log ahead again.
+        let may_be_old = self.set_back_ms.is_some_and(|at_ms| now_ms.abs_diff(at_ms) < OLD_TIME_LINGERS_MS);
+        let asked_ms = if may_be_old { now_ms } else { now_ms.max(seen_ms) };
+        asked_ms.max(self.last_store_ms)
+    }
+
     /// Creates the leader's projected state, starting from the current applied state.
     pub(super) fn of(tables: &Tables) -> Self {
         let mut projection = Projection {
             last_store_ms: tables.last_store_ms(),
+            set_back_ms: tables.set_back_ms(),
             group_topics: tables.group_topic_count(),
             kept_pos: tables.kept().pos,
             last_asked_index: tables.applied_index(),

@@ -16,6 +16,8 @@ impl StampedTime {
     /// the time of the Raft group's clock, `last_ms` the last applied timestamp, and `mono_ms` a
     /// monotonic time.
     pub fn read(&mut self, clock_ms: u64, last_ms: u64, mono_ms: u64) -> u64 {
+        // The last timestamp falls only if an operator has set the log's time back.
+        self.behind = self.behind.filter(|(from_ms, _)| *from_ms <= last_ms);
         let gone_on = |(from_ms, seen_ms): (u64, u64)| from_ms.saturating_add(mono_ms.saturating_sub(seen_ms) / 2);
         let mut now_ms = self.behind.map_or(0, gone_on);
         if last_ms > now_ms {

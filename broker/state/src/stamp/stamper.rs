@@ -84,7 +84,11 @@ impl<T> BrokerStamper<T> {
                         // may lengthen leases but must not make them overlap. The time that the
                         // request handler put into `at_ms` keeps advancing while the clock is
                         // behind.
-                        lock.at_ms = lock.at_ms.max(now_ms).max(projection.last_store_ms);
+                        lock.at_ms = projection.command_ms(lock.at_ms, now_ms);
+                        Ok(())
+                    }
+                    Command::SetTimeBack(set) => {
+                        set.to_ms = now_ms;
                         Ok(())
                     }
                     Command::PopMessages(pop) => check_pop(projection, &self.tables, pop, now_ms),
@@ -302,6 +306,7 @@ fn admit_command(
             commit.offsets.iter().try_for_each(|commit| check_offset(projection, tables, commit))?;
         }
         Command::LockQueues(lock) => retain_lockable(projection, tables, lock),
+        Command::SetTimeBack(set) => projection.set_time_back(set.to_ms),
         // `admit` has already timestamped and checked these commands.
         Command::PopMessages(_) | Command::ChangeInvisibleTime(_) | Command::RenewPops(_) | Command::MarkGroups(_) => {}
         Command::PruneGroups(prune) => {

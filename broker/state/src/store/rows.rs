@@ -130,6 +130,9 @@ pub(crate) struct AppliedRow {
     /// Number of half messages that are parked: kept, but no longer checked with their producer.
     #[prost(uint64, tag = "11")]
     pub(crate) parked_halves: u64,
+    /// The time to which the log was last set back, or 0.
+    #[prost(uint64, tag = "20")]
+    pub(crate) set_back_ms: u64,
 }
 
 impl AppliedRow {

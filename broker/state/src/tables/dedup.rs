@@ -97,6 +97,17 @@ impl DedupWindow {
         true
     }
 
+    /// Lowers all later store times to `to_ms`, and calls `changed` for each such message.
+    pub(crate) fn set_back(&self, to_ms: u64, mut changed: impl FnMut(CopyId, &FirstCopy)) {
+        let ids = &mut *self.ids.lock();
+        for id in &ids.in_order {
+            if let Some(copy) = ids.copies.get_mut(id).filter(|copy| copy.store_ms > to_ms) {
+                copy.store_ms = to_ms;
+                changed(*id, copy);
+            }
+        }
+    }
+
     /// Restores a remembered message id from the store; call it oldest first. Returns `false` for a
     /// duplicate id, which means that the store is damaged.
     pub(crate) fn restore(&self, id: CopyId, copy: FirstCopy) -> bool {

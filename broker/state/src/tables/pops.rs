@@ -17,7 +17,7 @@ pub struct HandedOutMessage {
     /// belongs.
     pub popped_ms: u64,
     /// Time from which the popped message can be delivered again, ms since 1970. It is compared
-    /// with the timestamps of log entries, and is later than `popped_ms`.
+    /// with the timestamps of log entries.
     pub visible_ms: u64,
     /// Number of times that the message was handed out.
     pub times: u32,

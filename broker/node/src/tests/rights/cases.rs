@@ -281,6 +281,7 @@ fn cluster() -> Vec<Case> {
         case("Super", fields(code::LEDGER_LINK_COPY, "")).answered(Answer::SYSTEM_ERROR),
         case("Super", fields(code::LEDGER_LINK_RECORDS, "")).answered(Answer::SYSTEM_ERROR),
         case(CLUSTER_UPDATE, body(code::LEDGER_RAISE_LEVEL, json!({"level": LEVEL}))),
+        case(CLUSTER_UPDATE, body(code::LEDGER_RESET_TIME, json!({}))),
         case(CLUSTER_UPDATE, body(code::LEDGER_PLAY_FAULT, json!({"fault": "none"}))),
         // No node of these tests reports, so no layout exists.
         case(CLUSTER_GET, body(code::LEDGER_PLACEMENT, json!({}))).answered(Answer::SERVICE_NOT_AVAILABLE),
