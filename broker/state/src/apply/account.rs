@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::live::LiveState;
 use crate::books::{Book, DeletedRange};
-use crate::command::{ACCOUNT_LEVEL, AccountName, Booking, InheritBooks, InheritedBook};
+use crate::command::{ACCOUNT_LEVEL, AccountName, Booking, InheritBooks, InheritedBook, PutTopic};
 use crate::tables::{AccountEffect, Effect, GroupQueue, GroupTopic, QueuePops, Tables, TopicKey, is_owed, reader_of};
 
 /// Maximum number of deleted topics in which a consumer group keeps a book. The totals of further
@@ -109,12 +109,26 @@ impl LiveState {
     fn settle_queue(&mut self, of: &GroupTopic, queue: u32, offset: Option<u64>) {
         let live = &self.topics[&of.topic.name];
         let first = live.first(queue);
-        if offset.unwrap_or(0) >= first || !is_owed(&live.topic, queue, offset) {
+        if offset.unwrap_or(0) >= first || self.accounts.books.get(of).is_some_and(|it| it.settled(queue) >= Some(first))
+        {
             return;
         }
-        if self.accounts.books.get(of).is_none_or(|book| book.owed_from(queue, offset) < first) {
+        if is_owed(&live.topic, queue, offset) {
             let deletions = self.accounts.deletions.get(&of.topic).cloned().unwrap_or_default();
             self.book(of).settle(queue, offset, first, &deletions);
+        } else {
+            self.book(of).set_settled(queue, Some(first));
+        }
+    }
+
+    /// Settles a topic's accounts before `put` changes its read queues. The change would otherwise
+    /// hide or invent the losses in a queue without an offset.
+    pub(super) fn book_read_queues(&mut self, put: &PutTopic, tables: &Tables) {
+        let Some(topic) = self.topics.get(put.topic.as_str()).map(|live| &live.topic) else { return };
+        if self.keeps_accounts() && put.replace && put.settings.read_queues != topic.settings().read_queues {
+            for of in self.accounts_in(topic.key(), tables) {
+                self.settle(&of, tables);
+            }
         }
     }
 
@@ -263,7 +277,8 @@ impl LiveState {
     fn book_remainder(&mut self, of: &GroupTopic, tables: &Tables) -> u64 {
         let (topic, booking, mut stored) = (Arc::clone(&self.topics[&of.topic.name].topic), self.booking, 0);
         for queue in 0..topic.queue_count() {
-            let offset = self.offset_of(of, queue, tables);
+            let (offset, end) = (self.offset_of(of, queue, tables), self.topics[&of.topic.name].next[queue as usize]);
+            stored += end;
             if !is_owed(&topic, queue, offset) {
                 continue;
             }
@@ -274,11 +289,9 @@ impl LiveState {
                 tables,
             );
             let first = self.accounts.books.get(of).map_or(offset.unwrap_or(0), |book| book.owed_from(queue, offset));
-            let end = self.topics[&of.topic.name].next[queue as usize];
             if first < end {
                 self.book(of).record(queue, first..end, booking);
             }
-            stored += end;
         }
         stored
     }

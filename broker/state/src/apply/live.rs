@@ -119,7 +119,10 @@ impl LiveState {
         self.clear_marks(&command);
         match command {
             Command::Genesis(genesis) => self.genesis(index, genesis),
-            Command::PutTopic(put) | Command::PutHalfTopic(put) => self.put_topic(index, put),
+            Command::PutTopic(put) | Command::PutHalfTopic(put) => {
+                self.book_read_queues(&put, tables);
+                self.put_topic(index, put);
+            }
             Command::DeleteTopic(delete) => self.delete_topics(index, [delete.topic], tables),
             Command::PutSubscriptionGroup(put) => self.put_group(index, put),
             Command::DeleteSubscriptionGroup(delete) => {

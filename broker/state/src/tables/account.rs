@@ -115,7 +115,8 @@ pub fn reader_of(key: &GroupTopic) -> &str {
 }
 
 /// Whether a consumer group with this offset is owed the messages of a queue. A group never gets an
-/// offset in a queue that was taken away from the consumers before the group began.
+/// offset in a queue that was taken away from the consumers before the group began. The
+/// messages of such a queue count as passed.
 pub(crate) fn is_owed(topic: &Topic, queue: u32, offset: Option<u64>) -> bool {
     offset.is_some() || queue < topic.settings().read_queues
 }
@@ -176,13 +177,16 @@ impl Tables {
         let pops = self.pops.read();
         let popped = BTreeMap::from_iter(pops.in_topic(group, topic.key()).map(|(key, popped)| (key.queue, popped)));
         let (mut account, mut backlog) = (Account::default(), Vec::new());
-        for (queue, offset) in (0..).zip(offsets).filter(|(queue, offset)| is_owed(topic, *queue, *offset)) {
+        for (queue, offset) in (0..).zip(offsets) {
             let (first, end) = (topic.min_offset(queue), topic.next_offset(queue));
+            account.stored += end;
+            if !is_owed(topic, queue, offset) {
+                continue;
+            }
             if book.owed_from(queue, offset) < first {
                 Arc::make_mut(&mut book).settle(queue, offset, first, &deletions);
             }
             let waiting = book.owed_from(queue, offset).min(end)..end;
-            account.stored += end;
             backlog.extend(count_queue(&mut account, queue, waiting, popped.get(&queue).copied(), now_ms));
         }
         drop(pops);

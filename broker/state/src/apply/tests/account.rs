@@ -232,6 +232,24 @@ fn a_deleted_topic_leaves_its_losses_until_they_are_removed() {
     assert_eq!((accounts.len(), &*accounts[0].topic, accounts[0].unnoted), (CLOSED_BOOKS_MAX + 1, "", 3));
 }
 
+/// The group has no offset in the second queue, so only the topic's settings make it owed.
+#[test]
+fn a_change_of_the_read_queues_neither_hides_nor_invents_a_loss() {
+    let mut world = World::new();
+    let put = |queues| {
+        Command::PutTopic(PutTopic { topic: "A".into(), settings: TopicSettings::plain(queues), replace: true })
+    };
+    let incarnation = world.incarnation("A");
+    let trim = |first| Command::TrimQueues(TrimQueues { topic: "A".into(), incarnation, first_offsets: vec![0, first] });
+    world.run([put(2), world.commit("g", 10)]);
+    world.log.propose(vec![send("A", 1, &["x"; 5], "", from_template(1))]);
+    world.run([trim(2), put(1)]);
+    let account = world.account("g");
+    assert_eq!((account.stored, account.deleted_total(), account.waiting), (15, 2, 0));
+    world.run([trim(4), put(2)]);
+    assert_eq!((world.records("g"), world.account("g").waiting), (vec![(0..2, Cause::TopicRetention)], 1));
+}
+
 /// All commands are in one batch, in which the tables still show the old offsets.
 #[test]
 fn removed_offsets_are_owed_nothing() {
