@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ledgermq_protocol::names;
-
 use super::live::LiveState;
 use crate::command::{AccountName, CommitOffsets};
 use crate::plant::{self, Bug};
@@ -130,7 +128,7 @@ impl LiveState {
         }
         self.forget_starts(|other| *other == of);
         // A group's account in its own topics needs no offset, so it begins anew.
-        if names::topic_group(&name.topic) == Some(&name.group) {
+        if self.has_account(&of, tables) {
             self.open_book(&of);
         }
         self.effects.push(Effect::OffsetsRemoved { key: of, queues });

@@ -295,6 +295,19 @@ fn a_retired_groups_account_lives_on_in_its_heir() {
     assert_eq!(inherited.records[0].broker_name, "broker-d");
 }
 
+/// The removal must not begin an account for a group that does not exist yet.
+#[test]
+fn a_later_group_has_lost_no_earlier_retry() {
+    let mut world = World::new();
+    let put = PutTopic { topic: "%RETRY%late".into(), settings: TopicSettings::plain(1), replace: false };
+    world.run([Command::PutTopic(put)]);
+    world.send("%RETRY%late", 5);
+    let remove = Command::RemoveOffsets(AccountName { group: "late".into(), topic: "%RETRY%late".into() });
+    let trim = |first| world.trim("%RETRY%late", first, Cause::Purge);
+    world.run([trim(1), remove, trim(3), put_group("late")]);
+    assert_eq!((world.account("late").deleted_total(), world.account("late").uncounted), (0, 3));
+}
+
 /// An earlier release applies the same log, and must reach the same state.
 #[test]
 fn the_account_begins_with_its_level() {
