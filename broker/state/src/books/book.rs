@@ -47,6 +47,20 @@ pub struct Book {
     /// In an inherited book: the broker name that has handed it over last.
     #[prost(string, optional, tag = "11")]
     pub handed_by: Option<String>,
+    /// By queue id: the skips that have left the records. A replay must still take them back.
+    #[prost(btree_map = "uint32, message", tag = "12")]
+    unlisted_skips: BTreeMap<u32, UnlistedSkips>,
+}
+
+/// Skipped messages of one queue. Their gaps are forgotten, so a replay that begins among them may
+/// take back too few, but never too many.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+struct UnlistedSkips {
+    /// Offset of the first message.
+    #[prost(uint64, tag = "1")]
+    first: u64,
+    #[prost(uint64, tag = "2")]
+    messages: u64,
 }
 
 /// Consecutive messages of one queue that the group has missed by one cause.
@@ -127,7 +141,12 @@ impl Book {
 
     fn push(&mut self, record: Record) {
         if self.records.len() >= RECORDS_MAX {
-            self.records.remove(0);
+            let Record { queue, first, end, booking, .. } = self.records.remove(0);
+            if booking.cause == RESET {
+                let skips = self.unlisted_skips.entry(queue).or_insert(UnlistedSkips { first, messages: 0 });
+                skips.first = skips.first.min(first);
+                skips.messages += end - first;
+            }
         }
         self.records.push(record);
     }
@@ -135,6 +154,7 @@ impl Book {
     /// Whether a reset has skipped a message at or after `offset`.
     pub(crate) fn has_skips_from(&self, queue: u32, offset: u64) -> bool {
         self.records.iter().any(|it| it.is_skip_in(queue) && it.end > offset)
+            || self.unlisted_skips.get(&queue).is_some_and(|skips| skips.first + skips.messages > offset)
     }
 
     /// Takes back the skips from `offset` on, because those messages come again.
@@ -145,6 +165,12 @@ impl Book {
             record.end = end;
         }
         self.records.retain(|record| record.first < record.end);
+        if let Some(skips) = self.unlisted_skips.get_mut(&queue) {
+            let kept = skips.messages.min(offset.saturating_sub(skips.first));
+            *self.missed.entry(RESET).or_default() -= skips.messages - kept;
+            skips.messages = kept;
+        }
+        self.unlisted_skips.retain(|_, skips| skips.messages > 0);
     }
 
     /// Marks all settled losses as noted.
@@ -161,6 +187,7 @@ impl Book {
     /// Ends the book of queues that have stored `messages` in all. The book must be settled.
     pub(crate) fn close(&mut self, index: u64, messages: u64) {
         self.settled.clear();
+        self.unlisted_skips.clear();
         self.delayed_retries = 0;
         (self.closed_with, self.closed_index) = (Some(messages), index);
     }

@@ -214,6 +214,22 @@ fn the_totals_stay_exact_beyond_the_bounds() {
     assert_eq!((account.records.len(), account.unlisted()), (RECORDS_MAX, count - RECORDS_MAX as u64));
 }
 
+/// A message must not count both as skipped and as waiting.
+#[test]
+fn a_replay_takes_back_skips_that_have_left_the_records() {
+    let mut world = World::new();
+    let count = RECORDS_MAX as u64 + 3;
+    world.send("A", 2 * count as usize);
+    for offset in (0..count).map(|n| 2 * n) {
+        world.run([world.pop(offset..offset + 2, vec![offset])]);
+    }
+    world.run([world.reset(2 * count, true)]);
+    assert_eq!((world.account("g").skipped, world.account("g").unlisted()), (count, 3));
+    let mut world = world.restart();
+    world.run([world.reset(0, false)]);
+    assert_eq!((world.account("g").skipped, world.account("g").waiting), (0, 2 * count + 10));
+}
+
 #[test]
 fn a_deleted_topic_leaves_its_losses_until_they_are_removed() {
     let mut world = World::new();
