@@ -5,7 +5,7 @@
 //! load.rs, peers (Java, Go) -- Event lines --> file --> History::read --> checker.rs
 //! ```
 //! All processes of a test run on one machine, so `t` (CLOCK_MONOTONIC, ns) is comparable across
-//! files. The clients' records hold no counters from a broker, so the checker never relies on the
+//! files. The clients' records hold no counters from a broker. Only [`Event::Missed`] comes from the
 //! broker's own account.
 
 use std::collections::{HashMap, HashSet};
@@ -176,6 +176,13 @@ pub enum Event {
         group: String,
         /// Name of the topic.
         topic: String,
+    },
+    /// A consumer group's account has recorded that the group will never get a message.
+    Missed {
+        /// Name of the consumer group.
+        group: String,
+        /// The test's id of the message.
+        id: String,
     },
     /// An announced deletion. Every other missing message is lost.
     Deletion(Deletion),

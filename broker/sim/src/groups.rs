@@ -25,7 +25,10 @@ impl OracleGroups {
                 self.marks.insert(put.group.clone(), None);
             }
             Command::MarkGroups(mark) => mark.groups.iter().for_each(|group| self.mark(group, mark.unused_since_ms)),
-            Command::CommitOffsets(commit) => commit.offsets.iter().for_each(|commit| self.mark(&commit.group, None)),
+            Command::CommitOffsets(commit) | Command::ResetOffsets(commit) | Command::TakeUpResets(commit) => {
+                commit.offsets.iter().for_each(|commit| self.mark(&commit.group, None));
+            }
+            Command::RemoveOffsets(name) => self.mark(&name.group, None),
             Command::LockQueues(lock) => self.mark(&lock.group, None),
             Command::UnlockQueues(unlock) => self.mark(&unlock.group, None),
             Command::PopMessages(pop) => self.mark(&pop.group, None),
@@ -54,6 +57,10 @@ impl OracleGroups {
         {
             self.mark(group, None);
         }
+    }
+
+    pub(super) fn exists(&self, group: &str) -> bool {
+        self.marks.contains_key(group)
     }
 
     fn mark(&mut self, group: &str, since_ms: Option<u64>) {

@@ -2,6 +2,7 @@
 //! their responses.
 
 mod access;
+mod accounts;
 mod checks;
 mod delays;
 mod grpc;
@@ -12,6 +13,7 @@ mod once;
 mod pops;
 mod prunes;
 mod retention;
+mod single_steps;
 mod trims;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,6 +37,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 pub use self::retention::{LogExtent, LogLimits};
+use self::single_steps::SingleSteps;
 use super::operations::{self, CLIENTS, GROUPS, REWOUND, TOPICS, Wish};
 use super::oracle::Oracle;
 use super::{keys, levels, timers};
@@ -110,6 +113,7 @@ pub struct BrokerHost {
     proposed_offsets: BTreeMap<Consumer, u64>,
     known_offsets: BTreeMap<Consumer, u64>,
     oracle: Oracle,
+    single_steps: SingleSteps,
     views: BTreeMap<RaftId, LogView>,
     waiting: BTreeMap<RaftId, WaitingMessages>,
     retention: bool,
@@ -164,6 +168,7 @@ impl BrokerHost {
             proposed_offsets: BTreeMap::new(),
             known_offsets: BTreeMap::new(),
             oracle: Oracle::default(),
+            single_steps: SingleSteps::new(),
             views: BTreeMap::new(),
             waiting: BTreeMap::new(),
             retention: plan.retention,
@@ -355,7 +360,7 @@ impl BrokerHost {
             return None;
         }
         match self.waiting.get(&node)?.before(index, pos).ok()? {
-            EarlierMessages::Nothing => Some(self.command(operations::truncate(index, pos), SendReceipt::Other)),
+            EarlierMessages::Nothing => Some(self.command(operations::truncate(index, pos, rng), SendReceipt::Other)),
             EarlierMessages::Messages(item) => Some(self.moved(item)),
             EarlierMessages::Unknown => None,
         }
@@ -447,6 +452,11 @@ impl Host for BrokerHost {
         }
         let rare = self.transient(node).or_else(|| self.set_access(node)).or_else(|| self.set_grpc());
         if let Some(operation) = rare.or_else(|| self.set_member_filters(node)).or_else(|| self.trim(node)) {
+            return operation;
+        }
+        if rng.random_ratio(1, 5)
+            && let Some(operation) = self.change_account(node, rng)
+        {
             return operation;
         }
         let topic = *TOPICS.choose(rng).expect("not empty");
@@ -618,9 +628,16 @@ impl Host for BrokerHost {
         // furthest.
         let Some(view) = self.views.get(&node) else { return Ok(()) };
         let to = machine.tables().applied_index();
-        let is_first = to > self.oracle.read;
-        self.oracle.read(view, to).map_err(|reason| Violation::new("log-makes-sense", reason))?;
-        if is_first {
+        let new_entries = to.saturating_sub(self.oracle.read) as usize;
+        if new_entries > 0 {
+            for frame in view.iter(self.oracle.read + 1).take(new_entries) {
+                let frame = frame.map_err(|error| Violation::new("log-makes-sense", error.to_string()))?;
+                let at_entry = |checker, reason| Violation::new(checker, format!("entry {}: {reason}", frame.at.index));
+                self.oracle.take(&frame).map_err(|reason| at_entry("log-makes-sense", reason))?;
+                let tables = self.single_steps.apply(&frame).map_err(|error| at_entry("applies", error.to_string()))?;
+                self.oracle.accounts.check(&tables).map_err(|reason| at_entry("books-balance", reason))?;
+            }
+            self.check_accounts(node, machine)?;
             let checked = self.oracle.pops.check(machine);
             checked.map_err(|reason| Violation::new("popped-by-one", format!("node {node}: {reason}")))?;
             self.sample_history(node)?;
@@ -634,6 +651,7 @@ impl Host for BrokerHost {
         };
         self.check_log()?;
         self.check_history(node)?;
+        self.check_accounts(node, machine)?;
         let oracle = &self.oracle;
         if machine.tables().kept().pos != oracle.kept_pos {
             let (kept, by_log) = (machine.tables().kept(), oracle.kept_pos);

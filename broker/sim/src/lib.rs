@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod accounts;
 mod bucket;
 pub mod disks;
 mod groups;

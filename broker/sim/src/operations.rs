@@ -4,10 +4,11 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::message::record::{self, Message};
 use ledgermq_protocol::names;
 use ledgermq_state::command::{
-    Command, CommitOffsets, DEDUP, DEDUP_WINDOW_MS, DeleteTopic, Genesis, GroupSettings, LockQueues, Member,
+    Booking, Command, CommitOffsets, DEDUP, DEDUP_WINDOW_MS, DeleteTopic, Genesis, GroupSettings, LockQueues, Member,
     OffsetCommit, PutSubscriptionGroup, PutTopic, QueueOfTopic, TopicSettings, TruncatePrefix, UnlockQueues, perm,
 };
 use ledgermq_state::stamp::{AutoCreate, Item, SendItem};
@@ -24,7 +25,7 @@ pub(super) const ONCE: &str = "once";
 pub(super) const ONCE_WINDOW_MS: i64 = 600_000;
 /// Consumer groups that exist from the start.
 pub(super) const GROUPS: [&str; 2] = ["billing", "audit"];
-/// A consumer group whose offsets are reset; created by [`Wish::Group`].
+/// A consumer group whose offsets are reset. It does not exist from the start.
 pub(super) const REWOUND: &str = "rewound";
 /// A consumer group in POP mode that exists from the start.
 pub(super) const POPPING: &str = "popping";
@@ -219,9 +220,10 @@ pub(super) fn lock(group: &str, client: &str, queue: QueueOfTopic, take: bool) -
     })
 }
 
-/// Builds the command that deletes the log before `pos`.
-pub(super) fn truncate(index: u64, pos: u64) -> Item {
-    Item::Command(Command::TruncatePrefix(TruncatePrefix { index, pos }))
+/// Builds the command that deletes the log before `pos`, for any of the possible causes.
+pub(super) fn truncate(index: u64, pos: u64, rng: &mut SmallRng) -> Item {
+    let cause = [Cause::RetentionMs, Cause::RetentionBytes, Cause::FullDisk][rng.random_range(0..3)];
+    Item::Command(Command::TruncatePrefix(TruncatePrefix { index, pos }).booked(Booking::of(cause)))
 }
 
 /// Builds the command that deletes a topic.

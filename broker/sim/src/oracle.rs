@@ -4,16 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledgermq_dledger::log::LogView;
 use ledgermq_dledger::{Frame, FrameKind};
+use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::message::record::{RecordRef, Records};
 use ledgermq_protocol::names;
 use ledgermq_state::command::{
-    Command, HistoryStep, LockQueues, OffsetCommit, TopicSettings, TrimQueues, UnlockQueues,
+    ACCOUNT_LEVEL, AccountName, Booking, Command, HistoryStep, LockQueues, OffsetCommit, TopicSettings, TrimQueues,
+    UnlockQueues,
 };
 use ledgermq_state::tables::Tables;
 
 use super::access::OracleAccess;
+use super::accounts::OracleAccounts;
 use super::groups::OracleGroups;
 use super::grpc::OracleGrpc;
 use super::operations::{ONCE, ONCE_WINDOW_MS, id_of};
@@ -33,7 +35,9 @@ pub(super) struct Stored {
 #[derive(Debug, Clone, Default)]
 pub(super) struct OracleTopic {
     pub(super) incarnation: u64,
-    queues: u32,
+    pub(super) queues: u32,
+    /// Number of the queues that consumers are told of. A change of the topic can lower it.
+    pub(super) read_queues: u32,
     pub(super) messages: BTreeMap<u32, Vec<Stored>>,
     /// Consumer offsets, by group and queue.
     pub(super) offsets: BTreeMap<(String, u32), u64>,
@@ -90,34 +94,24 @@ pub(super) struct Oracle {
     pub(super) groups: OracleGroups,
     pub(super) access: OracleAccess,
     pub(super) grpc: OracleGrpc,
-    level: u32,
+    pub(super) accounts: OracleAccounts,
+    pub(super) level: u32,
     last_store_ms: i64,
     /// Raft index of the last frame read.
     pub(super) read: u64,
 }
 
 impl Oracle {
-    /// Reads the log up to the applied entry `to`. Reading must keep up, because retention may
-    /// later delete the start of the log.
-    pub(super) fn read(&mut self, view: &LogView, to: u64) -> Result<(), String> {
-        if to <= self.read {
-            return Ok(());
-        }
-        for frame in view.iter(self.read + 1).take((to - self.read) as usize) {
-            let frame = frame.map_err(|error| error.to_string())?;
-            self.take(&frame).map_err(|reason| format!("entry {}: {reason}", frame.at.index))?;
-            self.read = frame.at.index;
-        }
-        Ok(())
-    }
-
-    fn take(&mut self, frame: &Frame) -> Result<(), String> {
+    /// Reads the next entry of the log. Reading must keep up, because retention may later delete
+    /// the start of the log.
+    pub(super) fn take(&mut self, frame: &Frame) -> Result<(), String> {
+        let mut booking = None;
         match frame.kind {
             FrameKind::Command => {
                 let command = Command::decode(frame.at.index, frame.payload.clone());
                 let mut command = command.map_err(|error| error.to_string())?;
-                command.take_booking();
-                self.command(frame.at.index, command)
+                booking = command.take_booking();
+                self.command(frame.at.index, command, booking.unwrap_or_default())?;
             }
             FrameKind::Messages => {
                 let mut at = frame.payload_pos().0;
@@ -126,14 +120,18 @@ impl Oracle {
                     self.original(&record, at)?;
                     at += record.len() as u64;
                 }
-                Ok(())
             }
-            FrameKind::Transition => self.transition(frame),
-            _ => Ok(()),
+            FrameKind::Transition => self.transition(frame)?,
+            _ => {}
         }
+        let mut accounts = std::mem::take(&mut self.accounts);
+        accounts.follow(self, booking.map(|booking| Cause::of_number(booking.cause)));
+        self.accounts = accounts;
+        self.read = frame.at.index;
+        Ok(())
     }
 
-    fn command(&mut self, index: u64, command: Command) -> Result<(), String> {
+    fn command(&mut self, index: u64, command: Command, booking: Booking) -> Result<(), String> {
         self.groups.take(&command)?;
         match command {
             Command::RaiseLevel(step) => self.level = self.level.max(step.level),
@@ -153,28 +151,9 @@ impl Oracle {
                 self.pops.delete(&delete.topic);
                 self.timers.delete(&delete.topic);
             }
-            Command::CommitOffsets(commit) => {
-                for OffsetCommit { group, topic, incarnation, queue, offset } in commit.offsets {
-                    let topic = self.topics.get_mut(&topic).filter(|topic| topic.incarnation == incarnation);
-                    if let Some(topic) = topic
-                        && !topic.resets.contains(&(group.clone(), queue))
-                    {
-                        topic.offsets.insert((group, queue), offset);
-                    }
-                }
-            }
+            Command::CommitOffsets(commit) => commit.offsets.into_iter().for_each(|commit| self.commit(commit)),
             Command::ResetOffsets(reset) => {
-                for OffsetCommit { group, topic, incarnation, queue, offset } in reset.offsets {
-                    if let Some(known) = self.topics.get(&topic).filter(|topic| topic.incarnation == incarnation) {
-                        let is_forward = known.offsets.get(&(group.clone(), queue)).is_none_or(|from| offset > *from);
-                        self.pops.reset(&topic, &group, queue, if is_forward || self.level < 3 { 0 } else { offset });
-                    }
-                    let topic = self.topics.get_mut(&topic).filter(|topic| topic.incarnation == incarnation);
-                    if let Some(topic) = topic {
-                        topic.resets.insert((group.clone(), queue));
-                        topic.offsets.insert((group, queue), offset);
-                    }
-                }
+                reset.offsets.into_iter().for_each(|reset| self.reset(reset, booking.skips_popped));
             }
             Command::TakeUpResets(taken) => {
                 for OffsetCommit { group, topic, incarnation, queue, offset } in taken.offsets {
@@ -222,19 +201,44 @@ impl Oracle {
             Command::AckMessages(ack) => self.pops.ack(&ack),
             Command::ChangeInvisibleTime(change) => self.pops.change(index, &change),
             Command::RenewPops(renewal) => self.pops.renew(&renewal),
-            Command::Booked(_) | Command::NoteLosses(_) | Command::RemoveOffsets(_) => {
-                return Err("no simulated client sends this command".to_owned());
-            }
+            Command::NoteLosses(name) => self.accounts.note(&name),
+            Command::RemoveOffsets(name) => self.remove_offsets(&name),
             Command::SetAccess(set) => self.access.take(set),
             Command::SetGrpc(set) => self.grpc.take(set),
             Command::InheritBooks(_) => return Err("no simulated group is retired".to_owned()),
             Command::SetRequestMode(_) | Command::SetStart(_) | Command::SetMemberFilters(_) => {}
-            Command::SetCatalogue(_) | Command::NotedChange(_) | Command::SetLink(_) => {
+            Command::SetCatalogue(_) | Command::NotedChange(_) | Command::SetLink(_) | Command::Booked(_) => {
                 return Err("no host proposes this".to_owned());
             }
             Command::PutSubscriptionGroup(_) | Command::DeleteSubscriptionGroup(_) | Command::MarkGroups(_) => {}
         }
         Ok(())
+    }
+
+    fn commit(&mut self, commit: OffsetCommit) {
+        let topic = self.topics.get_mut(&commit.topic).filter(|topic| topic.incarnation == commit.incarnation);
+        let key = (commit.group.clone(), commit.queue);
+        if let Some(topic) = topic.filter(|topic| !topic.resets.contains(&key)) {
+            topic.offsets.insert(key, commit.offset);
+            self.accounts.commit(&commit);
+        }
+    }
+
+    fn reset(&mut self, reset: OffsetCommit, skips_popped: bool) {
+        let OffsetCommit { group, topic: name, incarnation, queue, offset } = reset;
+        let Some(topic) = self.topics.get_mut(&name).filter(|topic| topic.incarnation == incarnation) else { return };
+        let is_forward = topic.offsets.insert((group.clone(), queue), offset).is_none_or(|from| offset > from);
+        let drops_all = is_forward || self.level < 3 || (skips_popped && self.level >= ACCOUNT_LEVEL);
+        self.pops.reset(&name, &group, queue, if drops_all { 0 } else { offset });
+        topic.resets.insert((group, queue));
+    }
+
+    fn remove_offsets(&mut self, name: &AccountName) {
+        self.accounts.remove(&name.group, |topic| topic == name.topic);
+        let Some(topic) = self.topics.get_mut(&name.topic) else { return };
+        topic.offsets.retain(|(group, _), _| *group != name.group);
+        topic.resets.retain(|(group, _)| *group != name.group);
+        (0..topic.queues).for_each(|queue| self.pops.reset(&name.topic, &name.group, queue, 0));
     }
 
     /// Compares a state machine's data format level with the one derived from the log.
@@ -246,6 +250,7 @@ impl Oracle {
     /// Removes the retry topic of a consumer group that was deleted as unused. The topic must hold
     /// no unconsumed message.
     fn prune(&mut self, group: &str) -> Result<(), String> {
+        self.accounts.remove(group, |_| true);
         let Some(retry) = self.topics.remove(&names::retry_topic(group)) else { return Ok(()) };
         for (queue, messages) in &retry.messages {
             let consumed = retry.offsets.get(&(group.to_owned(), *queue)).map_or(0, |offset| *offset as usize);
@@ -320,6 +325,7 @@ impl Oracle {
         let topic = self.topics.entry(name).or_insert(OracleTopic { incarnation: index, ..OracleTopic::default() });
         if topic.incarnation == index || replace {
             topic.queues = topic.queues.max(settings.queues());
+            topic.read_queues = settings.read_queues;
         }
     }
 

@@ -67,7 +67,7 @@ impl OraclePops {
                 let times = match before {
                     Some(hand) if hand.until_ms > pop.at_ms => continue,
                     Some(hand) => hand.times + 1,
-                    None if of.fresh.contains(offset) => 1,
+                    None if is_new && of.fresh.contains(offset) => 1,
                     None => continue,
                 };
                 self.again += u64::from(before.is_some());
@@ -128,6 +128,12 @@ impl OraclePops {
             (of.as_str(), by.as_str(), *at) != (topic, group, queue) || *offset < first
         };
         self.in_flight.retain(|place, _| stays(place));
+    }
+
+    /// Returns the number of deliveries of a group's unacknowledged messages in one queue.
+    pub(super) fn deliveries(&self, topic: &str, incarnation: u64, group: &str, queue: u32) -> BTreeMap<u64, u32> {
+        let place = |offset| (topic.to_owned(), incarnation, group.to_owned(), queue, offset);
+        self.in_flight.range(place(0)..place(u64::MAX)).map(|((.., offset), hand)| (*offset, hand.times)).collect()
     }
 
     pub(super) fn delete(&mut self, topic: &str) {

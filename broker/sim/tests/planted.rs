@@ -60,6 +60,17 @@ const COMMON: [&str; 26] = [
 /// deleted too early shows only under the few plans that leave no member behind.
 const RARE: [&str; 2] = [LogBug::UnchainedCrc.name(), LogBug::PrefixIgnoresFollowers.name()];
 
+/// One miscount for each cause of the account.
+const MISCOUNTS: [&str; 7] = [
+    Bug::RetentionMsMiscounted.name(),
+    Bug::RetentionBytesMiscounted.name(),
+    Bug::FullDiskMiscounted.name(),
+    Bug::TopicRetentionMiscounted.name(),
+    Bug::PurgeMiscounted.name(),
+    Bug::TopicDeletionMiscounted.name(),
+    Bug::ResetMiscounted.name(),
+];
+
 fn find(bugs: &[&'static str], seeds: Range<u64>) {
     let missed = sim::missed_bugs(bugs, seeds, run, |found| println!("{found}"));
     assert!(missed.is_empty(), "not found: {missed:?}; look for other seeds with `scripts/sim.sh --planted 2000`");
@@ -85,6 +96,12 @@ fn one_planted_bug_of_each_kind_is_found() {
     find(&bugs, 1..TRIED + 1);
 }
 
+/// The account's sum always fits, so only the model can show a message in the wrong count.
+#[test]
+fn a_miscount_in_each_cause_is_found() {
+    find(&MISCOUNTS, 1..TRIED + 1);
+}
+
 /// The simulator must find every deliberately injected bug. Otherwise its passing seeds would prove
 /// nothing.
 #[test]
@@ -96,7 +113,7 @@ fn every_planted_bug_is_found() {
     let search = std::env::var_os("LEDGERMQ_SIM_SEEDS").map(|_| seeds_from_env(SEARCHED));
     let bugs: Vec<&str> = match (only, &search) {
         (Some(bug), _) => vec![bug],
-        (None, Some(_)) => COMMON.into_iter().chain(RARE).collect(),
+        (None, Some(_)) => COMMON.into_iter().chain(MISCOUNTS).chain(RARE).collect(),
         (None, None) => COMMON.to_vec(),
     };
     find(&bugs, search.unwrap_or(1..TRIED + 1));

@@ -14,7 +14,7 @@ const TWICE: u64 = 50;
 
 /// Events that must each occur at least once in a simulation of many seeds; otherwise it proves
 /// nothing.
-const SOMETIMES: [&str; 40] = [
+const SOMETIMES: [&str; 51] = [
     "grown from one member",
     "last founder replaced",
     "return to the old program",
@@ -55,6 +55,18 @@ const SOMETIMES: [&str; 40] = [
     "message popped again",
     "popped message acknowledged",
     "late acknowledgement",
+    "waiting message skipped",
+    "popped message skipped",
+    "skip undone",
+    "loss noted",
+    "account removed",
+    // Each of these causes has deleted an unread message.
+    "retention_ms",
+    "retention_bytes",
+    "full_disk",
+    "topic_retention",
+    "purge",
+    "topic_deletion",
 ];
 
 /// Events that a run of thousands of seeds must encounter. A few hundred seeds may miss them by

@@ -5,6 +5,7 @@
 use ledgermq_dledger::plant::Bug as LogBug;
 #[cfg(not(test))]
 pub use ledgermq_dledger::plant::on;
+use ledgermq_protocol::account::Cause;
 
 ledgermq_dledger::planted_bugs! {
     /// Planted bug: offsets are served without asking a quorum whether this node still leads. The
@@ -83,6 +84,34 @@ ledgermq_dledger::planted_bugs! {
     HoldingsIgnored = "holdings-ignored",
     /// Planted bug: a gRPC producer's rollback is confirmed, but stored as a commit.
     RollbackCommits = "rollback-commits",
+    /// Planted bug: the account misses one of the messages that `retention_ms` deletes.
+    RetentionMsMiscounted = "retention-ms-miscounted",
+    /// Planted bug: the account misses one of the messages that `retention_bytes` deletes.
+    RetentionBytesMiscounted = "retention-bytes-miscounted",
+    /// Planted bug: the account misses one of the messages that full disks delete.
+    FullDiskMiscounted = "full-disk-miscounted",
+    /// Planted bug: the account misses one of the messages that a topic's retention deletes.
+    TopicRetentionMiscounted = "topic-retention-miscounted",
+    /// Planted bug: the account misses one of the messages that a purge deletes.
+    PurgeMiscounted = "purge-miscounted",
+    /// Planted bug: the account misses one of the messages that a topic's deletion takes.
+    TopicDeletionMiscounted = "topic-deletion-miscounted",
+    /// Planted bug: the account misses one of the messages that a reset skips.
+    ResetMiscounted = "reset-miscounted",
+}
+
+/// Whether a planted bug leaves out the first message of each range with this cause.
+pub(crate) fn miscounts(cause: Cause) -> bool {
+    match cause {
+        Cause::RetentionMs => on(Bug::RetentionMsMiscounted),
+        Cause::RetentionBytes => on(Bug::RetentionBytesMiscounted),
+        Cause::FullDisk => on(Bug::FullDiskMiscounted),
+        Cause::TopicRetention => on(Bug::TopicRetentionMiscounted),
+        Cause::Purge => on(Bug::PurgeMiscounted),
+        Cause::TopicDeletion => on(Bug::TopicDeletionMiscounted),
+        Cause::Reset => on(Bug::ResetMiscounted),
+        _ => false,
+    }
 }
 
 /// The names of all planted bugs: those of the log, then those of the broker.

@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use crate::item::{Harm, Item, Object, Victims};
 use crate::known;
 use crate::schedule::{LENGTH_MS, Schedule, Shape, Step};
-use crate::workload::{AUDIT, GROUPS, Library, ORDERS, REMINDERS, SCRATCH, SHIPMENTS, Service, TRANSFERS};
+use crate::workload::{AUDIT, CLICKS, GROUPS, Library, ORDERS, REMINDERS, SCRATCH, SHIPMENTS, Service, TRANSFERS};
 
 /// What a series asks of its schedules.
 #[derive(Debug, Clone, Default)]
@@ -125,7 +125,12 @@ const KINDS: [Kind; 36] = {
 
 /// Kinds that are drawn after all others. A row at the end leaves the other steps of each seed as
 /// they are, so a seed that has found a bug finds it again. The weight is the number of steps.
-const ADDED_KINDS: [Kind; 1] = [kind(List::Changes, 1, |_| Item::LengthenRetention)];
+const ADDED_KINDS: [Kind; 4] = [
+    kind(List::Changes, 1, |_| Item::LengthenRetention),
+    kind(List::Changes, 2, |dice| Item::SkipMessages { offset: dice.pick(&[0, 2, 5, 9]) }),
+    kind(List::Changes, 1, |dice| Item::NoteLosses { topic: dice.name(&[CLICKS, SCRATCH]) }),
+    kind(List::Changes, 1, |dice| Item::RemoveOffsets { topic: dice.name(&[CLICKS, SCRATCH]) }),
+];
 
 /// The topics that spread to Raft groups and leave them. Most services read the first one.
 const MOVED_TOPICS: [&str; 6] = [ORDERS, ORDERS, SHIPMENTS, REMINDERS, TRANSFERS, AUDIT];

@@ -23,6 +23,8 @@ pub(crate) enum Rule {
     Duplicate,
     /// The checker has found another anomaly, such as a wrong order.
     Messages,
+    /// An account differs from what has become of the messages.
+    Books,
     /// A queue cannot be read to its end.
     Unreadable,
     /// The replicas of a Raft group differ.

@@ -3,7 +3,7 @@
 use ledgermq_tests::network::Cut;
 use serde::{Deserialize, Serialize};
 
-use crate::workload::{CLICKS, Library, SCRATCH};
+use crate::workload::{ABSENT_GROUP, CLICKS, Library, SCRATCH};
 
 /// One fault, order or change. No item is the script of one bug: bugs come from their overlaps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +81,12 @@ pub(crate) enum Item {
     SetOffset { offset: u64 },
     /// A service's consumer group is reset to a topic's first message.
     ResetOffsets { service: String, topic: String },
+    /// The absent consumer group skips to an offset, or takes a skip back.
+    SkipMessages { offset: u64 },
+    /// `offset note` of the absent consumer group.
+    NoteLosses { topic: String },
+    /// `offset remove` of the absent consumer group.
+    RemoveOffsets { topic: String },
 
     /// A consumer stops, and returns.
     StopService { service: String },
@@ -200,6 +206,7 @@ impl Item {
             Item::ToggleRight => "the right",
             Item::SetQuota { .. } => "the quota",
             Item::SetOffset { .. } => "the offset",
+            Item::SkipMessages { .. } | Item::NoteLosses { .. } | Item::RemoveOffsets { .. } => ABSENT_GROUP,
             Item::ResetOffsets { service, .. } | Item::StopService { service } => service,
             Item::RestartProducers { library } => library.name(),
             _ => return None,

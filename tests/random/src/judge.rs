@@ -1,8 +1,9 @@
-//! The one judge. After the faults have ended, it makes five checks:
+//! The one judge. After the faults have ended, it makes six checks:
 //!
 //! | Check | Module |
 //! |---|---|
 //! | Nothing acknowledged is lost, unless a recorded order has deleted it | [`messages`], [`keys`] |
+//! | Each message was delivered, still waits, or lies in a recorded range | [`books`], [`absent`] |
 //! | Replicas are equal, and all Raft groups match the model | [`replicas`], [`facts`] |
 //! | The cluster is healthy, and nothing moves any more | [`health`] |
 //! | A planned step without a fault beside it has failed no call | [`calls`] |
@@ -10,6 +11,8 @@
 //!
 //! No check bounds a latency. A time limit only ends a wait that would never end.
 
+pub(crate) mod absent;
+pub(crate) mod books;
 pub(crate) mod calls;
 pub(crate) mod facts;
 pub(crate) mod health;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::finding::{Rule, Symptom};
 use crate::item::{Item, Object};
 use crate::schedule::Shape;
-use crate::workload::{CLICKS, PAYMENTS, SCRATCH, SHARED_GROUP, Service};
+use crate::workload::{PAYMENTS, SCRATCH};
 
 /// One fault of the product that has no repair yet.
 pub(crate) struct Known {
@@ -26,7 +26,7 @@ enum Scope {
     Moment,
 }
 
-pub(crate) const KNOWN: [Known; 11] = [
+pub(crate) const KNOWN: [Known; 8] = [
     Known {
         name: "a stalled node carries out an old order",
         scope: Scope::Moment,
@@ -77,26 +77,6 @@ pub(crate) const KNOWN: [Known; 11] = [
         is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Pack, .. })),
         symptoms: &[(Rule::Unreadable, "packs/"), (Rule::Restore, "packs/")],
     },
-    Known {
-        name: "`topic leave` deletes a history",
-        scope: Scope::Run,
-        is_formed: |shape, items| {
-            any(items, |it| matches!(it, Item::LeaveGroup { topic, .. } if shape.keeps_for_ever(topic)))
-        },
-        symptoms: &[(Rule::Lost, "nothing is there")],
-    },
-    Known {
-        name: "`topic leave` overlooks a stopped service of a shared consumer group",
-        scope: Scope::Moment,
-        is_formed: |_, items| any(items, |item| matches!(item, Item::LeaveGroup { .. })) && any(items, stops_a_sharer),
-        symptoms: &[(Rule::Undelivered, SHARED_GROUP)],
-    },
-    Known {
-        name: "retention deletes unread messages or retries, and nothing says so",
-        scope: Scope::Run,
-        is_formed: |shape, _| shape.reads_clicks || (shape.trims_logs && shape.has_retries),
-        symptoms: &[(Rule::Undelivered, CLICKS), (Rule::Undelivered, "fails-once")],
-    },
 ];
 
 fn any(items: &[&Item], holds: impl Fn(&Item) -> bool) -> bool {
@@ -122,11 +102,6 @@ fn hindered_per_group(items: &[&Item]) -> usize {
 
 fn rehearses_a_new_group(item: &Item) -> bool {
     matches!(item, Item::Rehearse { commands } if commands.iter().any(|command| command == "group add"))
-}
-
-fn stops_a_sharer(item: &Item) -> bool {
-    let Item::StopService { service } = item else { return false };
-    Service::named(service).is_some_and(|service| service.group == SHARED_GROUP)
 }
 
 /// Returns the known failures that the items of a whole schedule invite.

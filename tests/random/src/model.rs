@@ -17,6 +17,8 @@ pub(crate) enum Fact {
     Tries,
     /// The offset of the idle consumer group.
     Offset,
+    /// Whether the absent consumer group has its account in a topic.
+    Account(String),
     /// Whether the guest exists.
     User,
     /// Whether the partner has its right.
@@ -49,6 +51,10 @@ pub(crate) struct Model {
     possible: BTreeMap<Fact, Vec<String>>,
     /// When the short retention was lengthened, CLOCK_MONOTONIC in ns.
     pub(crate) lengthened_at: Option<u64>,
+    /// Since when all Raft groups keep accounts, CLOCK_MONOTONIC in ns.
+    pub(crate) counts_since: Option<u64>,
+    /// Number of the absent consumer group's losses that the operator has surely noted, by topic.
+    pub(crate) noted: BTreeMap<String, u64>,
 }
 
 impl Model {

@@ -25,7 +25,7 @@ struct Planted {
     symptoms: &'static [Symptom],
 }
 
-const PLANTED: [Planted; 8] = [
+const PLANTED: [Planted; 13] = [
     Planted { name: "early-ack", in_crate: "dledger", first_seed: 10, symptoms: &[(Rule::Lost, "")] },
     Planted { name: "timers-early", in_crate: "state", first_seed: 7, symptoms: &[(Rule::Messages, "too early")] },
     Planted {
@@ -63,6 +63,37 @@ const PLANTED: [Planted; 8] = [
         in_crate: "state",
         first_seed: 15,
         symptoms: &[(Rule::Crash, "panicked"), (Rule::Messages, "divergent")],
+    },
+    // No schedule lets `retention_bytes` or a full disk delete, so only the simulator has those two.
+    Planted {
+        name: "retention-ms-miscounted",
+        in_crate: "state",
+        first_seed: 1,
+        symptoms: &[(Rule::Books, "a range of retention_ms ")],
+    },
+    Planted {
+        name: "topic-retention-miscounted",
+        in_crate: "state",
+        first_seed: 1,
+        symptoms: &[(Rule::Books, "a range of topic_retention ")],
+    },
+    Planted {
+        name: "purge-miscounted",
+        in_crate: "state",
+        first_seed: 1,
+        symptoms: &[(Rule::Books, "a range of purge ")],
+    },
+    Planted {
+        name: "topic-deletion-miscounted",
+        in_crate: "state",
+        first_seed: 1,
+        symptoms: &[(Rule::Books, "a range of topic_deletion ")],
+    },
+    Planted {
+        name: "reset-miscounted",
+        in_crate: "state",
+        first_seed: 1,
+        symptoms: &[(Rule::Books, "a range of reset ")],
     },
 ];
 

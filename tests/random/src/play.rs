@@ -103,6 +103,9 @@ fn one(scene: &Scene, clients: &Clients, step: &Step, copies: &Mutex<Vec<Copy>>)
         Item::SetQuota { messages_per_second } => changes::set_quota(scene, *messages_per_second),
         Item::SetOffset { offset } => changes::set_offset(scene, *offset),
         Item::ResetOffsets { service, topic } => changes::reset_offsets(scene, service_named(service)?, topic),
+        Item::SkipMessages { offset } => changes::skip_messages(scene, *offset),
+        Item::NoteLosses { topic } => changes::note_losses(scene, topic),
+        Item::RemoveOffsets { topic } => changes::remove_offsets(scene, topic),
 
         Item::StopService { service } => {
             let service = service_named(service)?;

@@ -8,10 +8,13 @@ use ledgermq_tests::user::User;
 
 use crate::model::{ABSENT, Fact, topic_value};
 use crate::operator::list;
+use crate::play::changes::PRESENT;
 use crate::play::orders::{self, MEMBER, SERVING};
 use crate::scene::{APP, IDLE_GROUP, PARTNER, Scene, must_ask, persist};
 use crate::servers::Program;
-use crate::workload::{self, CLICKS, CLICKS_RETENTION_S, GROUPS, PAYMENTS, QUEUES, SCRATCH, TOPICS, Topic};
+use crate::workload::{
+    self, ABSENT_GROUP, BACKLOGS, Backlog, CLICKS, CLICKS_RETENTION_S, GROUPS, PAYMENTS, QUEUES, SCRATCH, TOPICS, Topic,
+};
 
 /// The value of the attribute `retention.ms` for a topic that is kept for ever.
 pub(crate) const FOR_EVER_MS: &str = "-1";
@@ -40,6 +43,7 @@ pub(crate) fn found_cluster(scene: &Scene) -> Result<()> {
         roster.group_count = scene.shape.group_count;
         roster.has_way_back = scene.shape.begins_on_release;
     }
+    scene.model.lock().counts_since = (!scene.shape.begins_on_release).then_some(0);
     for group in scene.shape.groups() {
         scene.model.lock().order(Fact::Group((*group).to_owned()), SERVING, true);
     }
@@ -71,6 +75,7 @@ pub(crate) fn create_names(scene: &Scene) -> Result<()> {
     allow_automatic_topic(scene, SCRATCH, &GROUPS);
     insist(scene, &format!("subscription set {IDLE_GROUP} --tries 10"))?;
     scene.model.lock().order(Fact::Tries, 10, true);
+    create_absent_group(scene)?;
     for service in workload::Service::all(scene.shape.reads_clicks) {
         insist(scene, &format!("subscription set {} --ordered {}", service.group, service.is_ordered))?;
         let subscription = |topic: &&str| Event::Subscription {
@@ -79,6 +84,16 @@ pub(crate) fn create_names(scene: &Scene) -> Result<()> {
             ordered: service.is_ordered,
         };
         scene.journal.record(service.topics.iter().map(subscription));
+    }
+    Ok(())
+}
+
+fn create_absent_group(scene: &Scene) -> Result<()> {
+    insist(scene, &format!("subscription set {ABSENT_GROUP} --tries 10"))?;
+    for Backlog { topic, groups, .. } in &BACKLOGS {
+        let starts = groups.iter().flat_map(|group| (0..QUEUES).map(move |queue| format!("{group}:{queue}=0")));
+        insist(scene, &format!("offset set -g {ABSENT_GROUP} -t {topic} {}", Vec::from_iter(starts).join(" ")))?;
+        scene.model.lock().order(Fact::Account((*topic).to_owned()), PRESENT, true);
     }
     Ok(())
 }

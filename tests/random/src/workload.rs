@@ -53,6 +53,27 @@ pub(crate) const PAYMENTS_GROUP: &str = GROUPS[1];
 /// Number of queues of a topic in each of its Raft groups.
 pub(crate) const QUEUES: u32 = 2;
 
+/// The consumer group of a service that is down for the whole run.
+pub(crate) const ABSENT_GROUP: &str = "away";
+
+/// A topic in which the [`ABSENT_GROUP`] has offsets.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    pub(crate) topic: &'static str,
+    /// The Raft groups with the offsets. Unread messages would keep any other group from retiring.
+    pub(crate) groups: &'static [&'static str],
+    /// The causes by which the consumer group can miss messages.
+    pub(crate) causes: &'static [&'static str],
+}
+
+const FIRST_TWO: &[&str] = GROUPS.split_at(2).0;
+
+pub(crate) const BACKLOGS: [Backlog; 3] = [
+    Backlog { topic: CLICKS, groups: FIRST_TWO, causes: &["topic_retention", "retention_ms"] },
+    Backlog { topic: SCRATCH, groups: FIRST_TWO, causes: &["purge", "topic_deletion", "retention_ms"] },
+    Backlog { topic: PAYMENTS, groups: &[PAYMENTS_GROUP], causes: &["reset"] },
+];
+
 /// A client library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -97,7 +118,7 @@ pub(crate) struct Service {
 }
 
 /// The consumer group that two services share, each with a topic of its own.
-pub(crate) const SHARED_GROUP: &str = "support";
+const SHARED_GROUP: &str = "support";
 
 const UNORDERED_TOPICS: &[&str] = &[ORDERS, REMINDERS, TRANSFERS, PAYMENTS, AUDIT];
 

@@ -27,20 +27,27 @@ fn receipts(history: &History) -> Vec<Receipt<'_>> {
 }
 
 /// Checks that each subscriber has received each acknowledged message, and again after a rewind.
+/// A subscriber is not owed a message that its account has recorded as missed.
 pub(super) fn check_owed(history: &History, sends: &[Send<'_>], report: &mut Report) {
     let last_times: HashMap<(&str, &str), u64> = receipts(history).iter().map(|it| ((it.group, it.id), it.t)).collect();
     let acked_in = |topic: &str| Vec::from_iter(sends.iter().filter(|it| it.topic == topic && it.acked_at().is_some()));
+    let mut missed = HashSet::new();
+    for event in &history.events {
+        if let Event::Missed { group, id } = event {
+            missed.insert((group.as_str(), id.as_str()));
+        }
+    }
     for event in &history.events {
         match event {
             Event::Subscription { group, topic, .. } => {
-                for send in acked_in(topic) {
+                for send in acked_in(topic).into_iter().filter(|send| !missed.contains(&(group, send.id))) {
                     if send.excuse != Excuse::Gone && !last_times.contains_key(&(group, send.id)) {
                         report.add(Anomaly::Undelivered, || format!("{} of {topic} to group {group}", send.id));
                     }
                 }
             }
             Event::Rewind { t, group, topic } => {
-                for send in acked_in(topic) {
+                for send in acked_in(topic).into_iter().filter(|send| !missed.contains(&(group, send.id))) {
                     let is_owed = send.excuse == Excuse::None && send.acked_at() < Some(*t);
                     if is_owed && last_times.get(&(group, send.id)) < Some(t) {
                         report

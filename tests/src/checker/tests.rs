@@ -561,6 +561,17 @@ fn a_deletion_of_consumed_messages_excuses_no_unread_one() {
 }
 
 #[test]
+fn only_its_own_account_excuses_a_subscriber() {
+    let mut book = HistoryBuilder::subscribed();
+    book.send("p", "a", 0, 0);
+    book.delete(None, Reach::Consumed);
+    book.put(|_| Event::Missed { group: "other".into(), id: "a".into() });
+    assert_eq!(book.anomalies(), [Anomaly::Undelivered]);
+    book.put(|_| Event::Missed { group: "r".into(), id: "a".into() });
+    assert_eq!(book.anomalies(), []);
+}
+
+#[test]
 fn a_successful_deletion_must_take_its_messages() {
     for (reach, expected) in [(Reach::Any, vec![]), (Reach::All, vec![Anomaly::Undeleted])] {
         let mut book = HistoryBuilder::subscribed();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ledgermq_dledger::RaftId;
 use ledgermq_dledger::log::LogView;
 use ledgermq_dledger_sim::Violation;
 use ledgermq_state::apply::BrokerMachine;
@@ -47,7 +48,14 @@ impl BrokerHost {
         self.counters.insert("later key for handles skipped", oracle.grpc.skipped);
         oracle.timers.count(&mut self.counters);
         oracle.pops.count(&mut self.counters);
+        self.counters.extend(&oracle.accounts.events);
         Ok(())
+    }
+
+    /// Checks the accounts of a replica that has applied exactly the entries of the model.
+    pub(super) fn check_accounts(&self, node: RaftId, machine: &BrokerMachine) -> Result<(), Violation> {
+        let checked = self.oracle.accounts.check(&machine.tables());
+        checked.map_err(|reason| Violation::new("books-balance", format!("node {node}: {reason}")))
     }
 }
 

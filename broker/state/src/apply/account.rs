@@ -109,7 +109,8 @@ impl LiveState {
     fn settle_queue(&mut self, of: &GroupTopic, queue: u32, offset: Option<u64>) {
         let live = &self.topics[&of.topic.name];
         let first = live.first(queue);
-        if offset.unwrap_or(0) >= first || self.accounts.books.get(of).is_some_and(|it| it.settled(queue) >= Some(first))
+        if offset.unwrap_or(0) >= first
+            || self.accounts.books.get(of).is_some_and(|it| it.settled(queue) >= Some(first))
         {
             return;
         }

@@ -8,6 +8,7 @@ use prost::Message;
 
 use super::deletions::Deletions;
 use crate::command::Booking;
+use crate::plant;
 
 /// Maximum number of records in a book. The oldest record goes first, and the totals stay.
 pub const RECORDS_MAX: usize = 256;
@@ -123,6 +124,7 @@ impl Book {
 
     /// Records that the group has missed these messages.
     pub(crate) fn record(&mut self, queue: u32, offsets: Range<u64>, booking: Booking) {
+        let offsets = offsets.start + u64::from(plant::miscounts(Cause::of_number(booking.cause)))..offsets.end;
         let (messages, is_noted) = (offsets.end - offsets.start, booking.cause == RESET);
         *self.missed.entry(booking.cause).or_default() += messages;
         self.unnoted += if is_noted { 0 } else { messages };

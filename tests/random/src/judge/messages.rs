@@ -7,21 +7,23 @@ use ledgermq_tests::checker::{self, Anomaly, Expect, Report};
 use ledgermq_tests::cluster::PATIENCE;
 use ledgermq_tests::history::{Deletion, Event, Reach, monotonic_ns};
 
+use super::books;
 use crate::finding::Rule;
 use crate::model::Fact;
 use crate::play::orders::RETIRING;
 use crate::reading::{self, Stored};
 use crate::scene::{Scene, persist};
-use crate::workload::{CLICKS, GROUPS, Service, TOPICS};
+use crate::workload::{CLICKS, GROUPS, TOPICS};
 
 /// Maximum wait for the next missing delivery. An official client may need two of its 30 s timers,
 /// and the lock of an ordered queue lasts a minute.
-const DELIVERY_PATIENCE: Duration = Duration::from_secs(100);
+pub(super) const DELIVERY_PATIENCE: Duration = Duration::from_secs(100);
 
 /// Time in which a running leader that has missed a longer retention stops deleting.
 const LENGTHENING_NS: u64 = 5_000_000_000;
 
-/// Waits until the consumers have received all messages, or make no more progress.
+/// Waits until the consumers have received all messages that no account explains, or make no more
+/// progress.
 pub(crate) fn await_consumers(scene: &Scene) {
     let mut fewest = usize::MAX;
     let mut deadline = Instant::now() + DELIVERY_PATIENCE;
@@ -32,6 +34,8 @@ pub(crate) fn await_consumers(scene: &Scene) {
             scene.journal.note(format_args!("the consumers lack {owed} messages"));
             fewest = owed;
             deadline = Instant::now() + DELIVERY_PATIENCE;
+        } else if let Err(error) = books::record_missed(scene) {
+            scene.journal.note(format_args!("the accounts explain nothing yet: {error:#}"));
         }
     }
 }
@@ -40,12 +44,8 @@ pub(crate) fn await_consumers(scene: &Scene) {
 pub(crate) fn read_expiring(scene: &Scene) -> Result<()> {
     read(scene, |topic| scene.shape.retention_s(topic).is_some())?;
     let read_at = monotonic_ns();
-    let health = scene.ask("health")?.words();
     for topic in TOPICS.iter().map(|topic| topic.name) {
         let Some(retention_s) = scene.shape.retention_s(topic) else { continue };
-        // A retention may delete unread messages only if `health` names the group that misses them.
-        let mut readers = Service::all(scene.shape.reads_clicks).filter(|service| service.topics.contains(&topic));
-        let is_announced = readers.any(|service| health.contains(service.group));
         let lengthened_at = scene.model.lock().lengthened_at.filter(|_| topic == CLICKS);
         let last_expiry = lengthened_at.map_or(read_at, |at| read_at.min(at + LENGTHENING_NS));
         scene.journal.record([Event::Deletion(Deletion {
@@ -53,7 +53,8 @@ pub(crate) fn read_expiring(scene: &Scene) -> Result<()> {
             until: last_expiry - retention_s * 1_000_000_000,
             topic: topic.to_owned(),
             broker: None,
-            reach: if is_announced { Reach::Any } else { Reach::Consumed },
+            // Only a recorded range excuses an unread message.
+            reach: Reach::Consumed,
         })]);
     }
     Ok(())

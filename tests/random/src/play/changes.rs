@@ -9,7 +9,7 @@ use crate::model::{ABSENT, Fact, topic_value};
 use crate::operator::{Reply, list, text};
 use crate::scene::{APP, GUEST, IDLE_GROUP, PARTNER, Scene};
 use crate::set_up::{FOR_EVER_MS, allow_automatic_topic, usual_value};
-use crate::workload::{CLICKS, GROUPS, ORDERS, PAYMENTS, PAYMENTS_GROUP, QUEUES, SCRATCH, Service};
+use crate::workload::{ABSENT_GROUP, CLICKS, GROUPS, ORDERS, PAYMENTS, PAYMENTS_GROUP, QUEUES, SCRATCH, Service};
 
 /// The value of a user or a right that exists.
 pub(crate) const PRESENT: &str = "present";
@@ -55,6 +55,22 @@ pub(super) fn set_quota(scene: &Scene, rate: u64) -> Result<Effect> {
 
 pub(crate) fn set_offset(scene: &Scene, offset: u64) -> Result<Effect> {
     set(scene, &format!("offset set -g {IDLE_GROUP} -t {PAYMENTS} {PAYMENTS_GROUP}:0={offset}"), Fact::Offset, offset)
+}
+
+pub(super) fn skip_messages(scene: &Scene, offset: u64) -> Result<Effect> {
+    Ok(scene.order(&format!("offset set -g {ABSENT_GROUP} -t {PAYMENTS} {PAYMENTS_GROUP}:0={offset}"))?.effect())
+}
+
+pub(super) fn note_losses(scene: &Scene, topic: &str) -> Result<Effect> {
+    let reply = scene.order(&format!("offset note -g {ABSENT_GROUP} -t {topic}"))?;
+    if let Some(noted) = reply.json()["noted"].as_u64() {
+        scene.model.lock().noted.insert(topic.to_owned(), noted);
+    }
+    Ok(reply.effect())
+}
+
+pub(super) fn remove_offsets(scene: &Scene, topic: &str) -> Result<Effect> {
+    set(scene, &format!("offset remove -g {ABSENT_GROUP} -t {topic}"), Fact::Account(topic.to_owned()), ABSENT)
 }
 
 pub(super) fn reset_offsets(scene: &Scene, service: &Service, topic: &str) -> Result<Effect> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::cluster::PATIENCE;
+use ledgermq_tests::history::monotonic_ns;
 use ledgermq_tests::site::Service;
 use rustix::process::Signal;
 
@@ -184,6 +185,7 @@ pub(super) fn finish_upgrade(scene: &Scene) -> Result<Effect> {
         scene.find(Rule::Health, format!("the upgrade cannot be finished: {error:#}"));
         return Ok(Effect::Failed);
     }
+    scene.model.lock().counts_since.get_or_insert(monotonic_ns());
     Ok(Effect::Done)
 }
 

@@ -256,7 +256,8 @@ fn a_change_of_the_read_queues_neither_hides_nor_invents_a_loss() {
         Command::PutTopic(PutTopic { topic: "A".into(), settings: TopicSettings::plain(queues), replace: true })
     };
     let incarnation = world.incarnation("A");
-    let trim = |first| Command::TrimQueues(TrimQueues { topic: "A".into(), incarnation, first_offsets: vec![0, first] });
+    let trim =
+        |first| Command::TrimQueues(TrimQueues { topic: "A".into(), incarnation, first_offsets: vec![0, first] });
     world.run([put(2), world.commit("g", 10)]);
     world.log.propose(vec![send("A", 1, &["x"; 5], "", from_template(1))]);
     world.run([trim(2), put(1)]);
