@@ -2,8 +2,10 @@
 //! of what waits. All calls block on the disk. No timer makes them.
 
 mod ages;
+pub mod connected;
 pub mod findings;
 mod inherited;
+pub mod loss;
 pub mod loss_log;
 
 use std::sync::Arc;

@@ -16,7 +16,7 @@
 //!
 //! ```text
 //! handler                   one kind of request in each file
-//! account                   the ages, findings and log lines of the consumer groups' accounts
+//! account                   the ages and findings of the accounts; what a deletion would lose
 //! reading, members          reads of messages; questions to other members, and the hand-over
 //! replica                   the state that the handlers share: log, applied state, clients, disk
 //! namesrv                   connections to the name servers

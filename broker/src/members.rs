@@ -139,6 +139,12 @@ impl MemberLinks {
         None
     }
 
+    /// Like [`Self::ask_others`], but returns all SUCCESS responses that come in time.
+    pub(crate) async fn ask_all_others(&self, request: &RemotingCommand, timeout: Duration) -> Vec<RemotingCommand> {
+        let answers = self.ask_each(&self.replica.identity().members.ids(), request, timeout).join_all().await;
+        answers.into_iter().flatten().filter(|answer| answer.code == ResponseCode::SUCCESS).collect()
+    }
+
     /// Sends a request concurrently to all `members` except this one. A task yields `None` if its
     /// member does not respond in time.
     fn ask_each(

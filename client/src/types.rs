@@ -11,6 +11,7 @@ pub use ledgermq_protocol::fault::FaultRequest;
 pub use ledgermq_protocol::half_messages::{DecisionRequest, HalfList, HalfQuery, ListedHalf, OperatorDecision};
 pub use ledgermq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 pub use ledgermq_protocol::json::object_map::QueueMap;
+pub use ledgermq_protocol::loss::{Loss, WithLosses};
 pub use ledgermq_protocol::membership::{MembershipChange, NewMembership, Newcomer};
 pub use ledgermq_protocol::raft_status;
 pub use ledgermq_protocol::readers::{Reader, TopicReaders};

@@ -83,14 +83,14 @@ pub mod code {
     /// process may send the next such step before the response.
     pub const LEDGER_LINK_RECORDS: i32 = 91133;
     /// Counts the old messages of a topic. The body is [`crate::retention::OldMessagesQuery`], and
-    /// the response body is [`crate::retention::OldMessages`].
+    /// the response body is [`crate::retention::OldMessages`] in a [`crate::loss::WithLosses`].
     pub const LEDGER_OLD_MESSAGES: i32 = 91140;
     /// Deletes the first messages of a topic's queues. The body is [`crate::retention::Purge`]. The
     /// Raft group needs data format level 3.
     pub const LEDGER_PURGE_TOPIC: i32 = 91141;
     /// Asks what other retention settings would delete. The body is
     /// [`crate::retention::ForecastQuery`], and the response body is
-    /// [`crate::retention::Forecast`].
+    /// [`crate::retention::Forecast`] in a [`crate::loss::WithLosses`].
     pub const LEDGER_RETENTION_FORECAST: i32 = 91142;
     /// Checks a Raft group's backup. The body is [`crate::backup::BackupQuery`], and the response
     /// body is [`crate::backup::BackupReport`].
@@ -98,6 +98,9 @@ pub mod code {
     /// Notes the losses of a consumer group in a topic, or removes its offsets there. The body is
     /// [`crate::account::AccountChange`]. The Raft group needs data format level 4.
     pub const LEDGER_CHANGE_ACCOUNT: i32 = 91160;
+    /// Sent by a leader: asks a member how far its readers without offsets have pulled.
+    /// The field [`super::field::TOPIC`] selects one topic. The response body is JSON.
+    pub const LEDGER_PULL_POSITIONS: i32 = 91161;
     /// Sent by a retiring Raft group to the leader of the ordering group, which keeps its accounts.
     /// The body is an encoded command of the log.
     pub const LEDGER_INHERIT_BOOKS: i32 = 91163;
@@ -229,6 +232,7 @@ pub mod code {
             LEDGER_GROUP_DETAILS => Some("LEDGER_GROUP_DETAILS"),
             LEDGER_DELAYED_MESSAGES => Some("LEDGER_DELAYED_MESSAGES"),
             LEDGER_CHANGE_ACCOUNT => Some("LEDGER_CHANGE_ACCOUNT"),
+            LEDGER_PULL_POSITIONS => Some("LEDGER_PULL_POSITIONS"),
             LEDGER_INHERIT_BOOKS => Some("LEDGER_INHERIT_BOOKS"),
             LEDGER_LINK_STATUS => Some("LEDGER_LINK_STATUS"),
             LEDGER_LINK_STAGE => Some("LEDGER_LINK_STAGE"),

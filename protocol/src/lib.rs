@@ -16,6 +16,7 @@
 //! half_messages, fault                   undecided transactions; simulated faults
 //! stats, replicas, prune, kv_table       bodies for operators' tools
 //! readers, census                        the consumer groups of a topic; sums for the console
+//! loss                                   what a deletion would lose
 //! account                                what has become of a consumer group's messages
 //! retention                              a topic's retention; counts of old messages
 //! backup                                 whether a Raft group can be restored
@@ -49,6 +50,7 @@ pub mod json;
 pub mod kv_table;
 pub mod link;
 pub mod lock;
+pub mod loss;
 pub mod membership;
 pub mod message;
 pub mod names;

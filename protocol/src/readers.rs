@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::json::{self, bounded_map};
+use crate::loss::Loss;
 
 /// Maximum number of consumer groups in one response.
 const MAX_READERS: usize = 1 << 20;
@@ -22,6 +23,9 @@ pub struct TopicReaders {
     /// Number of delayed and half messages that may still enter the topic. It is 0 unless the
     /// request has asked for it.
     pub waiting: u64,
+    /// What would be lost with the topic's queues in this Raft group. It has retries only if the
+    /// request has asked for `waiting`. `None` if the node runs release 0.3.0.
+    pub loss: Option<Loss>,
 }
 
 /// A consumer group of a topic.

@@ -125,7 +125,7 @@ fn more_queues_never_break_order_in_silence() {
     scene.expect("produce -t Ship --order 42 packed", 0, &[]);
     scene.expect("consume -t Ship -g g", 0, &["packed"]);
     scene.expect("produce -t Ship --order 42 shipped paid", 0, &[]);
-    let warning = ["moves 67 % of its keys (67 % for gRPC producers)", "unread messages: g (2)"];
+    let warning = ["moves 67 % of its keys (67 % for gRPC producers)", "offset remove -g g -t Ship"];
     scene.expect("admin topic spread Ship", 1, &[warning[0], warning[1], "Add --yes"]);
     scene.expect("admin topic spread Ship --yes --wait 1s", 1, &["was not changed", warning[1]]);
     scene.await_groups("Ship", &["broker-a"]);
@@ -161,10 +161,10 @@ fn a_topic_leaves_a_group_without_losing_messages() {
     let scene = Scene::start(&["--set", "auto_create_topics=false"]);
     scene.expect("admin topic create T --queues 1", 0, &[]);
     assert_eq!(scene.send("broker-c", "T", ""), 0);
-    scene.expect("admin topic leave T --broker broker-c --yes", 1, &["1 messages that no consumer group has read"]);
+    scene.expect("admin topic leave T --broker broker-c --yes", 1, &["1 message of topic T, which no group reads"]);
     scene.expect("consume -t T -g g", 0, &[]);
     assert_eq!(scene.send("broker-c", "T", ""), 0);
-    scene.expect("admin topic leave T --broker broker-c --yes", 1, &["nothing was changed", "messages of g (1)"]);
+    scene.expect("admin topic leave T --broker broker-c --yes", 1, &["nothing was changed", "offset remove -g g -t T"]);
     scene.expect("admin topic leave T --broker broker-c --yes --wait 1s", 1, &["takes no more sends"]);
     assert_ne!(scene.send("broker-c", "T", ""), 0);
     scene.expect("admin topic spread T --broker broker-c", 0, &["T has got queues on broker-c"]);
@@ -175,8 +175,8 @@ fn a_topic_leaves_a_group_without_losing_messages() {
     scene.await_groups("T", &ALL[..2]);
 
     assert_eq!(scene.send("broker-b", "T", "TIMER_DELAY_SEC\u{1}3600\u{2}"), 0);
-    scene.expect("admin topic leave T --broker broker-b --yes", 1, &["up to 1 delayed or undecided messages"]);
-    scene.expect("admin topic leave T --broker broker-b --yes --discard-unread", 0, &["warning: T loses"]);
+    scene.expect("admin topic leave T --broker broker-b --yes", 1, &["up to 1 delayed or undecided message of"]);
+    scene.expect("admin topic leave T --broker broker-b --yes --discard-unread", 0, &["warning: this loses up to 1"]);
     scene.await_groups("T", &ALL[..1]);
     scene.expect("admin topic leave T --broker broker-a --yes", 1, &["only broker-a has topic T"]);
     scene.expect("admin topic leave T --broker broker-b --yes", 1, &["broker-b does not have topic T"]);
@@ -339,8 +339,16 @@ fn a_deletion_of_old_messages_is_counted_and_confirmed() {
     // A send creates the topic in broker-b, where the consumer group then has no offset.
     assert_eq!([scene.send("broker-a", "Read", ""), scene.send("broker-b", "Read", "")], [0, 0]);
     scene.await_groups("Read", &ALL[..2]);
-    scene.expect("admin topic purge Read --broker broker-b --dry-run", 0, &["1 message, unread by g (1)"]);
-    scene.expect("admin topic purge Read --yes", 0, &["3 messages, unread by g (2)"]);
+    scene.expect(
+        "admin topic purge Read --broker broker-b --dry-run",
+        0,
+        &["this loses 1 unread message of topic Read for group g"],
+    );
+    let warning = "warning: this loses 2 unread messages of topic Read for group g";
+    scene.expect("admin topic delete Read", 1, &[warning, "Add --yes"]);
+    let warning_of_account = "warning: this loses 1 unread message of topic Read for group g";
+    scene.expect("admin subscription delete g", 1, &[warning_of_account, "Add --yes"]);
+    scene.expect("admin topic purge Read --yes", 0, &["has lost 3 messages", warning]);
     assert_eq!(scene.json("admin offset show -g g -t Read")["lag"], 0);
     scene.expect("admin subscription set g", 0, &[]);
     scene.expect("admin offset reset -g g -t Read --time first --dry-run", 0, &["consumed again, 0 skipped"]);

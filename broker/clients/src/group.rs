@@ -199,6 +199,19 @@ pub enum Lookup {
     Found(Subscription),
 }
 
+/// A member of a broadcasting group.
+#[derive(Debug, Clone)]
+pub struct Broadcaster {
+    /// The id of the member's connection.
+    pub connection: u64,
+    /// Name of the consumer group.
+    pub group: String,
+    /// The member's client id.
+    pub client_id: String,
+    /// The topics that the member subscribes to.
+    pub topics: Vec<String>,
+}
+
 /// The active consumer groups of one replica.
 #[derive(Debug, Default)]
 pub struct ConsumerGroups {
@@ -530,6 +543,23 @@ impl ConsumerGroups {
         let mut names: Vec<String> = subscribe.map(|(name, _)| name.clone()).collect();
         names.sort_unstable();
         names
+    }
+
+    /// Returns the members of all broadcasting groups.
+    pub fn broadcasters(&self) -> Vec<Broadcaster> {
+        let mut all = Vec::new();
+        for (name, group) in self.inner.lock().groups.iter().filter(|(_, group)| group.consumption.broadcasting) {
+            for (connection, member) in &group.members {
+                let subscriptions = group.cohorts.get(member.cohort).map(|cohort| &cohort.subscriptions);
+                all.push(Broadcaster {
+                    connection: *connection,
+                    group: name.clone(),
+                    client_id: member.client.client_id.clone(),
+                    topics: subscriptions.into_iter().flat_map(|it| it.keys().cloned()).collect(),
+                });
+            }
+        }
+        all
     }
 
     /// Returns the names of the groups that have members.

@@ -13,6 +13,7 @@
 //! grpc_clients, grpc_report               the gRPC clients that the nodes report
 //! producers, requesters, filter_uses      producer groups; senders that await replies; filters
 //! group                                   the members and subscriptions of consumer groups
+//! pull_positions                          where the readers without offsets have last pulled
 //! joined_groups                           the groups of each connection
 //! reset_notices, unfinished_recalls       resets and recalls that are under way
 //! ```
@@ -29,6 +30,7 @@ pub mod parked;
 pub mod pop_alarms;
 mod pop_wake;
 pub mod producers;
+pub mod pull_positions;
 pub mod requesters;
 pub mod reset_notices;
 pub mod retry_index;

@@ -42,6 +42,7 @@ mod hosting;
 mod key_queues;
 mod listing;
 mod locks;
+mod losses;
 mod measures;
 mod member_filters;
 mod membership;

@@ -123,6 +123,7 @@ impl ReplicaTimers {
         if now.duration_since(self.expired_at) >= EXPIRY_INTERVAL {
             self.expired_at = now;
             replica.clients.consumers.expire(now);
+            replica.clients.pull_positions.expire(now);
             replica.clients.producers.expire(now);
         }
         if serves && now.duration_since(self.searched_at) >= ABANDONED_POPS_INTERVAL {

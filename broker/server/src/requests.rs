@@ -293,10 +293,11 @@ requests! {
         Code::DELETE_TOPIC_IN_BROKER_LIST => Leader, Named(rights::delete_topics), Operator, [is_audited],
             task!(topic::delete_all);
         code::LEDGER_OLD_MESSAGES => Leader, Named(rights::count_old_messages), Operator, [is_repeatable],
-            task!(old_messages::count);
+            task!(old_messages::count, links);
         code::LEDGER_PURGE_TOPIC => Leader, Named(rights::purge_topic), Operator, [is_audited, is_repeatable],
             task!(old_messages::purge);
-        code::LEDGER_RETENTION_FORECAST => Leader, ClusterGet, Operator, [is_repeatable], task!(old_messages::forecast);
+        code::LEDGER_RETENTION_FORECAST => Leader, ClusterGet, Operator, [is_repeatable],
+            task!(old_messages::forecast, links);
         Code::GET_TOPIC_CONFIG => AnyMember, Named(rights::get_topic), Operator, [], task!(topic::config);
         Code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => AnyMember, ClusterGet, Operator, [], at_once!(topic::system_topics);
         Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => Leader, Named(rights::create_group), Operator, [is_audited],
@@ -323,7 +324,9 @@ requests! {
         code::LEDGER_CONSUMED_BY => Leader, ClusterGet, Operator, [is_repeatable],
             task!(ledgermq_broker::handler::lookup::consumed_by::consumed_by);
         code::LEDGER_TOPIC_READERS => Leader, Named(rights::get_topic), Operator, [is_repeatable],
-            task!(ledgermq_broker::handler::admin::readers::list);
+            task!(ledgermq_broker::handler::admin::readers::list, links);
+        code::LEDGER_PULL_POSITIONS => AnyReplica, Node, Peer, [],
+            at_once!(ledgermq_broker::handler::admin::readers::pull_positions);
         code::LEDGER_TOPIC_CENSUS => Leader, ClusterGet, Operator, [is_repeatable], task!(census::topics);
         code::LEDGER_GROUP_CENSUS => Leader, ClusterGet, Operator, [is_repeatable], task!(census::groups);
         code::LEDGER_TOPIC_DETAILS => Leader, Named(rights::get_topic), Operator, [is_repeatable], task!(census::topic);

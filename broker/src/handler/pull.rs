@@ -24,7 +24,9 @@ use ledgermq_archive::history::Reach;
 use ledgermq_broker_clients::group::{Commit, Retries};
 use ledgermq_broker_clients::long_poll::{Parking, QueueKey};
 use ledgermq_broker_clients::parked::ParkedPull;
+use ledgermq_broker_clients::pull_positions::LastPull;
 use ledgermq_protocol::message::record::RecordRef;
+use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{
     FLAG_COMMIT_OFFSET, FLAG_SUSPEND, PullMessage, PullMessageResponse, status,
@@ -153,6 +155,7 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 Ok(checked) => {
                     if pull.pass.is_new() {
                         commit(replica, &pull.header, &checked, pull.responder.connection().id());
+                        note_position(replica, &pull, &checked);
                     }
                     Step::Look(checked)
                 }
@@ -448,6 +451,19 @@ fn commit(replica: &Replica, pull: &PullMessage, checked: &PullSource, connectio
     {
         replica.buffer_offset(&Arc::from(pull.consumer_group.as_str()), checked.topic.key(), checked.queue, offset);
     }
+}
+
+/// Remembers how far a reader has got, unless a stored offset says so.
+fn note_position(replica: &Replica, Pull { header, responder, .. }: &Pull, checked: &PullSource) {
+    let (group, connection) = (&header.consumer_group, responder.connection());
+    let has_offset = replica.tables().offset(group, checked.topic.key(), checked.queue).is_some();
+    let is_in_account = has_offset && !replica.clients.consumers.consumption(group).is_some_and(|it| it.broadcasting);
+    if is_in_account || names::is_system_group(group) || connection.has_ended() {
+        return;
+    }
+    let offset = header.queue_offset.max(0).unsigned_abs();
+    let pull = LastPull { incarnation: checked.topic.incarnation(), queue: checked.queue, offset, at: Instant::now() };
+    replica.clients.pull_positions.note(connection.id(), group, pull);
 }
 
 /// The result of reading a queue at the requested offset.

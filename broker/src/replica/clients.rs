@@ -12,6 +12,7 @@ use ledgermq_broker_clients::long_poll::ParkedRequests;
 use ledgermq_broker_clients::parked::{ParkedPop, ParkedPull};
 use ledgermq_broker_clients::pop_alarms::PopAlarms;
 use ledgermq_broker_clients::producers::ProducerGroups;
+use ledgermq_broker_clients::pull_positions::PullPositions;
 use ledgermq_broker_clients::requesters::Requesters;
 use ledgermq_broker_clients::reset_notices::ResetNotices;
 use ledgermq_broker_clients::retry_index::RetryIndexes;
@@ -31,6 +32,8 @@ use crate::connection::Connection;
 pub struct Clients {
     /// The connected consumers, by group.
     pub consumers: ConsumerGroups,
+    /// Where the readers without offsets have last pulled.
+    pub pull_positions: PullPositions,
     /// The connected producers, by group.
     pub producers: ProducerGroups,
     /// The gRPC clients that nodes have reported. The tables of consumers and producers list these
@@ -75,6 +78,7 @@ impl Clients {
     pub fn new(pulls: Arc<ParkedRequests<ParkedPull>>, pops: Arc<ParkedRequests<ParkedPop>>) -> Self {
         Self {
             consumers: ConsumerGroups::default(),
+            pull_positions: PullPositions::default(),
             producers: ProducerGroups::default(),
             grpc: GrpcClients::default(),
             requesters: Requesters::default(),
@@ -99,6 +103,7 @@ impl Clients {
     /// Forgets everything that was kept for a connection which has ended.
     pub fn drop_connection(&self, connection: &Connection) {
         self.consumers.drop_connection(connection.id());
+        self.pull_positions.drop_connection(connection.id());
         self.producers.drop_connection(connection.id());
         self.requesters.drop_connection(connection.id());
         if connection.has_parked.load(Ordering::Relaxed) {

@@ -7,9 +7,11 @@ use ledgermq_protocol::names;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 
 use crate::catalogue::{self, Order, Outcome};
+use crate::census;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::existence::{self, Names};
+use crate::losses::{Loss, Preview};
 
 /// Returns the settings of the group `only`, or of all groups, sorted by group. Each entry has the
 /// broker names that store those settings. A group has several entries if its copies differ.
@@ -68,6 +70,32 @@ impl Deletion {
     /// groups' pending retries and dead letters.
     pub async fn plan(cluster: &Cluster, groups: &[String], with_messages: bool) -> Result<Deletion> {
         Ok(Deletion { groups: existence::consumer_groups(cluster, groups, with_messages).await?, with_messages })
+    }
+
+    /// Returns the messages that the groups have not consumed.
+    pub async fn preview(&self, cluster: &Cluster) -> Preview {
+        Preview::of(&self.groups.known, |group| self.losses_of(cluster, group)).await
+    }
+
+    async fn losses_of(&self, cluster: &Cluster, group: &str) -> Result<Vec<Loss>> {
+        let (details, mut by_topic) = (census::group(cluster, group).await?, BTreeMap::new());
+        let mut add = |topic: &str, unread: u64, retries: u64| {
+            let mut loss = Loss::new(topic);
+            loss.unread.insert(group.to_owned(), unread);
+            loss.retries.extend(self.with_messages.then(|| (group.to_owned(), retries)));
+            by_topic.entry(topic.to_owned()).or_insert_with(|| Loss::new(topic)).add(loss);
+        };
+        for known in details.known.values() {
+            known.accounts.iter().for_each(|account| add(&account.topic, account.lag(), account.delayed_retries));
+            // Release 0.3.0 reports only the lag of each queue.
+            if known.accounts.is_empty() {
+                known.queues.iter().for_each(|queue| add(&queue.topic, queue.lag.messages, 0));
+            }
+        }
+        by_topic.retain(|topic, _| self.with_messages || names::topic_group(topic) != Some(group));
+        let mut unknown = Loss::default();
+        unknown.silent = details.silent.into_keys().collect();
+        Ok(by_topic.into_values().chain([unknown]).collect())
     }
 
     /// Deletes the groups that exist, and passes each to `on_deleted`. Then fails if any did not

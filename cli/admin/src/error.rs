@@ -171,15 +171,27 @@ pub enum Error {
     #[error("only {broker} has topic {topic}: add it to other groups with `topic spread`, or use `topic delete`")]
     LastGroupOfTopic { topic: String, broker: String },
     #[error(
-        "nothing was changed, because topic {topic} would lose these messages in {broker}: {unread}. Add --wait to \
+        "nothing was changed, because topic {topic} would lose these messages in {broker}: {loss}. Add --wait to \
          let the consumers read them, or --discard-unread to delete them"
     )]
-    WouldLose { topic: String, broker: String, unread: String },
+    WouldLose { topic: String, broker: String, loss: String },
     #[error(
-        "topic {topic} takes no more sends in {broker}, but still has these messages there: {unread}. Run the \
+        "nothing was changed, because topic {topic} would lose these messages in {broker}: {loss}. No command moves \
+         a history to another Raft group. Add --wait to stop the sends there and keep the history, or \
+         --discard-unread to delete it permanently"
+    )]
+    WouldLoseHistory { topic: String, broker: String, loss: String },
+    #[error(
+        "topic {topic} takes no more sends in {broker}, but stays there, because it would lose {loss}. Run the \
+         command again once they have expired, or with --discard-unread to delete them permanently. `topic spread \
+         {topic} --broker {broker}` lets the sends return"
+    )]
+    HistoryStays { topic: String, broker: String, loss: String },
+    #[error(
+        "topic {topic} takes no more sends in {broker}, but still has these messages there: {loss}. Run the \
          command again once they are consumed, or undo it with `topic spread {topic} --broker {broker}`"
     )]
-    NotLeftYet { topic: String, broker: String, unread: String },
+    NotLeftYet { topic: String, broker: String, loss: String },
 
     // Consumer groups.
     #[error(

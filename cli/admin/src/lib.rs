@@ -20,6 +20,7 @@
 //! topics, consumer_groups, prune  lists, changes and deletes them
 //! resend, trace, lag, clients     sends a message again; its way; what is not consumed; who is connected
 //! users, messages, existence      finds users and messages; tells names that exist from typos
+//! losses                          what a command would lose
 //! search                          reads the queues of a topic within a budget
 //! health, stats, namesrvs         judges the cluster; figures of brokers; compares name servers
 //! backup                          whether the Raft groups can be restored
@@ -62,6 +63,7 @@ pub mod invitation;
 pub mod journey;
 pub mod lag;
 pub mod links;
+pub mod losses;
 mod member_name;
 pub mod members;
 pub mod messages;

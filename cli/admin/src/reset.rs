@@ -7,6 +7,7 @@ use ledgermq_client::{ResetEffect, ResetTo};
 use crate::cluster::Cluster;
 use crate::concurrent;
 use crate::error::{Error, Result};
+use crate::losses::Loss;
 use crate::messages::by_id;
 
 /// A consumer group's offset in one queue.
@@ -80,6 +81,13 @@ impl Reset {
         let mut reset = Reset { group: group.to_owned(), topic: topic.to_owned(), to, preview: Vec::new() };
         reset.preview = reset.send(cluster, true).await?;
         Ok(reset)
+    }
+
+    /// Returns the messages that the reset would skip.
+    pub fn loss(&self) -> Loss {
+        let mut loss = Loss::new(&self.topic);
+        loss.unread.insert(self.group.clone(), self.preview.iter().map(ResetEffect::skipped).sum());
+        loss
     }
 
     /// Moves the offsets, and returns what has changed in each queue.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ledgermq_bootstrap::config::{LIVE_KEYS, is_config_key};
+use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::retention::{Forecast, ForecastQuery};
 use ledgermq_protocol::settings_text::Settings;
 
@@ -61,10 +62,11 @@ impl Change {
     }
 
     /// Returns what the change would delete in each Raft group, or `None` for one that cannot tell.
-    pub async fn forecasts(&self, cluster: &Cluster) -> BTreeMap<String, Option<Forecast>> {
+    pub async fn forecasts(&self, cluster: &Cluster) -> BTreeMap<String, Option<WithLosses<Forecast>>> {
         let query = &ForecastQuery { values: self.values.clone().into_iter().collect() };
         let ask = |group: String| async move {
-            let asking = tokio::time::timeout(FORECAST_TIMEOUT, cluster.admin.retention_forecast(&group, query));
+            let asking =
+                tokio::time::timeout(FORECAST_TIMEOUT, cluster.admin.retention_forecast_with_losses(&group, query));
             let forecast = asking.await.ok().and_then(Result::ok);
             (group, forecast)
         };

@@ -21,13 +21,14 @@ use serde::Serialize;
 
 pub use self::change::{Change, Plan, Saved, Unreached};
 pub use self::key_moves::{KeyMoves, key_moves};
-pub use self::leave::{Leave, Unread};
-pub use self::purge::{Loss, Purge};
-pub use self::retention::{Expiry, Retention};
+pub use self::leave::Leave;
+pub use self::purge::Purge;
+pub use self::retention::Retention;
 pub use self::withdrawal::Withdrawal;
 use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::existence::{self, Names};
+use crate::losses::{Loss, Preview};
 
 /// The values of the topic attribute `message.type`, in lower case.
 pub const MESSAGE_TYPES: [&str; 6] = ["normal", "fifo", "delay", "transaction", "priority", "mixed"];
@@ -143,6 +144,11 @@ impl Deletion {
         Ok(Deletion { topics: existence::topics(cluster, names).await? })
     }
 
+    /// Returns what the topics would lose.
+    pub async fn preview(&self, cluster: &Cluster) -> Preview {
+        Preview::of(&self.topics.known, |topic| loss_of(cluster, topic)).await
+    }
+
     /// Deletes the topics that exist, and passes each to `on_deleted`. Then fails if any did not
     /// exist.
     pub async fn execute(&self, cluster: &Cluster, mut on_deleted: impl FnMut(&str, &Unreached)) -> Result<()> {
@@ -159,4 +165,9 @@ impl Deletion {
         }
         self.topics.check()
     }
+}
+
+async fn loss_of(cluster: &Cluster, topic: &str) -> Result<Vec<Loss>> {
+    let brokers = Vec::from_iter(copies::read(cluster, topic, &[]).await?.into_keys());
+    Ok(vec![readers::Readers::ask(cluster, topic, &brokers, true).await.loss(topic, |_| true)])
 }

@@ -19,6 +19,7 @@ mod health;
 mod history;
 mod link;
 pub mod listed;
+mod losses;
 mod members;
 mod message;
 mod moves;

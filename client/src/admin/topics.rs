@@ -3,6 +3,7 @@
 
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::json::Body;
+use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::readers::TopicReaders;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::{CreateTopic, DeleteTopicInBroker, TopicOnly};
@@ -110,6 +111,19 @@ impl Admin {
     /// # Errors
     /// As [`Self::topic_readers`].
     pub async fn old_messages(&self, broker_name: &str, topic: &str, cutoff: Cutoff) -> Result<OldMessages, CallError> {
+        Ok(self.old_messages_with_losses(broker_name, topic, cutoff).await?.counts)
+    }
+
+    /// Like [`Self::old_messages`], and also says what their deletion would lose.
+    ///
+    /// # Errors
+    /// As [`Self::topic_readers`].
+    pub async fn old_messages_with_losses(
+        &self,
+        broker_name: &str,
+        topic: &str,
+        cutoff: Cutoff,
+    ) -> Result<WithLosses<OldMessages>, CallError> {
         let body = OldMessagesQuery { topic: topic.to_owned(), cutoff }.to_json();
         self.query_body(broker_name, &RemotingCommand::request(code::LEDGER_OLD_MESSAGES, 0).with_body(body)).await
     }
@@ -129,6 +143,18 @@ impl Admin {
     /// # Errors
     /// [`CallError::Refused`] with the reason if a setting is invalid.
     pub async fn retention_forecast(&self, broker_name: &str, query: &ForecastQuery) -> Result<Forecast, CallError> {
+        Ok(self.retention_forecast_with_losses(broker_name, query).await?.counts)
+    }
+
+    /// Like [`Self::retention_forecast`], and also says what the first few topics would lose.
+    ///
+    /// # Errors
+    /// As [`Self::retention_forecast`].
+    pub async fn retention_forecast_with_losses(
+        &self,
+        broker_name: &str,
+        query: &ForecastQuery,
+    ) -> Result<WithLosses<Forecast>, CallError> {
         let request = RemotingCommand::request(code::LEDGER_RETENTION_FORECAST, 0).with_body(query.to_json());
         self.query_body(broker_name, &request).await
     }

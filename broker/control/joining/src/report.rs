@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ledgermq_broker::members::MemberLinks;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker_control::balancer::StoredLayout;
 use ledgermq_broker_control::handler::placement::hear;
@@ -67,7 +68,9 @@ impl Reporter {
             if let Some(view) = &mut leads {
                 let name = &replica.identity().broker_name;
                 let leading = self.leading.entry(name.clone()).or_insert(led.remove(name).unwrap_or_default());
-                leading.complete(replica, view, *name == self.host.keeper().ordering_group()).await;
+                // A replica is listed for a moment without its links, while it opens or closes.
+                let links = self.host.links(name).unwrap_or_else(|| MemberLinks::new(Arc::clone(replica)));
+                leading.complete(&links, view, *name == self.host.keeper().ordering_group()).await;
                 leading.hand_accounts_over(self.host.keeper(), replica, view);
             }
             let snapshot = replica.log.handle.snapshots();

@@ -12,7 +12,7 @@ use crate::observe::{observe, retire};
 use crate::order::Order;
 use crate::plan::Claims;
 use crate::refusal::{COPY_BYTES_PER_SECOND_MIN, Refusal, VOTERS_MAX};
-use crate::report::{Reports, SILENT_AFTER_MS};
+use crate::report::{GroupView, Reports, SILENT_AFTER_MS};
 use crate::stable;
 
 /// The Raft group whose leader is the balancer.
@@ -243,6 +243,9 @@ fn retire_group(layout: &mut Layout, reports: &Reports, name: &str, drains: bool
         (GroupState::Active, None) => return Err(Refusal::NoLeader(name.to_owned())),
         // This view is from an earlier retirement, and the group may have taken sends since then.
         (GroupState::Active, Some(view)) if view.is_drained => return Err(Refusal::StillListening),
+        (GroupState::Active, Some(view)) if is_held_by_history(view, drains) => {
+            return Err(Refusal::History { group: name.to_owned(), histories: view.histories.clone() });
+        }
         (GroupState::Active, Some(view)) if !view.bound_topics.is_empty() => {
             return Err(Refusal::BoundTopics { group: name.to_owned(), topics: view.bound_topics.clone() });
         }
@@ -252,6 +255,12 @@ fn retire_group(layout: &mut Layout, reports: &Reports, name: &str, drains: bool
         (GroupState::Active, Some(_)) => group.state = GroupState::Draining,
     }
     Ok(())
+}
+
+/// Whether a history forbids the retirement. A group may drain until its histories have expired,
+/// except those of topics that must first leave it.
+fn is_held_by_history(view: &GroupView, drains: bool) -> bool {
+    view.histories.keys().any(|topic| !drains || view.bound_topics.contains(topic))
 }
 
 /// Whether the group has nothing left to lose: its founding has failed, or each replica is lost or

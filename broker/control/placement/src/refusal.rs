@@ -1,5 +1,7 @@
 //! Why an operator's order is refused. Each text gives the reason and the way out.
 
+use std::collections::BTreeMap;
+
 /// Maximum number of voters that an operator can set. A move needs room for one more member, and
 /// eight voters survive no more failures than seven.
 pub(crate) const VOTERS_MAX: usize = 7;
@@ -64,6 +66,17 @@ pub enum Refusal {
         topics.join(", ")
     )]
     BoundTopics { group: String, topics: Vec<String> },
+    #[error(
+        "{group} cannot be retired without losing the history of {}, and no command moves a history to another \
+         group. You have three choices:\n  \
+         Keep the group. `ledgermq admin node remove` frees its machines, and loses nothing.\n  \
+         Stop the sends, and wait until the topic's retention has deleted the history: add --drain. For an ordered \
+         or deduplicating topic, use `ledgermq admin topic leave TOPIC --broker {group} --wait 10m`, which deletes \
+         no history.\n  \
+         Give the history up permanently, with `ledgermq admin topic purge TOPIC --broker {group}`",
+        Vec::from_iter(histories.iter().map(|(topic, count)| format!("{topic} ({count} messages)"))).join(", ")
+    )]
+    History { group: String, histories: BTreeMap<String, u64> },
     #[error(
         "{0} has no leader that could say what the group holds: start its nodes, or remove them with `ledgermq admin \
          node remove` if they are lost"

@@ -225,6 +225,10 @@ pub struct GroupView {
     /// group's queues, so the group cannot drain.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bound_topics: Vec<String>,
+    /// The topics with a history, or the first few of them, each with its number of messages. No
+    /// consumer's progress frees the group of those.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub histories: BTreeMap<String, u64>,
     /// The Raft index that the leader had applied when it looked for `holds` and `bound_topics`.
     pub holds_index: u64,
 }

@@ -399,6 +399,20 @@ fn a_group_with_an_ordered_topic_does_not_drain() {
     assert!(refusal.contains("(Orders)") && refusal.contains("topic leave TOPIC --broker broker-b"), "{refusal}");
 }
 
+/// No advice may cost a history unannounced. A drain deletes none, and stays allowed.
+#[test]
+fn a_group_with_a_history_says_that_it_cannot_retire() {
+    let mut world = cluster(&NO_ZONES, &[], &[500; 2]);
+    world.raft("broker-b").histories = [("Ledger".to_owned(), 173)].into();
+    for (bound_topics, drains) in [(vec!["Ledger".to_owned()], true), (Vec::new(), false)] {
+        world.raft("broker-b").bound_topics = bound_topics;
+        world.tick().unwrap();
+        let refusal = world.order(&retire("broker-b", drains)).unwrap_err().to_string();
+        assert!(refusal.contains("cannot be retired without losing the history of Ledger (173 messages)"), "{refusal}");
+    }
+    world.order(&retire("broker-b", true)).unwrap();
+}
+
 #[test]
 fn a_node_that_cannot_create_a_replica_is_tried_again_only_on_resume() {
     let mut world = cluster(&NO_ZONES, &[], &[500; 3]);

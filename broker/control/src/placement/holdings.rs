@@ -1,8 +1,11 @@
 //! What would be lost with a Raft group, in words for the operator who retires it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ledgermq_broker::account::loss::{self, OtherReaders};
 use ledgermq_broker::replica::Replica;
+use ledgermq_protocol::loss::{Purpose, several};
 use ledgermq_protocol::names;
 use ledgermq_state::command::MESSAGE_TYPE;
 use ledgermq_state::plant::{self, Bug};
@@ -18,7 +21,7 @@ const LINES_MAX: usize = 20;
 ///
 /// The topics of the system, such as the one for traces, do not count. Nobody can delete them, so
 /// their messages would keep every group alive.
-pub fn holds(replica: &Replica) -> Vec<String> {
+pub fn holds(replica: &Replica, others: &OtherReaders) -> Vec<String> {
     if plant::on(Bug::HoldingsIgnored) {
         return Vec::new();
     }
@@ -26,17 +29,12 @@ pub fn holds(replica: &Replica) -> Vec<String> {
     // A message that becomes due or is given up moves between the tables. One that moves during
     // the search could be missed in both, so a search with such a move proves nothing.
     let progress = || (tables.waiting(), tables.handed_out_count(), stored(tables));
-    let before @ (waiting, popped, _) = progress();
-    let counts = [
-        (waiting.timers, "delayed message"),
-        (waiting.halves, "undecided transaction"),
-        (popped as u64, "unacknowledged popped message"),
-    ];
+    let before @ (waiting, _, _) = progress();
+    let counts = [(waiting.timers, "delayed message"), (waiting.halves, "undecided transaction")];
     let topics = own_topics(replica);
     let counted = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| several(count, what));
-    let of_topics = topics
-        .iter()
-        .flat_map(|topic| binding(topic).into_iter().chain(history(tables, topic)).chain(unread(tables, topic)));
+    let lost = |topic| loss::of_all(replica, topic, others).phrases(Purpose::Obstacle);
+    let of_topics = topics.iter().flat_map(|topic| binding(topic).into_iter().chain(lost(topic)));
     let link = tables.is_mirror().then(|| "a link to RocketMQ".to_owned());
     let mut lines: Vec<_> = link.into_iter().chain(counted).chain(of_topics).take(LINES_MAX + 1).collect();
     if let Some(last) = lines.get_mut(LINES_MAX) {
@@ -52,6 +50,16 @@ pub fn holds(replica: &Replica) -> Vec<String> {
 pub(crate) fn bound_topics(replica: &Replica) -> Vec<String> {
     let bound = own_topics(replica).into_iter().filter(|topic| binding(topic).is_some());
     bound.take(LINES_MAX).map(|topic| topic.name().to_string()).collect()
+}
+
+/// Returns the first few topics with a history in the replica's group, each with its number of
+/// messages. The bound topics come first, because they decide whether the group may drain.
+pub(crate) fn histories(replica: &Replica) -> BTreeMap<String, u64> {
+    let mut topics = own_topics(replica);
+    topics.retain(|topic| loss::has_history(replica, topic));
+    topics.sort_by_key(|topic| binding(topic).is_none());
+    let losses = topics.iter().map(|topic| loss::of_all(replica, topic, &OtherReaders::default()));
+    losses.filter(|loss| loss.history > 0).take(LINES_MAX).map(|loss| (loss.topic, loss.history)).collect()
 }
 
 /// Returns the topics that count for [`holds`], sorted by name.
@@ -82,42 +90,4 @@ fn binding(topic: &Topic) -> Option<String> {
     } else {
         None
     }
-}
-
-/// Counts the messages of a topic with a history. They are kept although consumers have read them.
-fn history(tables: &Tables, topic: &Topic) -> Option<String> {
-    tables.history(topic.key())?;
-    let kept =
-        (0..topic.queue_count()).map(|queue| topic.next_offset(queue).saturating_sub(topic.min_offset(queue))).sum();
-    (kept > 0).then(|| format!("{} in the history of topic {}", several(kept, "message"), topic.name()))
-}
-
-/// Counts a topic's messages that each of its consumer groups has not read.
-fn unread(tables: &Tables, topic: &Topic) -> Vec<String> {
-    let after = |offset_of: &dyn Fn(u32) -> Option<u64>| -> u64 {
-        let first = |queue| offset_of(queue).unwrap_or(0).max(topic.min_offset(queue));
-        (0..topic.queue_count()).map(|queue| topic.next_offset(queue).saturating_sub(first(queue))).sum()
-    };
-    let (name, kept) = (topic.name(), after(&|_| None));
-    if kept == 0 {
-        return Vec::new();
-    }
-    let line = |count, reader: Option<&str>| match (names::retry_topic_group(name), names::dlq_topic_group(name)) {
-        (Some(group), _) => format!("{} of group {group}", several(count, "retried message")),
-        (_, Some(group)) => format!("{} of group {group}", several(count, "dead letter")),
-        _ => match reader {
-            Some(group) => format!("{} of topic {name} for group {group}", several(count, "unread message")),
-            None => format!("{} of topic {name}, which no group reads", several(count, "message")),
-        },
-    };
-    let groups = tables.groups_of_topic(topic.key());
-    if groups.is_empty() {
-        return vec![line(kept, None)];
-    }
-    let lags = groups.iter().map(|group| (after(&|queue| tables.offset(group, topic.key(), queue)), &**group));
-    lags.filter(|(lag, _)| *lag > 0).map(|(lag, group)| line(lag, Some(group))).take(LINES_MAX + 1).collect()
-}
-
-fn several(count: u64, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ledgermq_broker::account::connected::ConnectedReaders;
+use ledgermq_broker::account::loss::OtherReaders;
 use ledgermq_broker::handler::admin::readers;
+use ledgermq_broker::members::MemberLinks;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::retirement::SETTLE;
 use ledgermq_placement::{GroupView, TARGET_PATIENCE_MS};
@@ -13,7 +16,7 @@ use tokio::time::{Duration, Instant};
 use uuid::Uuid;
 
 use super::accounts::HandOver;
-use super::holdings::{bound_topics, holds, own_topics};
+use super::holdings::{bound_topics, histories, holds, own_topics};
 use crate::ordering::Keeper;
 
 /// A look at what a group holds visits all its queues, so the next one waits this many times as
@@ -39,18 +42,21 @@ pub struct Leading {
 
 /// What a group held at a look.
 struct Look {
-    /// The applied index before the look. A group that applies nothing needs no further look.
+    /// The applied index before the look. An active group that applies nothing needs no new one.
     index: u64,
+    was_retiring: bool,
     was_drained: bool,
     next: Instant,
     holds: Vec<String>,
     bound_topics: Vec<String>,
+    histories: BTreeMap<String, u64>,
 }
 
 impl Leading {
     /// Adds to `view` what takes time to find out. `orders` says whether the group is the ordering
     /// group.
-    pub async fn complete(&mut self, replica: &Arc<Replica>, view: &mut GroupView, orders: bool) {
+    pub async fn complete(&mut self, links: &MemberLinks, view: &mut GroupView, orders: bool) {
+        let replica = links.replica();
         if self.term != replica.role().term {
             *self = Self { term: replica.role().term, ..Self::default() };
         }
@@ -59,7 +65,7 @@ impl Leading {
         if let Some(outcome) = self.closing.try_join_next() {
             self.closed = Some(outcome.expect("closing a group does not panic"));
         }
-        self.add_holdings(replica, view).await;
+        self.add_holdings(links, view).await;
         if view.is_drained && orders {
             view.holds.push("the role of the ordering group, which `ledgermq admin acl move` hands on".to_owned());
         }
@@ -93,11 +99,14 @@ impl Leading {
     }
 
     /// Adds what would be lost with the group. An older "nothing" is never used for a drained one.
-    async fn add_holdings(&mut self, replica: &Arc<Replica>, view: &mut GroupView) {
+    async fn add_holdings(&mut self, links: &MemberLinks, view: &mut GroupView) {
+        // Only a retiring group asks for the readers without offsets. Their pulls change no index.
+        let (replica, is_retiring) = (links.replica(), links.replica().is_retiring());
         let (is_drained, index) = (view.is_drained, replica.tables().applied_index());
         let is_usable = |last: &Look| {
-            let is_recent = last.index == index || Instant::now() < last.next;
-            last.was_drained == is_drained && is_recent && !(is_drained && last.holds.is_empty())
+            let is_recent = (last.index == index && !is_retiring) || Instant::now() < last.next;
+            let is_same_stage = (last.was_retiring, last.was_drained) == (is_retiring, is_drained);
+            is_same_stage && is_recent && !(is_drained && last.holds.is_empty())
         };
         let look = match self.last_look.take().filter(is_usable) {
             Some(last) => last,
@@ -105,14 +114,20 @@ impl Leading {
                 return view.holds.push("whatever a newer leader has stored".to_owned());
             }
             None => {
+                let mut others = OtherReaders::default();
+                if is_retiring {
+                    others.connected = ConnectedReaders::ask(links, None).await;
+                }
                 let (began, replica) = (Instant::now(), Arc::clone(replica));
-                let found = tokio::task::spawn_blocking(move || (holds(&replica), bound_topics(&replica))).await;
-                let (holds, bound_topics) = found.expect("a look at the state does not panic");
+                let find = move || (holds(&replica, &others), bound_topics(&replica), histories(&replica));
+                let found = tokio::task::spawn_blocking(find).await;
+                let (holds, bound_topics, histories) = found.expect("a look at the state does not panic");
                 let next = Instant::now() + (began.elapsed() * REST_PER_LOOK).min(REST_MAX);
-                Look { index, was_drained: is_drained, next, holds, bound_topics }
+                Look { index, was_retiring: is_retiring, was_drained: is_drained, next, holds, bound_topics, histories }
             }
         };
         (view.holds, view.bound_topics, view.holds_index) = (look.holds.clone(), look.bound_topics.clone(), look.index);
+        view.histories.clone_from(&look.histories);
         self.last_look = Some(look);
     }
 }

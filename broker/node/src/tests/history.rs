@@ -6,6 +6,7 @@ use ledgermq_archive::backup::oldest_restorable_index;
 use ledgermq_archive::history::mark_replaced;
 use ledgermq_archive::store::group_folder;
 use ledgermq_bootstrap::config::StoreConfig;
+use ledgermq_broker::account::loss::OtherReaders;
 use ledgermq_broker::reading::lane::Lane;
 use ledgermq_protocol::backup::{BackupQuery, BackupReport};
 use ledgermq_protocol::extension::code;
@@ -200,9 +201,10 @@ async fn every_replica_reads_the_history_by_offset_time_id_and_key() {
     let send_back = [("group", "g"), ("delayLevel", "-1"), ("offset", &scene.sent[1].0), ("unitMode", "false")];
     assert_eq!(scene.client.ask(request(RequestCode::CONSUMER_SEND_MSG_BACK, &send_back)).await.code, 0);
     assert!(
-        ledgermq_broker_control::placement::holdings::holds(&scene.leader)
+        ledgermq_broker_control::placement::holdings::holds(&scene.leader, &OtherReaders::default())
             .contains(&"7 messages in the history of topic T".to_owned())
     );
+    assert_eq!(super::losses::loss_of(&mut scene.client, "T").await.history, 7);
     scene.stop().await;
 }
 

@@ -2,10 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use ledgermq_broker::account::loss::OtherReaders;
+use ledgermq_broker::members::MemberLinks;
 use ledgermq_broker::namesrv::routes::Route;
 use ledgermq_broker::replica::retirement::SEND_GRACE;
 use ledgermq_broker_control::placement::Leading;
-use ledgermq_broker_control::placement::holdings::holds;
+use ledgermq_broker_control::placement::holdings;
 use ledgermq_grpc::pb::{Code, Permission};
 use ledgermq_placement::GroupView;
 use ledgermq_protocol::message::sys_flag::TRANSACTION_COMMIT;
@@ -36,10 +38,19 @@ async fn await_permission(replica: &Replica, topic: &str, perm: i32) {
     }
 }
 
+fn holds(replica: &Replica) -> Vec<String> {
+    holdings::holds(replica, &OtherReaders::default())
+}
+
+/// Returns the line for the unread messages of a consumer group in topic T.
+fn unread(messages: &str, group: &str) -> String {
+    format!("{messages} of topic T for group {group} (if abandoned: `ledgermq admin offset remove -g {group} -t T`)")
+}
+
 /// Returns what the leader's next report says that its group holds.
-async fn reported(leading: &mut Leading, replica: &Arc<Replica>) -> Vec<String> {
+pub(super) async fn reported(leading: &mut Leading, replica: &Arc<Replica>) -> Vec<String> {
     let mut view = GroupView { is_drained: replica.is_drained(), ..GroupView::default() };
-    leading.complete(replica, &mut view, false).await;
+    leading.complete(&MemberLinks::new(Arc::clone(replica)), &mut view, false).await;
     view.holds
 }
 
@@ -120,7 +131,7 @@ async fn a_drained_group_is_empty_only_for_all_readers_and_for_good() {
         assert!(!lines.is_empty() && Instant::now() < deadline, "{lines:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    await_report(&["1 unread message of topic T for group slow"]).await;
+    await_report(&[&unread("1 unread message", "slow")]).await;
     far.change(update_request("slow", "T", 0, 1)).await;
     await_report(&[]).await;
     assert_eq!(far.ask(send_request("%RETRY%fast", 0, b"m", "")).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
@@ -147,7 +158,7 @@ async fn a_group_names_all_that_it_holds() {
     client.beat("c", "p", "T", "*", 1).await;
     client.group_exists(&cluster, "p").await;
     client.change(update_request("p", "T", 0, 1)).await;
-    await_lines(&["1 unread message of topic T for group p"]).await;
+    await_lines(&[&unread("1 unread message", "p")]).await;
     client.change(update_request("p", "T", 0, 2)).await;
     await_lines(&[]).await;
 
@@ -164,11 +175,11 @@ async fn a_group_names_all_that_it_holds() {
     await_lines(&[
         "1 delayed message",
         "1 undecided transaction",
-        "2 unacknowledged popped messages",
         "1 dead letter of group r",
         "1 retried message of group r",
         "the deduplicating topic D",
         "queues of the ordered topic F",
+        &unread("2 unread messages", "g"),
     ])
     .await;
 

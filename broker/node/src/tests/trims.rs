@@ -3,6 +3,7 @@
 use ledgermq_bootstrap::config::StoreConfig;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
+use ledgermq_protocol::loss::{self, Purpose, WithLosses};
 use ledgermq_protocol::message::id::parse_offset_id;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::FLAG_SUBSCRIPTION;
@@ -270,6 +271,10 @@ async fn a_forecast_counts_what_a_shorter_log_loses() {
     assert_eq!(forecast("3600000").await, Forecast::default());
     let Forecast { messages, unconsumed, shortened_topics, .. } = forecast("1000").await;
     assert_eq!((messages, unconsumed, shortened_topics), (27, 22, vec!["T".to_owned()]));
+    let query = ForecastQuery { values: [("retention_ms".to_owned(), "1000".to_owned())].into() };
+    let answer = client.ask(with_body(code::LEDGER_RETENTION_FORECAST, &query)).await;
+    let losses = WithLosses::<Forecast>::from_json(&answer.body).unwrap().losses.unwrap();
+    assert_eq!(loss::text(&losses, Purpose::Preview), "22 unread messages of topic T for group g");
     let change = request(RequestCode::UPDATE_BROKER_CONFIG, &[]).with_body(&b"ledgermq.retention_ms=1000"[..]);
     assert_eq!(client.ask(change).await.code, 0);
     await_that("the segments go", || first_offset(replica, "T") == messages).await;

@@ -1,12 +1,12 @@
 //! LEDGER_OLD_MESSAGES, LEDGER_PURGE_TOPIC and LEDGER_RETENTION_FORECAST: count the messages that
 //! an operator is about to delete, and delete those of one topic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::json::Body;
-use ledgermq_protocol::names;
+use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, Forecast, ForecastQuery, OldMessages, OldMessagesQuery, Purge};
@@ -17,17 +17,24 @@ use ledgermq_state::tables::Topic;
 
 use super::items::{self, illegal};
 use super::topic::check_not_system;
+use crate::account::connected::ConnectedReaders;
+use crate::account::loss::{self, OtherReaders, messages_before};
 use crate::connection::responder::Responder;
 use crate::handler::answer::{Handled, answer_from_disk, carry_out, confirm_leader, success};
 use crate::handler::parse::body;
+use crate::members::MemberLinks;
 use crate::reading::checks::topic_named;
 use crate::reading::lane::Lane;
 use crate::reading::time::{Precision, first_offset_since, store_time};
 use crate::replica::Replica;
 use crate::replica::starts::StartsQuestion;
 
+/// Maximum number of topics whose losses a forecast lists. Its totals cover all topics.
+const LISTED_TOPICS_MAX: usize = 100;
+
 /// Responds with the number of a topic's old messages, and with the request that deletes them.
-pub async fn count(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+pub async fn count(links: Arc<MemberLinks>, request: RemotingCommand, _: &Responder) -> Handled {
+    let replica = Arc::clone(links.replica());
     let OldMessagesQuery { topic, cutoff } = body(&request)?;
     let topic = trimmable(&replica, &topic).await?;
     let first_offsets = match cutoff {
@@ -38,19 +45,18 @@ pub async fn count(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
         }
     };
     // A consumer group with offsets in other Raft groups only would get these messages too.
-    let elsewhere = replica.starts_elsewhere(StartsQuestion { topic: topic.name().to_string(), group: None }).await;
+    let question = StartsQuestion { topic: topic.name().to_string(), group: None };
+    let (starts, connected) =
+        tokio::join!(replica.starts_elsewhere(question), ConnectedReaders::ask(&links, Some(&topic)));
+    let others = OtherReaders { connected, elsewhere: starts.starts_ms.into_keys().collect() };
     answer_from_disk(move || {
-        let mut readers = BTreeSet::from_iter(replica.tables().readers(topic.key()));
-        readers.extend(elsewhere.starts_ms.into_keys().map(Arc::from));
-        readers.retain(|group| !names::is_system_group(group));
-        let unread =
-            |group: Arc<str>| (group.to_string(), replica.tables().unconsumed_before(&group, &topic, &first_offsets));
-        let old = OldMessages {
-            messages: messages_before(&topic, &first_offsets),
-            unread: readers.into_iter().map(unread).filter(|(_, count)| *count > 0).collect(),
+        let loss = loss::before(&replica, &topic, &first_offsets, &others);
+        let counts = OldMessages {
+            messages: loss.messages,
+            unread: loss.unread.clone(),
             purge: Purge { topic: topic.name().to_string(), incarnation: topic.incarnation(), first_offsets },
         };
-        Ok(success().with_body(old.to_json()))
+        Ok(success().with_body(WithLosses { counts, losses: Some(vec![loss]) }.to_json()))
     })
     .await
 }
@@ -73,13 +79,15 @@ pub async fn purge(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
 }
 
 /// Responds with what a change of the Raft group's retention would delete.
-pub async fn forecast(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+pub async fn forecast(links: Arc<MemberLinks>, request: RemotingCommand, _: &Responder) -> Handled {
+    let replica = Arc::clone(links.replica());
     let ForecastQuery { values } = body(&request)?;
     confirm_leader(&replica).await?;
     let retention = replica.config().retention_after(&items::live(&values)?).map_err(illegal)?;
     let ends_pause =
         values.contains_key("retention_ms") && replica.config().rules().paused_until_ms > replica.log.time_ms();
     let expired = if ends_pause { expired_in_topics(&replica).await? } else { BTreeMap::new() };
+    let others = OtherReaders { connected: ConnectedReaders::ask(&links, None).await, elsewhere: Vec::new() };
     let count = move || {
         let (tables, queues) = (replica.tables(), &replica.applied.queues);
         let deleted = 0..forecast_start(replica.log.handle.reader(), tables, retention, replica.log.time_ms());
@@ -87,12 +95,15 @@ pub async fn forecast(replica: Arc<Replica>, request: RemotingCommand, _: &Respo
         let longer = shortened_topics(tables, retention);
         let (saved, shortened_topics) =
             if replica.store.is_some() { (longer, Vec::new()) } else { (Vec::new(), longer) };
-        Forecast {
-            messages: Backlog::with_consumed(tables, queues).without(&saved).count(&deleted),
+        let ends = Backlog::with_consumed(tables, queues).without(&saved).ends_before(deleted.end);
+        let counts = Forecast {
+            messages: ends.iter().map(|(topic, ends)| messages_before(topic, ends)).sum(),
             unconsumed: Backlog::of(tables, queues).without(&saved).count(&deleted),
             shortened_topics,
             expired,
-        }
+        };
+        let losses = ends.iter().map(|(topic, ends)| loss::before(&replica, topic, ends, &others));
+        WithLosses { counts, losses: Some(losses.filter(|it| !it.is_harmless()).take(LISTED_TOPICS_MAX).collect()) }
     };
     Ok(success().with_body(Lane::Backlog.read("a forecast of retention", count).await?.to_json()))
 }
@@ -183,8 +194,4 @@ fn store_times(replica: &Replica, topic: &Topic, ends: &[u64]) -> Option<(u64, u
         to_ms = to_ms.max(time_of(queue, last).unwrap_or_else(|| replica.log.time_ms()));
     }
     (from_ms <= to_ms).then_some((from_ms, to_ms))
-}
-
-fn messages_before(topic: &Topic, first_offsets: &[u64]) -> u64 {
-    (0..).zip(first_offsets).map(|(queue, first)| first.saturating_sub(topic.min_offset(queue))).sum()
 }

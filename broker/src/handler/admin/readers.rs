@@ -1,5 +1,5 @@
-//! LEDGER_TOPIC_READERS, LEDGER_START_READERS and LEDGER_CONSUMER_STARTS: the consumer groups of a
-//! topic, for commands that change the topic's queues and for its other Raft groups.
+//! LEDGER_TOPIC_READERS, LEDGER_START_READERS, LEDGER_CONSUMER_STARTS and LEDGER_PULL_POSITIONS:
+//! a topic's readers, for commands that change its queues, and for other Raft groups and members.
 
 use std::sync::Arc;
 
@@ -12,11 +12,14 @@ use ledgermq_state::stamp::{Refusal, unreadable};
 use ledgermq_state::tables::{GroupQueue, Topic};
 use tokio::task::JoinSet;
 
+use crate::account::connected::{self, ConnectedReaders};
+use crate::account::loss::{self, OtherReaders};
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
 use crate::handler::answer::{Handled, answer_from_disk, confirm_leader, success};
 use crate::handler::parse::header;
 use crate::handler::pop::start;
+use crate::members::MemberLinks;
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 use crate::replica::starts::StartsQuestion;
@@ -24,18 +27,24 @@ use crate::replica::starts::StartsQuestion;
 /// Maximum number of consumer groups whose offsets one request creates at a time.
 const STARTS_AT_A_TIME: usize = 128;
 
-/// Responds with the consumer groups of a topic, and with what they have not consumed.
-pub async fn list(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
+/// Responds with the consumer groups of a topic, and with what would be lost with its queues.
+pub async fn list(links: Arc<MemberLinks>, request: RemotingCommand, _: &Responder) -> Handled {
+    let replica = Arc::clone(links.replica());
     confirm_leader(&replica).await?;
     let topic = topic_named(&replica, &header::<TopicOnly>(&request)?.topic)?;
+    let others = OtherReaders { connected: ConnectedReaders::ask(&links, Some(&topic)).await, elsewhere: Vec::new() };
     answer_from_disk(move || {
-        let mut all = TopicReaders::default();
+        let (mut all, with_waiting) = (TopicReaders::default(), request.ext.get(field::WITH_WAITING).is_some());
         // Count the waiting messages first, or a message that becomes due meanwhile is missed.
-        if request.ext.get(field::WITH_WAITING).is_some() {
+        if with_waiting {
             all.waiting = replica.applied.waiting.count_for(topic.name()).map_err(|error| unreadable(&error))?;
         }
-        let retained = |queue| topic.next_offset(queue).saturating_sub(topic.min_offset(queue));
-        all.messages = (0..topic.queue_count()).map(retained).sum();
+        let mut loss = loss::of_all(&replica, &topic, &others);
+        // Count the retries last, because a consumer sends a message back before it commits.
+        if with_waiting {
+            (loss.waiting, loss.retries) = (all.waiting, loss::retries(&replica, &topic));
+        }
+        (all.messages, all.loss) = (loss.messages, Some(loss));
         let with_progress = |group: Arc<str>| (group.to_string(), reader(&replica, &group, &topic));
         all.readers = replica.tables().readers(topic.key()).into_iter().map(with_progress).collect();
         Ok(success().with_body(all.to_json()))
@@ -86,4 +95,11 @@ pub async fn start_all(replica: &Arc<Replica>, topic: &Arc<Topic>) -> Result<boo
 /// Responds to another Raft group with the starts that this replica knows.
 pub fn starts(replica: &Replica, request: &RemotingCommand, _: &Responder) -> Handled {
     Ok(success().with_body(replica.starts(&StartsQuestion::of(request)).to_json()))
+}
+
+/// Responds to the leader with the last pulls of this replica's readers without offsets.
+pub fn pull_positions(replica: &Replica, request: &RemotingCommand, _: &Responder) -> Handled {
+    let only = request.ext.get(field::TOPIC).map(|name| topic_named(replica, name)).transpose()?;
+    let positions = connected::positions(replica, only.as_deref());
+    Ok(success().with_body(serde_json::to_vec(&positions).expect("positions serialize to JSON")))
 }

@@ -1,11 +1,10 @@
 //! Finds where in the log the messages lie that consumers are not done with.
 //!
-//! A message is consumed once every consumer group with an offset in its topic has passed it, and
-//! none holds it popped without an acknowledgement. A topic without stored offsets is unconsumed.
-//! Retry and dead-letter topics follow the same rule. Pending delayed and half messages do not
-//! count, because retention copies them forward. Neither do topics with a history.
+//! A message is consumed once no account of its topic waits for it. A topic without accounts is
+//! unconsumed. Pending delayed and half messages do not count, because retention copies them
+//! forward. Neither do topics with a history.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,21 +27,14 @@ struct Unconsumed {
 }
 
 impl Backlog {
-    /// Reads the consumers' progress from the applied state.
+    /// Reads the consumers' progress from the accounts.
     pub fn of(tables: &Tables, files: &ConsumeQueues) -> Backlog {
-        let mut first_popped = HashMap::new();
-        tables.with_pops(|pops| {
-            for (key, popped) in pops.iter() {
-                let first = first_popped.entry((key.topic.clone(), key.queue)).or_insert(u64::MAX);
-                *first = popped.iter().next().map_or(*first, |(offset, _)| offset.min(*first));
-            }
-        });
-        Backlog::for_groups(tables, files, &first_popped, |topic| tables.groups_of_topic(topic))
+        Backlog::for_groups(tables, files, |topic| tables.readers(topic))
     }
 
     /// Like [`Self::of`], but takes every message for unconsumed.
     pub fn with_consumed(tables: &Tables, files: &ConsumeQueues) -> Backlog {
-        Backlog::for_groups(tables, files, &HashMap::new(), |_| Vec::new())
+        Backlog::for_groups(tables, files, |_| Vec::new())
     }
 
     /// Leaves the messages of these topics out.
@@ -52,21 +44,22 @@ impl Backlog {
         self
     }
 
-    fn for_groups(
-        tables: &Tables,
-        files: &ConsumeQueues,
-        first_popped: &HashMap<(TopicKey, u32), u64>,
-        groups_of: impl Fn(&TopicKey) -> Vec<Arc<str>>,
-    ) -> Backlog {
+    fn for_groups(tables: &Tables, files: &ConsumeQueues, groups_of: impl Fn(&TopicKey) -> Vec<Arc<str>>) -> Backlog {
         let mut queues = Vec::new();
         let goes_with_log =
             |topic: &Arc<Topic>| !names::is_waiting_topic(topic.name()) && tables.history(topic.key()).is_none();
         for topic in tables.topics().into_iter().filter(goes_with_log) {
+            let queue_ids = 0..topic.queue_count();
             let groups = groups_of(topic.key());
-            for queue in 0..topic.queue_count() {
-                let passed = groups.iter().map(|group| tables.offset(group, topic.key(), queue).unwrap_or(0)).min();
-                let popped = first_popped.get(&(topic.key().clone(), queue)).copied().unwrap_or(u64::MAX);
-                let offsets = passed.unwrap_or(0).min(popped).max(topic.min_offset(queue))..topic.next_offset(queue);
+            let start = |queue| if groups.is_empty() { topic.min_offset(queue) } else { topic.next_offset(queue) };
+            let mut firsts = Vec::from_iter(queue_ids.clone().map(start));
+            for backlog in groups.iter().flat_map(|group| tables.statement(group, &topic, 0).backlog) {
+                if let Some(first) = firsts.get_mut(backlog.queue as usize) {
+                    *first = backlog.first().min(*first);
+                }
+            }
+            for (queue, first) in queue_ids.zip(firsts) {
+                let offsets = first.max(topic.min_offset(queue))..topic.next_offset(queue);
                 if !offsets.is_empty() {
                     queues.push(Unconsumed { topic: Arc::clone(&topic), queue, offsets });
                 }
@@ -102,6 +95,22 @@ impl Backlog {
             to.unwrap_or(queue.offsets.end).saturating_sub(from.unwrap_or(queue.offsets.start))
         };
         self.queues.iter().map(count).sum()
+    }
+
+    /// Returns each topic with the offsets, by queue id, before which its unconsumed messages lie
+    /// before the log position `pos`. A queue that cannot be read counts with all of them.
+    pub fn ends_before(&self, pos: u64) -> Vec<(Arc<Topic>, Vec<u64>)> {
+        let of_topic = |queues: &[Unconsumed]| {
+            let topic = Arc::clone(&queues[0].topic);
+            let mut ends = vec![0; topic.queue_count() as usize];
+            for queue in queues {
+                if let Some(end) = ends.get_mut(queue.queue as usize) {
+                    *end = self.first_from(queue, pos).map_or(queue.offsets.end, |(offset, _)| offset);
+                }
+            }
+            (topic, ends)
+        };
+        self.queues.chunk_by(|a, b| a.topic.key() == b.topic.key()).map(of_topic).collect()
     }
 
     /// Returns the offset and the position of a queue's first unconsumed message at or after `pos`.

@@ -15,9 +15,10 @@ use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
 use super::copies::{self, Copies, DEDUP, Groups, Intent, Search, deduplicates};
 use super::key_moves::KeyMoves;
-use super::retention::{Expiry, Retention};
+use super::retention::{self, Retention};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::losses::Loss;
 
 /// Default number of queues per broker name for a new topic.
 const QUEUES: i32 = 8;
@@ -72,7 +73,7 @@ pub struct Plan {
     /// What the plan does to the topic's order, if it does anything.
     pub key_moves: Option<KeyMoves>,
     /// The messages that the plan deletes, if it deletes any.
-    pub expiry: Option<Expiry>,
+    pub expiry: Option<Loss>,
     before: Copies,
     /// The copies in the Raft groups that the command reaches.
     written: Copies,
@@ -177,7 +178,7 @@ impl Plan {
             return Err(Error::DedupInSeveralGroups { topic: name.to_owned(), brokers: after.into_keys().collect() });
         }
         let key_moves = KeyMoves::of(cluster, name, groups, &before, &after).await;
-        let expiry = Expiry::of(cluster, name, &before, &after).await;
+        let expiry = retention::expiry(cluster, name, &before, &after).await;
         let queues = reached.iter().map(|broker| after[broker].write_queue_nums).max().unwrap_or(QUEUES);
         let is_everywhere = change.brokers.is_empty() && !change.dedup && reached.iter().eq(&groups.open);
         after.retain(|broker, _| reached.contains(broker));

@@ -11,9 +11,10 @@ use ledgermq_protocol::topic::TopicConfig;
 use serde::Serialize;
 
 use super::copies::{self, Copies, Groups, message_type};
-use super::readers::{Readers, listed};
+use super::readers::Readers;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::losses::{self, Loss, Purpose};
 
 /// The keys that a change moves, and the consumer groups that may then get them out of order.
 #[derive(Debug, Clone, Serialize)]
@@ -108,12 +109,11 @@ impl KeyMoves {
 
     /// Updates the lagging consumer groups. Returns the consumer groups that read in order.
     async fn look(&mut self, cluster: &Cluster) -> BTreeSet<String> {
-        let readers = Readers::ask(cluster, &self.topic, &self.brokers).await;
-        let sums = readers.summed(|_| true);
-        let lagging = sums.iter().filter(|(_, it)| it.unread > 0 && (it.is_ordered || self.is_declared));
-        self.lagging = lagging.map(|(group, reader)| (group.clone(), reader.unread)).collect();
-        self.silent = readers.silent;
-        sums.into_iter().filter(|(_, reader)| reader.is_ordered).map(|(group, _)| group).collect()
+        let readers = Readers::ask(cluster, &self.topic, &self.brokers, false).await;
+        let (ordered, mut lagging) = (readers.ordered(), readers.loss(&self.topic, |_| true).unread);
+        lagging.retain(|group, _| self.is_declared || ordered.contains(group));
+        (self.lagging, self.silent) = (lagging, readers.silent);
+        ordered
     }
 
     /// Waits until no consumer group lags. Fails if that has not happened within `time`.
@@ -134,7 +134,9 @@ impl KeyMoves {
     }
 
     fn lag(&self) -> String {
-        let lagging = format!("These consumer groups have unread messages: {}.", listed(&self.lagging));
+        let mut unread = Loss::new(&self.topic);
+        unread.unread.clone_from(&self.lagging);
+        let lagging = format!("The consumers lag: {}.", losses::text(&[unread], Purpose::Obstacle));
         let silent = format!("The consumer groups in {} are unknown.", self.silent.join(", "));
         match (self.lagging.is_empty(), self.silent.is_empty()) {
             (true, true) => "No consumer group has unread messages at the moment.".to_owned(),

@@ -5,21 +5,22 @@
 //! ```
 //! The sends stop first, or a message could arrive between the last look and the deletion.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ledgermq_net::wait::Wait;
+use ledgermq_protocol::readers::TopicReaders;
+use ledgermq_protocol::retention::topic_retention_ms;
 use ledgermq_protocol::route::PERM_WRITE;
 use ledgermq_protocol::topic::TopicConfig;
-use serde::Serialize;
 use tokio::time::sleep;
 
 use super::copies::{self, Copies, Groups, if_prompt};
 use super::key_moves::KeyMoves;
-use super::readers::{self, Readers, listed};
+use super::readers::{self, Readers};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::losses::{self, Loss, Purpose};
+use crate::settings;
 
 /// Time within which official clients fetch a new route, with a margin.
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(32);
@@ -27,46 +28,13 @@ const ROUTE_AGE_MAX: Duration = Duration::from_secs(32);
 /// A topic counts as having producers for this time after its last message.
 const IN_USE_TIME: Duration = Duration::from_secs(10 * 60);
 
-/// The messages that would be lost with a topic's queues in one Raft group.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Unread {
-    /// The consumer groups that have unread messages there, with the numbers of those.
-    pub by_group: BTreeMap<String, u64>,
-    /// Number of retained messages, if the topic has no consumer group.
-    pub without_reader: u64,
-    /// Number of delayed and half messages that may still enter the queues.
-    pub waiting: u64,
-    /// The Raft groups that have not responded.
-    pub silent: Vec<String>,
-}
-
-impl Unread {
-    /// Whether no message would be lost.
-    pub fn is_empty(&self) -> bool {
-        *self == Unread::default()
-    }
-}
-
-impl fmt::Display for Unread {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Unread { by_group, without_reader, waiting, silent } = self;
-        let parts = [
-            (!by_group.is_empty()).then(|| format!("unread messages of {}", listed(by_group))),
-            (*without_reader > 0).then(|| format!("{without_reader} messages that no consumer group has read")),
-            (*waiting > 0).then(|| format!("up to {waiting} delayed or undecided messages")),
-            (!silent.is_empty()).then(|| format!("unknown messages, since {} does not respond", silent.join(", "))),
-        ];
-        f.write_str(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "))
-    }
-}
-
 /// A plan to take a topic out of one Raft group.
 #[derive(Debug, Clone)]
 pub struct Leave {
     /// What the plan does to the topic's order, if it does anything.
     pub key_moves: Option<KeyMoves>,
     /// The messages that an immediate deletion would lose.
-    pub unread: Unread,
+    pub loss: Loss,
     topic: String,
     broker: String,
     copy: TopicConfig,
@@ -87,39 +55,52 @@ impl Leave {
         };
         let key_moves = KeyMoves::of(cluster, &topic, &Groups::read(cluster).await?, &before, &after).await;
         let others = after.into_keys().collect();
-        let leave = Leave { key_moves, unread: Unread::default(), topic, broker, copy, others };
-        Ok(Leave { unread: leave.look(cluster).await, ..leave })
+        let leave = Leave { key_moves, loss: Loss::default(), topic, broker, copy, others };
+        Ok(Leave { loss: leave.look(cluster).await, ..leave })
     }
 
     /// Fails if an immediate deletion would lose messages.
     pub fn check(&self) -> Result<()> {
-        if self.unread.is_empty() {
-            return Ok(());
+        let (topic, broker, loss) = (self.topic.clone(), self.broker.clone(), obstacles(&self.loss));
+        match self.loss.history {
+            _ if self.loss.is_harmless() => Ok(()),
+            0 => Err(Error::WouldLose { topic, broker, loss }),
+            _ => Err(Error::WouldLoseHistory { topic, broker, loss }),
         }
-        Err(Error::WouldLose {
-            topic: self.topic.clone(),
-            broker: self.broker.clone(),
-            unread: self.unread.to_string(),
-        })
     }
 
-    async fn look(&self, cluster: &Cluster) -> Unread {
-        let mut readers = Readers::ask(cluster, &self.topic, &self.others).await;
-        let Ok(own) = readers::report(cluster, &self.broker, &self.topic, true).await else {
-            return Unread { silent: vec![self.broker.clone()], ..Unread::default() };
+    async fn look(&self, cluster: &Cluster) -> Loss {
+        let mut readers = Readers::ask(cluster, &self.topic, &self.others, false).await;
+        let Ok(own) = self.own_report(cluster).await else {
+            let mut unknown = Loss::new(&self.topic);
+            unknown.silent.push(self.broker.clone());
+            return unknown;
         };
-        let (messages, waiting) = (own.messages, own.waiting);
+        // A silent Raft group may know a further consumer group, which matters only with messages.
+        if own.messages == 0 {
+            readers.silent.clear();
+        }
         readers.reports.insert(self.broker.clone(), own);
-        let sums = readers.summed(|broker| broker == self.broker);
-        let without_reader = if sums.is_empty() { messages } else { 0 };
-        let by_group = sums.into_iter().map(|(group, it)| (group, it.unread)).filter(|(_, unread)| *unread > 0);
-        // Another Raft group may know a consumer group that has never reached this one.
-        let silent = if messages > 0 { readers.silent } else { Vec::new() };
-        Unread { by_group: by_group.collect(), without_reader, waiting, silent }
+        readers.loss(&self.topic, |broker| broker == self.broker)
     }
 
-    /// Takes the topic out. Waits for the consumers for `wait`, or discards the unread messages if
-    /// `wait` is `None`. Calls `on_pause` before it waits for the clients' routes to expire.
+    /// Asks the Raft group that the topic leaves. Release 0.3.0 reports no history, but keeps one
+    /// for each topic that outlasts the log.
+    async fn own_report(&self, cluster: &Cluster) -> Result<TopicReaders> {
+        let mut report = readers::report(cluster, &self.broker, &self.topic, true).await?;
+        if let (None, Some(of_topic_ms)) = (&report.loss, topic_retention_ms(&self.copy.attributes)) {
+            let settings = settings::of_group(cluster, &self.broker).await?;
+            let of_log_ms = settings.get("retention_ms").and_then(|ms| ms.parse::<u64>().ok()).unwrap_or(0);
+            let mut loss = readers::of_older_release(&self.topic, &report);
+            loss.history = if (1..of_topic_ms).contains(&of_log_ms) { loss.messages } else { 0 };
+            report.loss = Some(loss);
+        }
+        Ok(report)
+    }
+
+    /// Takes the topic out. Waits for the consumers for `wait`, or discards the unread messages
+    /// and the history if `wait` is `None`. Calls `on_pause` before it waits for the clients'
+    /// routes to expire.
     pub async fn execute(
         &self,
         cluster: &Cluster,
@@ -136,13 +117,18 @@ impl Leave {
             sleep(ROUTE_AGE_MAX).await;
         }
         while let Some(wait) = &mut wait {
-            let unread = self.look(cluster).await;
-            if unread.is_empty() {
+            let mut loss = self.look(cluster).await;
+            if loss.is_harmless() {
                 break;
             }
+            let (topic, broker, text) = (self.topic.clone(), self.broker.clone(), obstacles(&loss));
+            // No consumer's progress ends a history.
+            loss.history = 0;
+            if loss.is_harmless() {
+                return Err(Error::HistoryStays { topic, broker, loss: text });
+            }
             if wait.pause().await.is_err() {
-                let (topic, broker) = (self.topic.clone(), self.broker.clone());
-                return Err(Error::NotLeftYet { topic, broker, unread: unread.to_string() });
+                return Err(Error::NotLeftYet { topic, broker, loss: text });
             }
         }
         copies::delete(cluster, &self.topic, &self.broker).await
@@ -157,4 +143,8 @@ impl Leave {
         let settings = if_prompt(cluster.admin.settings(&self.broker)).await.unwrap_or_default();
         last + IN_USE_TIME > SystemTime::now() && settings.get("autoCreateTopicEnable").is_none_or(|it| it != "false")
     }
+}
+
+fn obstacles(loss: &Loss) -> String {
+    losses::text(std::slice::from_ref(loss), Purpose::Obstacle)
 }

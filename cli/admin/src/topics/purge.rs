@@ -1,43 +1,32 @@
 //! Counts and deletes the old messages of a topic.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use ledgermq_client::CallError;
+use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, OldMessages};
 
 use super::copies::{self, Groups, Search};
-use super::readers;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::losses::Loss;
 
-/// The messages that a command deletes.
-#[derive(Debug, Clone, Default)]
-pub struct Loss {
-    /// Number of the messages.
-    pub messages: u64,
-    /// The consumer groups that have not consumed some of the messages, each with that number.
-    pub unread: BTreeMap<String, u64>,
-}
-
-impl Loss {
-    /// Adds up the reports of a topic's Raft groups.
-    pub(super) fn of<'a>(reports: impl IntoIterator<Item = &'a OldMessages>) -> Loss {
-        let mut loss = Loss::default();
-        for report in reports {
-            loss.messages += report.messages;
-            report.unread.iter().for_each(|(group, count)| *loss.unread.entry(group.clone()).or_default() += count);
-        }
+/// Counts a topic's old messages in one Raft group, with what their deletion would lose.
+pub(super) async fn count(
+    cluster: &Cluster,
+    broker: &str,
+    topic: &str,
+    cutoff: Cutoff,
+) -> Result<(OldMessages, Loss), CallError> {
+    let WithLosses { counts, losses } = cluster.admin.old_messages_with_losses(broker, topic, cutoff).await?;
+    let of_older_release = || {
+        let mut loss = Loss::new(topic);
+        (loss.messages, loss.unread) = (counts.messages, counts.unread.clone());
         loss
-    }
-}
-
-impl fmt::Display for Loss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.messages, if self.messages == 1 { "message" } else { "messages" })?;
-        if self.unread.is_empty() { Ok(()) } else { write!(f, ", unread by {}", readers::listed(&self.unread)) }
-    }
+    };
+    let loss = losses.and_then(|mut losses| losses.pop()).unwrap_or_else(of_older_release);
+    Ok((counts, loss))
 }
 
 /// A planned deletion of a topic's old messages. Messages that are stored after the plan stay.
@@ -45,6 +34,8 @@ impl fmt::Display for Loss {
 pub struct Purge {
     /// The messages, by broker name.
     pub found: BTreeMap<String, OldMessages>,
+    /// What their deletion loses on all broker names.
+    pub loss: Loss,
     /// The broker names that have not responded, and are not known to have the topic.
     pub silent: Vec<String>,
 }
@@ -60,13 +51,16 @@ impl Purge {
         if let Some(broker) = brokers.iter().find(|broker| !copies.contains_key(*broker) && !silent.contains(broker)) {
             return Err(Error::TopicNotIn { topic: topic.to_owned(), broker_name: broker.clone() });
         }
-        let mut found = BTreeMap::new();
+        let (mut found, mut loss) = (BTreeMap::new(), Loss::new(topic));
         // A silent group that the operator has named is asked again, and may fail the command.
         let (asked, silent) =
             if brokers.is_empty() { (copies.into_keys().collect(), silent) } else { (brokers.to_vec(), Vec::new()) };
         for broker in asked {
-            match cluster.admin.old_messages(&broker, topic, cutoff).await {
-                Ok(old) => drop(found.insert(broker, old)),
+            match count(cluster, &broker, topic, cutoff).await {
+                Ok((old, lost)) => {
+                    found.insert(broker, old);
+                    loss.add(lost);
+                }
                 Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
                     return Err(Error::TooOldToPurge(broker));
                 }
@@ -74,12 +68,7 @@ impl Purge {
                 Err(source) => return Err(Error::OldMessagesUnknown { broker_name: broker, source }),
             }
         }
-        Ok(Purge { found, silent })
-    }
-
-    /// Returns the messages on all broker names.
-    pub fn loss(&self) -> Loss {
-        Loss::of(self.found.values())
+        Ok(Purge { found, loss, silent })
     }
 
     /// Deletes the counted messages. The Raft groups get their requests in turn.

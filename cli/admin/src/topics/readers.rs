@@ -1,6 +1,6 @@
 //! The consumer groups of a topic, over all its Raft groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_protocol::readers::{Reader, TopicReaders};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -9,6 +9,7 @@ use super::copies::if_prompt;
 use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::lag;
+use crate::losses::Loss;
 
 /// What the Raft groups of a topic report about its consumer groups.
 #[derive(Debug, Clone, Default)]
@@ -20,11 +21,11 @@ pub(super) struct Readers {
 }
 
 impl Readers {
-    /// Asks the Raft groups `brokers`.
-    pub(super) async fn ask(cluster: &Cluster, topic: &str, brokers: &[String]) -> Readers {
+    /// Asks the Raft groups `brokers`. `with_waiting` includes retries, delayed and half messages.
+    pub(super) async fn ask(cluster: &Cluster, topic: &str, brokers: &[String], with_waiting: bool) -> Readers {
         let mut all = Readers::default();
         for broker in brokers {
-            match if_prompt(report(cluster, broker, topic, false)).await {
+            match if_prompt(report(cluster, broker, topic, with_waiting)).await {
                 Some(report) => drop(all.reports.insert(broker.clone(), report)),
                 None => all.silent.push(broker.clone()),
             }
@@ -32,20 +33,38 @@ impl Readers {
         all
     }
 
-    /// Returns each consumer group with its unread messages in the Raft groups that `counts`
-    /// selects. A consumer group without offsets in a Raft group has read nothing there.
-    pub(super) fn summed(&self, counts: impl Fn(&str) -> bool) -> BTreeMap<String, Reader> {
-        let mut sums: BTreeMap<String, Reader> = BTreeMap::new();
-        for (group, reader) in self.reports.values().flat_map(|report| &report.readers) {
-            sums.entry(group.clone()).or_default().is_ordered |= reader.is_ordered;
-        }
-        for (_, report) in self.reports.iter().filter(|(broker, _)| counts(broker)) {
-            for (group, sum) in &mut sums {
-                sum.unread += report.readers.get(group).map_or(report.messages, |reader| reader.unread);
-            }
-        }
-        sums
+    /// Returns the consumer groups that read in order.
+    pub(super) fn ordered(&self) -> BTreeSet<String> {
+        let readers = self.reports.values().flat_map(|report| &report.readers);
+        readers.filter(|(_, reader)| reader.is_ordered).map(|(group, _)| group.clone()).collect()
     }
+
+    /// Returns what would be lost with the topic's queues in the Raft groups that `counts` selects.
+    pub(super) fn loss(&self, topic: &str, counts: impl Fn(&str) -> bool) -> Loss {
+        let groups = BTreeSet::from_iter(self.reports.values().flat_map(|report| report.readers.keys()));
+        let mut sum = Loss::new(topic);
+        for (_, report) in self.reports.iter().filter(|(broker, _)| counts(broker)) {
+            let mut loss = report.loss.clone().unwrap_or_else(|| of_older_release(topic, report));
+            // A consumer group without offsets in a Raft group has read nothing there.
+            for group in groups.iter().filter(|group| !report.readers.contains_key(**group)) {
+                loss.unread.insert((*group).clone(), report.messages);
+                loss.without_reader = 0;
+            }
+            sum.add(loss);
+        }
+        sum.unread.retain(|_, count| *count > 0);
+        sum.silent.clone_from(&self.silent);
+        sum
+    }
+}
+
+/// Converts the report of a release that counts no losses.
+pub(super) fn of_older_release(topic: &str, report: &TopicReaders) -> Loss {
+    let mut loss = Loss::new(topic);
+    (loss.messages, loss.waiting) = (report.messages, report.waiting);
+    loss.unread = report.readers.iter().map(|(group, reader)| (group.clone(), reader.unread)).collect();
+    loss.without_reader = if report.readers.is_empty() { report.messages } else { 0 };
+    loss
 }
 
 /// Asks one Raft group for the consumer groups of a topic.
@@ -72,15 +91,4 @@ async fn from_statistics(cluster: &Cluster, broker: &str, topic: &str) -> Result
         }
     }
     Ok(report)
-}
-
-/// Lists consumer groups with their numbers of messages, such as "audit (3), billing (120)".
-pub(super) fn listed(counts: &BTreeMap<String, u64>) -> String {
-    /// Maximum number of consumer groups in a text.
-    const LISTED_MAX: usize = 20;
-    let mut parts: Vec<_> = counts.iter().take(LISTED_MAX).map(|(group, count)| format!("{group} ({count})")).collect();
-    if counts.len() > LISTED_MAX {
-        parts.push(format!("and {} more", counts.len() - LISTED_MAX));
-    }
-    parts.join(", ")
 }

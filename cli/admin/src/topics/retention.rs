@@ -1,15 +1,15 @@
 //! A topic's own retention, and the messages that a shorter one deletes.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::str::FromStr;
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, FOREVER_MS, RETENTION_MS, RETENTION_MS_MIN, topic_retention_ms};
 
 use super::copies::Copies;
-use super::purge::Loss;
+use super::purge;
 use crate::cluster::Cluster;
+use crate::losses::Loss;
 use crate::moment;
 
 /// The time for which a topic keeps its messages.
@@ -51,46 +51,24 @@ impl Retention {
     }
 }
 
-/// The messages that a shorter retention deletes at once.
-#[derive(Debug, Clone)]
-pub struct Expiry {
-    /// The messages on the broker names that have counted them.
-    pub loss: Loss,
-    /// The broker names that could not count theirs.
-    pub uncounted: Vec<String>,
-}
-
-impl Expiry {
-    /// Asks the Raft groups in which a topic's retention gets shorter. Returns `None` if the change
-    /// deletes no message at once.
-    pub(super) async fn of(cluster: &Cluster, topic: &str, before: &Copies, after: &Copies) -> Option<Expiry> {
-        let (mut reports, mut uncounted) = (Vec::new(), Vec::new());
-        for (broker, old) in before {
-            let Some(new_ms) = after.get(broker).and_then(|new| topic_retention_ms(&new.attributes)) else { continue };
-            if new_ms >= topic_retention_ms(&old.attributes).unwrap_or(FOREVER_MS) {
-                continue;
-            }
-            match cluster.admin.old_messages(broker, topic, Cutoff::OlderThanMs(new_ms)).await {
-                Ok(report) => reports.push(report),
-                Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => {}
-                // The topic belongs to the system, so the change itself will be refused.
-                Err(error) if error.code() == Some(ResponseCode::INVALID_PARAMETER) => {}
-                Err(_) => uncounted.push(broker.clone()),
-            }
+/// Returns what a shorter retention deletes at once, in the Raft groups in which it gets shorter.
+/// Returns `None` if the change deletes no message at once.
+pub(super) async fn expiry(cluster: &Cluster, topic: &str, before: &Copies, after: &Copies) -> Option<Loss> {
+    let mut loss = Loss::new(topic);
+    for (broker, old) in before {
+        let Some(new_ms) = after.get(broker).and_then(|new| topic_retention_ms(&new.attributes)) else { continue };
+        if new_ms >= topic_retention_ms(&old.attributes).unwrap_or(FOREVER_MS) {
+            continue;
         }
-        Some(Expiry { loss: Loss::of(&reports), uncounted })
-            .filter(|it| it.loss.messages > 0 || !it.uncounted.is_empty())
-    }
-}
-
-impl fmt::Display for Expiry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the new retention deletes {}", self.loss)?;
-        if self.uncounted.is_empty() {
-            return Ok(());
+        match purge::count(cluster, broker, topic, Cutoff::OlderThanMs(new_ms)).await {
+            Ok((_, lost)) => loss.add(lost),
+            Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => {}
+            // The topic belongs to the system, so the change itself will be refused.
+            Err(error) if error.code() == Some(ResponseCode::INVALID_PARAMETER) => {}
+            Err(_) => loss.silent.push(broker.clone()),
         }
-        write!(f, ", and an unknown number in {}", self.uncounted.join(", "))
     }
+    Some(loss).filter(|loss| loss.messages > 0 || !loss.silent.is_empty())
 }
 
 #[cfg(test)]

@@ -7,9 +7,11 @@ use ledgermq_admin::settings::{self, Change};
 use ledgermq_admin::{Error, topics};
 use ledgermq_loader::plain_setting;
 use ledgermq_loader::spelling::nearest;
+use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::retention::Forecast;
 use serde_json::json;
 
+use super::losses;
 use super::session::Session;
 use crate::terminal::{Spare, confirm, note, say, show_narrow};
 
@@ -70,15 +72,17 @@ pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
 }
 
 /// Says what a change of retention deletes in a Raft group.
-fn warn_of(group: &str, forecast: Option<&Forecast>) {
-    let Some(Forecast { messages, unconsumed, shortened_topics, expired }) = forecast else {
+fn warn_of(group: &str, forecast: Option<&WithLosses<Forecast>>) {
+    let Some(WithLosses { counts, losses }) = forecast else {
         return note(format_args!("warning: {group} cannot tell how many messages this deletes"));
     };
+    let Forecast { messages, unconsumed, shortened_topics, expired } = counts;
     if *messages > 0 {
         note(format_args!(
             "warning: this deletes up to {messages} messages in {group}, {unconsumed} of them unconsumed"
         ));
     }
+    losses::warn(losses.as_deref().unwrap_or_default());
     for (topic, messages) in expired {
         note(format_args!(
             "warning: this ends the pause after the restore, so the retention of {topic} deletes {messages} messages \

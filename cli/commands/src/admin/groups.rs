@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Subcommand;
+use ledgermq_admin::losses::{self, Purpose};
 use ledgermq_admin::placement::{self, Goal, GroupRow, GroupState, Order, Overview};
 use ledgermq_admin::topics::Withdrawal;
 use serde_json::json;
@@ -114,13 +115,23 @@ async fn retire(session: &Session, name: String, drains: bool, returns_at_once: 
              repeat any change of a retention that only {name} has got"
         ));
     }
-    let Withdrawal { homeless, key_moves } = Withdrawal::plan(cluster, &name).await?;
+    let Withdrawal { homeless, key_moves, losses } = Withdrawal::plan(cluster, &name).await?;
     for topic in homeless {
         note(format_args!(
             "warning: only {name} takes sends to {topic}, so they will fail: run `ledgermq admin topic spread {topic}` first"
         ));
     }
     key_moves.iter().for_each(|moves| note(format_args!("warning: {moves}")));
+    let obstacles = losses::text(&losses, Purpose::Obstacle);
+    if !obstacles.is_empty() {
+        note(format_args!("the deletion waits for {obstacles}"));
+    }
+    if losses.iter().any(|loss| loss.history > 0) {
+        note(format_args!(
+            "warning: {name} cannot be deleted without losing a history, so it stays until the topic's retention has \
+             deleted that history, which may be never"
+        ));
+    }
     confirm(
         format_args!("stop new sends to {name}, and delete it with all its messages once they are read"),
         session.yes,

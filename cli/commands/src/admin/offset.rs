@@ -12,6 +12,7 @@ use ledgermq_client::ResetEffect;
 use serde_json::{Value, json};
 
 use super::account::{self, NoteArgs, RemoveArgs};
+use super::losses;
 use super::progress::{self, ShowArgs};
 use super::session::Session;
 use crate::terminal::{confirm, grouped, note, say, show_table};
@@ -154,6 +155,7 @@ async fn put(session: &Session, (group, topic): (&str, &str), to: Target, dry_ru
     if !session.json {
         show(&reset.preview);
     }
+    losses::warn(&[reset.loss()]);
     if dry_run {
         report(session, &reset.preview, true, None);
         return Ok(());

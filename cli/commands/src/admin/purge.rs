@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use clap::Args;
+use ledgermq_admin::losses::several;
 use ledgermq_admin::moment;
 use ledgermq_admin::topics::Purge;
 use ledgermq_protocol::retention::Cutoff;
 use serde_json::json;
 
+use super::losses;
 use super::session::Session;
 use super::topic::warn_of_silent;
 use crate::terminal::{confirm, say};
@@ -38,17 +40,18 @@ pub(super) async fn run(session: &Session, args: PurgeArgs) -> Result<()> {
     };
     let purge = Purge::plan(&session.cluster, &name, &broker, cutoff).await?;
     warn_of_silent(&purge.silent, &name);
-    let loss = purge.loss();
+    let (loss, count) = (&purge.loss, several(purge.loss.messages, "message"));
+    losses::warn(std::slice::from_ref(loss));
     if !dry_run && loss.messages > 0 {
-        confirm(format_args!("purge {name} of {loss}"), session.yes)?;
+        confirm(format_args!("purge {name} of {count}"), session.yes)?;
         purge.execute(&session.cluster).await?;
     }
     if session.json {
         let brokers: BTreeMap<_, _> = purge.found.iter().map(|(broker, old)| (broker, old.messages)).collect();
-        let (messages, unread) = (loss.messages, loss.unread);
+        let (messages, unread) = (loss.messages, &loss.unread);
         say(json!({"topic": name, "messages": messages, "unread": unread, "brokers": brokers, "dry_run": dry_run}));
     } else {
-        say(format_args!("{name} {} {loss}", if dry_run { "would lose" } else { "has lost" }));
+        say(format_args!("{name} {} {count}", if dry_run { "would lose" } else { "has lost" }));
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use serde_json::{Value, json};
 
 use super::config::note_down;
+use super::losses;
 use super::prune::{PruneArgs, prune};
 use super::session::Session;
 use crate::terminal::{Spare, confirm, say, show_narrow};
@@ -133,6 +134,7 @@ async fn delete(session: &Session, args: &DeleteArgs) -> Result<()> {
     let what = if *with_messages { "its offsets, retries and dead letters" } else { "its offsets" };
     let deletion = Deletion::plan(&session.cluster, groups, *with_messages).await?;
     if !deletion.groups.known.is_empty() {
+        losses::warn_of_preview(&deletion.preview(&session.cluster).await);
         confirm(format_args!("delete consumer group {} and {what}", deletion.groups.known.join(", ")), session.yes)?;
     }
     let report = |group: &str| {

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use ledgermq_admin::losses::{Purpose, several, text};
 use ledgermq_admin::moment;
 use ledgermq_admin::topics::{self, Change, Deletion, KeyMoves, Leave, Placement, Plan, Retention, Saved, Unreached};
 use serde_json::{Value, json};
 
 use super::health::parse_time;
+use super::losses;
 use super::purge::{self, PurgeArgs};
 use super::session::Session;
 use crate::terminal::{confirm, grouped, is_attended, note, say, show_table};
@@ -126,7 +128,7 @@ pub(super) struct LeaveArgs {
     /// time, such as 90s or 5m
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     wait: Option<Duration>,
-    /// Delete the queues even if they have unread or delayed messages
+    /// Delete the queues even if they have unread or delayed messages, retries or a history
     #[arg(long, conflicts_with = "wait")]
     discard_unread: bool,
 }
@@ -166,6 +168,7 @@ pub(super) async fn run(session: &Session, command: TopicCommand) -> Result<()> 
 async fn delete(session: &Session, names: &[String]) -> Result<()> {
     let deletion = Deletion::plan(&session.cluster, names).await?;
     if !deletion.topics.known.is_empty() {
+        losses::warn_of_preview(&deletion.preview(&session.cluster).await);
         confirm(format_args!("delete topic {} and all its messages", deletion.topics.known.join(", ")), session.yes)?;
     }
     let report = |name: &str, unreached: &Unreached| {
@@ -230,7 +233,8 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
         confirm(format_args!("change the queues of {name}"), session.yes || session.json || !is_attended())?;
     }
     if let Some(expiry) = &plan.expiry {
-        note(format_args!("warning: {expiry}"));
+        note(format_args!("warning: the new retention deletes {}", several(expiry.messages, "message")));
+        losses::warn(std::slice::from_ref(expiry));
         confirm(format_args!("shorten the retention of {name}"), session.yes)?;
     }
     let Saved { queues, brokers, attributes, .. } = execute(session, &mut plan, wait).await?;
@@ -328,8 +332,11 @@ async fn leave(session: &Session, args: LeaveArgs) -> Result<()> {
     if let Some(moves) = &leave.key_moves {
         note(format_args!("warning: {moves}"));
     }
-    if discard_unread && !leave.unread.is_empty() {
-        note(format_args!("warning: {name} loses these messages in {broker}: {}", leave.unread));
+    let loss = std::slice::from_ref(&leave.loss);
+    if discard_unread {
+        losses::warn(loss);
+    } else if !leave.loss.is_harmless() {
+        note(format_args!("the deletion waits for {}", text(loss, Purpose::Obstacle)));
     }
     confirm(format_args!("delete the queues of {name} in {broker}"), session.yes)?;
     await_readers(session, leave.key_moves.as_mut(), wait).await?;

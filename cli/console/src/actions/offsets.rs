@@ -6,6 +6,7 @@ use ledgermq_client::ResetEffect;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::losses;
 use crate::command::Command;
 use crate::failure::{Failure, Result};
 use crate::format::count;
@@ -88,7 +89,9 @@ impl Action for ResetOffsets {
     }
 
     async fn question(&self, visit: &Visit) -> Result<Option<Question>> {
-        let (preview, group) = (self.plan(visit).await?.preview, &self.group);
+        let reset = self.plan(visit).await?;
+        let lost = Vec::from_iter(losses::warning(&[reset.loss()]));
+        let (preview, group) = (reset.preview, &self.group);
         let (again, skipped) = sums(&preview);
         let text = words!("Move the offsets of {group} in {}?", "移动 {group} 在 {} 中的位点？", self.topic);
         let effect = words!(
@@ -108,7 +111,7 @@ impl Action for ResetOffsets {
             ]
         };
         Ok(Some(Question {
-            warnings: [vec![effect], visit.left_out().await].concat(),
+            warnings: [vec![effect], lost, visit.left_out().await].concat(),
             columns: vec![
                 words!("Queue", "队列"),
                 words!("Now", "当前"),

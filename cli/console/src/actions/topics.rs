@@ -1,10 +1,11 @@
 //! Creates, changes and deletes topics.
 
-use ledgermq_admin::topics::{self, Change, Deletion, MESSAGE_TYPES, Plan, Unreached};
+use ledgermq_admin::topics::{Change, Deletion, MESSAGE_TYPES, Plan, Unreached};
 use ledgermq_protocol::names;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::losses;
 use crate::command::Command;
 use crate::failure::{Failure, Result};
 use crate::format::count;
@@ -105,19 +106,20 @@ impl Action for DeleteTopic {
 
     async fn question(&self, visit: &Visit) -> Result<Option<Question>> {
         let name = &self.name;
-        Deletion::plan(visit.writer(), std::slice::from_ref(name)).await?.topics.check()?;
+        let deletion = Deletion::plan(visit.writer(), std::slice::from_ref(name)).await?;
+        deletion.topics.check()?;
         let text = words!("Delete {name} and all its messages?", "删除 {name} 及其全部消息？");
-        let warning = match topics::status(visit.reader(), name).await {
-            Ok(status) => words!(
+        let losses = deletion.preview(visit.reader()).await.losses;
+        let warning = match losses.first().filter(|loss| loss.silent.is_empty()) {
+            Some(loss) => words!(
                 "This cannot be undone. Messages in the topic: {}.",
                 "此操作无法撤销。主题中的消息数：{}。",
-                count(status.messages())
+                count(loss.messages)
             ),
-            Err(_) => words!("This cannot be undone.", "此操作无法撤销。"),
+            None => words!("This cannot be undone.", "此操作无法撤销。"),
         };
-        Ok(Some(Question {
-            warnings: vec![warning], ..Question::new(text, words!("Delete the topic", "删除主题"))
-        }))
+        let warnings = [warning].into_iter().chain(losses::warning(&losses)).collect();
+        Ok(Some(Question { warnings, ..Question::new(text, words!("Delete the topic", "删除主题")) }))
     }
 
     async fn run(&self, visit: &Visit) -> Result<Done> {

@@ -63,6 +63,7 @@ pub(crate) struct Raft {
     /// Whether consumers have yet to read the group's messages.
     pub(crate) has_unread: bool,
     pub(crate) bound_topics: Vec<String>,
+    pub(crate) histories: BTreeMap<String, u64>,
     configured_leader: Option<String>,
     highest_raft_id: u64,
     layout_version: usize,
@@ -319,6 +320,7 @@ impl World {
             lag_bytes: reached.filter_map(lag).collect(),
             unreached: raft.members.iter().filter(is_unreached).map(|member| member.replica).collect(),
             bound_topics: raft.bound_topics.clone(),
+            histories: raft.histories.clone(),
             configured_leader: raft.configured_leader.clone(),
             is_drained: raft.draining_ticks >= ROUTE_TICKS,
             holds: if raft.has_unread { vec!["12 unread messages".to_owned()] } else { Vec::new() },

@@ -242,6 +242,7 @@ fn look_ups(message: &RemotingCommand) -> Vec<Case> {
         case("Group:g=Get|List", fields(code::LEDGER_GROUP_DETAILS, "consumerGroup=g")),
         case(CLUSTER_GET, body(code::LEDGER_DELAYED_MESSAGES, json!({"max": 1}))),
         case("Topic:T=Create", fields(code::LEDGER_START_READERS, "topic=T")),
+        case("Node", fields(code::LEDGER_PULL_POSITIONS, "")),
         case("Node", fields(code::LEDGER_CONSUMER_STARTS, "topic=T")),
         case(GET_BOTH, fields(Code::QUERY_CONSUME_TIME_SPAN, "topic=T group=g")),
         case(GET_BOTH, fields(Code::QUERY_CONSUME_QUEUE, &format!("{QUEUE} index=0 count=1"))),

@@ -74,7 +74,8 @@ fn a_message_is_consumed_once_every_group_of_its_topic_has_passed_it() {
 #[test]
 fn a_popped_message_is_consumed_only_with_its_acknowledgement() {
     let mut world = World::new(vec![two("A", 0), two("A", 0)]);
-    let (group, topic, incarnation) = ("TOOLS_CONSUMER".to_owned(), "A".to_owned(), world.incarnation("A"));
+    world.commit("billing", "A", 0, 0);
+    let (group, topic, incarnation) = ("billing".to_owned(), "A".to_owned(), world.incarnation("A"));
     let queues = vec![PoppedQueue { queue: 0, again: Vec::new(), from: 0, to: 4, fresh: (0..4).collect() }];
     let pop = PopMessages { group: group.clone(), topic: topic.clone(), incarnation, queues, ..PopMessages::default() };
     world.propose(Item::Command(Command::PopMessages(PopMessages { invisible_ms: 10, ..pop })));
