@@ -39,6 +39,9 @@ pub mod code {
     /// Asks a Raft group's leader which consumer groups have consumed a message. The JSON body has
     /// `topic`, `queue` and `offset`. The response body maps each group of the topic to a boolean.
     pub const LEDGER_CONSUMED_BY: i32 = 91100;
+    /// Asks a Raft group's leader what has become of a message for some consumer groups. The bodies
+    /// are [`crate::fate::FateQuery`] and [`crate::fate::FateReport`].
+    pub const LEDGER_MESSAGE_FATE: i32 = 91162;
     /// Asks a Raft group's leader how far the consumer groups of a topic have got. Fields:
     /// [`super::field::TOPIC`] and [`super::field::WITH_WAITING`]. The response body is
     /// [`crate::readers::TopicReaders`].
@@ -222,6 +225,7 @@ pub mod code {
             LEDGER_TRANSFER => Some("LEDGER_TRANSFER"),
             LEDGER_RESET_OFFSETS => Some("LEDGER_RESET_OFFSETS"),
             LEDGER_CONSUMED_BY => Some("LEDGER_CONSUMED_BY"),
+            LEDGER_MESSAGE_FATE => Some("LEDGER_MESSAGE_FATE"),
             LEDGER_TOPIC_READERS => Some("LEDGER_TOPIC_READERS"),
             LEDGER_START_READERS => Some("LEDGER_START_READERS"),
             LEDGER_CONSUMER_STARTS => Some("LEDGER_CONSUMER_STARTS"),

@@ -17,6 +17,7 @@
 //! stats, replicas, prune, kv_table       bodies for operators' tools
 //! readers, census                        the consumer groups of a topic; sums for the console
 //! loss                                   what a deletion would lose
+//! fate                                   what has become of one message
 //! account                                what has become of a consumer group's messages
 //! retention                              a topic's retention; counts of old messages
 //! backup                                 whether a Raft group can be restored
@@ -43,6 +44,7 @@ pub mod census;
 pub mod consumer_list;
 pub mod delay_levels;
 pub mod extension;
+pub mod fate;
 pub mod fault;
 pub mod half_messages;
 pub mod heartbeat;

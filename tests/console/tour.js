@@ -203,9 +203,35 @@ const busy = {
     assert.equal((await api("/group?name=analytics")).lag, 120);
     await press(page, "Move the offsets");
     await sees(page, "#figures", /Lag0/);
+    await sees(page, "#missed", "a reset");
     await press(page, "Undo…");
     await press(page, "Move the offsets");
     await sees(page, "#figures", /Lag120/);
+  },
+
+  async "consumer groups: a loss is shown and noted, and the offsets are removed"() {
+    const tool = (line) => shell(`ledgermq ${line} -n ${clusterFile().namesrv}`);
+    tool("admin topic create Lost --queues 1 --broker broker-a");
+    tool("admin subscription set absent");
+    tool("admin offset reset -g absent -t Lost --time first --yes");
+    tool("produce -t Lost order");
+    tool("admin topic purge Lost --yes");
+    const page = await open(admin);
+    await shows(page, "/groups?search=absent", "#list tr", /absent.*1 lost/);
+    await shows(page, "/group?name=absent", "#missed tr", /Lost.*a purge.*not noted/);
+    await audit(page);
+    await lookAt("loss", ["group?name=absent"]);
+    await press(page, "Note the losses…");
+    await sees(page, "#question", "lost messages of absent: 1");
+    await press(page, "Note the losses");
+    await sees(page, "#done code", "ledgermq admin offset note");
+    const noted = await api("/group?name=absent");
+    assert.deepEqual([noted.unnoted, noted.accounts.rows[0].deleted_unread, noted.missed.rows[0].is_noted], [0, { purge: 1 }, true]);
+    await press(page, "Remove…");
+    await sees(page, "#question", "Remove the offsets of absent in Lost?");
+    await press(page, "Remove the offsets");
+    await sees(page, "#accounts", "no account yet");
+    assert.equal((await api("/group/remove-offsets?confirm=true", { group: "absent", topic: "Lost" })).status, 400);
   },
 
   async "every page of a busy cluster"() {

@@ -53,7 +53,8 @@ fn resets(cluster: &Cluster, leaders: &mut [Connection]) {
         await_that("a pop gets the message", PATIENCE, || Ok(leader.call(POP, &pop, &[])?.code == 0)).unwrap();
     }
     let shown = admin(cluster, "message show POPPED0 -t Bills");
-    assert_eq!(shown["groups"], json!([{"group": "billing", "consumed": false}]));
+    let [leg] = &shown["groups"].as_array().unwrap()[..] else { panic!("{shown}") };
+    assert_eq!(json!([leg["group"], leg["consumed"], leg["tries"]]), json!(["billing", false, 1]));
     admin(cluster, "offset clone --from billing -g audit -t Bills");
     assert_eq!(admin(cluster, "offset show -g audit")["lag"], 3);
 

@@ -17,6 +17,7 @@ mod delays;
 mod deletion;
 mod empty_bodies;
 mod exposure;
+mod fates;
 mod filters;
 mod fixture;
 mod follower;

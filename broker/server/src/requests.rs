@@ -322,7 +322,9 @@ requests! {
         Code::GET_BROKER_CONSUME_STATS => Leader, ClusterGet, Operator, [is_repeatable],
             task!(consume_stats::of_broker);
         code::LEDGER_CONSUMED_BY => Leader, ClusterGet, Operator, [is_repeatable],
-            task!(ledgermq_broker::handler::lookup::consumed_by::consumed_by);
+            task!(ledgermq_broker::handler::lookup::fate::consumed_by);
+        code::LEDGER_MESSAGE_FATE => Leader, ClusterGet, Operator, [is_repeatable],
+            task!(ledgermq_broker::handler::lookup::fate::report);
         code::LEDGER_TOPIC_READERS => Leader, Named(rights::get_topic), Operator, [is_repeatable],
             task!(ledgermq_broker::handler::admin::readers::list, links);
         code::LEDGER_PULL_POSITIONS => AnyReplica, Node, Peer, [],

@@ -1,7 +1,7 @@
 //! The requests that find stored messages, without consuming them.
 
-pub mod consumed_by;
 pub mod delayed;
+pub mod fate;
 pub mod query_message;
 pub mod queue_units;
 pub(super) mod shown_host;

@@ -97,6 +97,8 @@ pub fn add_group(sum: &mut GroupRow, other: &GroupRow) {
     // A member connects to each Raft group of its topics.
     sum.members = sum.members.max(other.members);
     sum.dead_letters = sum.dead_letters.saturating_add(other.dead_letters);
+    sum.deleted = sum.deleted.saturating_add(other.deleted);
+    sum.unnoted = sum.unnoted.saturating_add(other.unnoted);
 }
 
 fn merged<T>(mut rows: Vec<T>, name: fn(&T) -> &String, add: fn(&mut T, &T)) -> Vec<T> {
@@ -116,6 +118,7 @@ mod tests {
         let row = |name: &str, messages, behind_ms| {
             let mut row = GroupRow::default();
             (row.name, row.lag, row.members) = (name.to_owned(), Lag { messages, behind_ms }, 2);
+            (row.deleted, row.unnoted) = (messages, messages);
             row
         };
         let rows = vec![row("b", 1, 900), row("a", 5, 10), row("b", 2, 30), row("b", 4, 0)];

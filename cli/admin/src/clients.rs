@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledgermq_client::{CallError, Filter};
+use ledgermq_client::CallError;
 use ledgermq_protocol::consumer_list::ConsumerConnection;
 use ledgermq_protocol::extension::release_name;
-use ledgermq_protocol::heartbeat::{MessageModel, SubscriptionData, TYPE_SQL92};
+use ledgermq_protocol::heartbeat::MessageModel;
 use ledgermq_protocol::names;
 use serde::Serialize;
 
@@ -79,8 +79,6 @@ pub struct Members {
     pub differ: bool,
     /// Whether each member gets all messages, and keeps its offsets itself.
     pub broadcast: bool,
-    /// The group's filters, by topic.
-    pub filters: BTreeMap<String, Filter>,
 }
 
 /// Returns the members of a consumer group, or `None` if none is connected to the broker name.
@@ -90,15 +88,10 @@ pub async fn members(cluster: &Cluster, broker_name: &str, group: &str) -> Resul
         0 | 1 => None,
         _ => cluster.admin.member_subscriptions(broker_name, group).await?,
     };
-    let filter = |it: &SubscriptionData| match it.expression_type.as_str() {
-        TYPE_SQL92 => Filter::Sql(it.sub_string.clone()),
-        _ => Filter::Tags(it.sub_string.clone()),
-    };
     Ok(Some(Members {
         clients: consumers(group, &connection, own.as_ref()),
         differ: own.is_some(),
         broadcast: connection.message_model == MessageModel::Broadcasting,
-        filters: connection.subscription_table.iter().map(|(topic, it)| (topic.clone(), filter(it))).collect(),
     }))
 }
 

@@ -112,7 +112,8 @@ impl From<Error> for Failure {
             (Error::Missing { .. } | Error::NoMessage { .. } | Error::NoUser(_) | Error::NoHalfMessage(_), _) => {
                 FailureKind::Missing
             }
-            (Error::NoBroker | Error::NoLeader { .. } | Error::NoBalancer(_) | Error::NoLeaderToAsk, _)
+            (Error::AccountIncomplete(_), _)
+            | (Error::NoBroker | Error::NoLeader { .. } | Error::NoBalancer(_) | Error::NoLeaderToAsk, _)
             | (_, Some(CallError::GaveUp { .. } | CallError::NoRoute(RouteProblem::Unreachable(_)))) => {
                 FailureKind::Unavailable
             }

@@ -1,10 +1,12 @@
 //! The views. Each type loads its data, and draws it in either language.
 
+mod books;
 pub(crate) mod cluster;
 pub(crate) mod dead_letters;
 pub(crate) mod drills;
 pub(crate) mod group;
 pub(crate) mod groups;
+mod leg;
 pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod migration;

@@ -20,7 +20,7 @@ use self::actions::Results;
 use self::call::Call;
 pub(crate) use self::call::Peer;
 use self::openapi::Description;
-use crate::actions::{cluster, messages, offsets, topics, users};
+use crate::actions::{accounts, cluster, messages, offsets, topics, users};
 use crate::failure::{Failure, FailureKind};
 use crate::pages as views;
 use crate::view::{Action, Download, Page};
@@ -56,6 +56,8 @@ fn table() -> Table {
         .page::<views::groups::Groups>()
         .page::<views::group::Group>()
         .action::<offsets::ResetOffsets>()
+        .action::<accounts::NoteLosses>()
+        .action::<accounts::RemoveOffsets>()
         .page::<views::migration::Migration>()
         .page::<views::waiting::Waiting>()
         .page::<views::dead_letters::DeadLetters>()

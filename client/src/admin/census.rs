@@ -4,6 +4,7 @@
 use ledgermq_protocol::account::AccountChange;
 use ledgermq_protocol::census::{DelayedList, DelayedQuery, GroupDetails, GroupRow, Page, TopicDetails, TopicRow};
 use ledgermq_protocol::extension::{code, field};
+use ledgermq_protocol::fate::{FateQuery, FateReport};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::link::LinkStatus;
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -60,6 +61,15 @@ impl Admin {
     pub async fn change_account(&self, broker_name: &str, change: &AccountChange) -> Result<(), CallError> {
         let request = RemotingCommand::request(code::LEDGER_CHANGE_ACCOUNT, 0).with_body(change.to_json());
         self.change_at_leader(broker_name, &request).await.map(drop)
+    }
+
+    /// Returns what a broker name knows of a message's fate. LedgerMQ 0.4.0 and later only.
+    ///
+    /// # Errors
+    /// As [`Self::topic_census`].
+    pub async fn message_fate(&self, broker_name: &str, query: &FateQuery) -> Result<FateReport, CallError> {
+        let request = RemotingCommand::request(code::LEDGER_MESSAGE_FATE, 0).with_body(query.to_json());
+        self.query_json(broker_name, &request).await
     }
 
     /// Lists delayed messages of a broker name that are not delivered yet.

@@ -43,7 +43,8 @@ impl Admin {
 
     /// Returns the consumer groups that read a message's topic, each with whether it has consumed
     /// the message. Brokers before LedgerMQ 0.3.0 tell only the groups' offsets, so their verdict
-    /// on a popping group can be wrong.
+    /// on a popping group can be wrong. Brokers before 0.4.0 count a failed, filtered or skipped
+    /// message as consumed.
     ///
     /// # Errors
     /// [`CallError`] when no leader answers within the deadline.

@@ -61,7 +61,7 @@ pub async fn list(replica: Arc<Replica>, request: RemotingCommand, _: &Responder
 }
 
 /// Visits the waiting messages that the key index lists under `key`.
-fn each_with_key(
+pub(super) fn each_with_key(
     replica: &Replica,
     key: &str,
     visit: &mut dyn FnMut(TimerRef, TimerPlace) -> ControlFlow<()>,

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use ledgermq_admin::journey::{self, Leg};
 use ledgermq_admin::search::{self, Budget, Start, Wanted};
 use ledgermq_admin::{messages, moment};
 use ledgermq_client::FoundMessage;
@@ -15,7 +16,7 @@ use crate::terminal::{note, say, show_table};
 /// Subcommands of `admin message`.
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum MessageCommand {
-    /// Show one message, and which consumer groups have consumed it
+    /// Show one message, and what each consumer group has done with it
     Show(ShowArgs),
     /// Find messages by key, newest first
     Find(FindArgs),
@@ -112,20 +113,35 @@ pub(super) async fn run(session: &Session, command: MessageCommand) -> Result<()
 
 async fn show(session: &Session, args: &ShowArgs) -> Result<()> {
     let found = messages::by_id(&session.cluster, &args.topic, &args.id).await?;
-    let groups = session.cluster.admin.consumed_by(&found).await?;
+    let legs = journey::of(&session.cluster, &found, None, usize::MAX).await?.legs;
     if session.json {
         let mut entry = shown::entry(&found, args.body);
-        entry["groups"] = groups.iter().map(|(group, done)| json!({"group": group, "consumed": done})).collect();
+        entry["groups"] = legs.iter().map(leg_entry).collect();
         say(entry);
         return Ok(());
     }
     shown::details(&found, args.body);
-    if !groups.is_empty() {
-        let row = |(group, done): (&String, &bool)| vec![group.clone(), if *done { "yes" } else { "no" }.to_owned()];
+    if !legs.is_empty() {
+        let row = |leg: &Leg| {
+            let consumed = if leg.is_consumed { "yes" } else { "no" };
+            vec![leg.group.clone(), consumed.to_owned(), leg.name().to_owned(), leg.why()]
+        };
         say("");
-        show_table(&["GROUP", "CONSUMED"], &groups.iter().map(row).collect::<Vec<_>>());
+        show_table(&["GROUP", "CONSUMED", "FATE", "WHY"], &Vec::from_iter(legs.iter().map(row)));
     }
     Ok(())
+}
+
+fn leg_entry(leg: &Leg) -> Value {
+    json!({
+        "group": leg.group,
+        "consumed": leg.is_consumed,
+        "fate": leg.name(),
+        "why": leg.why(),
+        "tries": leg.tries(),
+        "due_ms": leg.due_ms(),
+        "newest_copy": leg.copies.last().map(|copy| &copy.offset_id),
+    })
 }
 
 async fn find(session: &Session, args: &FindArgs) -> Result<()> {

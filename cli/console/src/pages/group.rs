@@ -1,18 +1,19 @@
-//! One consumer group: its lag, its members and their queues.
+//! One consumer group: its lag, its accounts, its members and their queues.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ledgermq_admin::census::{self, GroupRow, Partial};
-use ledgermq_admin::clients;
+use ledgermq_admin::census::{self, GroupDetails, GroupRow, Partial};
+use ledgermq_admin::{account, clients};
 use ledgermq_client::MessageQueue;
 use ledgermq_protocol::names;
 use maud::{Markup, html};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::books::Books;
 use super::groups::GroupSummary;
 use super::overview::trend_card;
 use super::waiting::Delayed;
@@ -24,7 +25,7 @@ use crate::link::Link;
 use crate::view::{Action, Page, Section};
 use crate::visit::Visit;
 use crate::widgets::{self, Gap, Paged, Tone, card, figure, form, notice, part, table, text};
-use crate::words::{Lang, say};
+use crate::words::Lang;
 
 /// Maximum number of topics about which the members are asked for their queues.
 const ASKED_TOPICS_MAX: usize = 8;
@@ -35,15 +36,18 @@ const MEMBERS_WAIT: Duration = Duration::from_millis(500);
 /// Maximum length of a member's filter on the page.
 const FILTER_CHARS_MAX: usize = 300;
 
-/// One consumer group with its queues and members.
+/// One consumer group with its accounts, queues and members.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Group {
     #[serde(flatten)]
     summary: GroupSummary,
     /// Whether an operator has stopped all deliveries.
     is_disabled: bool,
-    /// Number of unconsumed messages that retention has deleted. The lag does not count them.
+    /// Number of messages that were deleted before the group had consumed them. The lag does not
+    /// count them.
     deleted: u64,
+    #[serde(flatten)]
+    books: Books,
     topics: BTreeSet<String>,
     /// The queue that is furthest behind comes first.
     queues: Paged<Queue>,
@@ -90,6 +94,8 @@ pub(crate) struct GroupQuery {
     name: String,
     queue_page: Option<usize>,
     member_page: Option<usize>,
+    account_page: Option<usize>,
+    missed_page: Option<usize>,
 }
 
 /// The client id of each queue's reader.
@@ -102,7 +108,9 @@ impl Page for Group {
 
     async fn load(visit: &Visit, query: GroupQuery) -> Result<Group> {
         names::check_group(&query.name)?;
-        let Partial { known, silent } = census::group(visit.reader(), &query.name).await?;
+        let details = census::group(visit.reader(), &query.name).await?;
+        let books = Books::new(account::Books::of(&details), query.account_page, query.missed_page);
+        let Partial { known, silent } = details;
         let gaps = visit.gaps(silent, known.is_empty()).await?;
         let (mut sum, mut queues) = (GroupRow::default(), Vec::new());
         for (broker_name, details) in &known {
@@ -119,7 +127,7 @@ impl Page for Group {
         sum.name = query.name;
         Ok(Group {
             is_disabled: known.values().any(|details| details.is_disabled),
-            deleted: queues.iter().map(|(_, queue)| queue.deleted).sum(),
+            deleted: known.values().map(deleted_unread).sum(),
             queues: Paged::new(queues, query.queue_page, |(broker_name, it)| Queue {
                 member: owners
                     .get(&MessageQueue {
@@ -137,6 +145,7 @@ impl Page for Group {
             connected: visit.part("members", members.map(|members| Members::new(members, &owners, query.member_page))),
             trend: visit.watch().map(|watch| watch.trend(Some(&sum.name))).unwrap_or_default(),
             summary: GroupSummary::from(&sum),
+            books,
             topics,
             gaps,
         })
@@ -156,12 +165,7 @@ impl Page for Group {
                         "An operator has stopped all deliveries to this group.",
                         "管理员已停止向此消费组投递消息。",
                     ))) }
-                    @if self.deleted > 0 { (notice(Tone::Warning, say!(
-                        l,
-                        "Messages that retention deleted before the group consumed them: {}.",
-                        "消费组尚未消费就因过期被删除的消息：{} 条。",
-                        count(self.deleted)
-                    ))) }
+                    (Books::warning(l, it))
                     dl.figures {
                         (figure(l, l.t("Lag", "堆积量"), Some(count(it.lag))))
                         (figure(l, l.t("Behind by", "落后时间"), Some(span(l, it.behind_ms))))
@@ -180,10 +184,19 @@ impl Page for Group {
                     &self.trend,
                 ))
             }
+            (self.books.render(l, here, &it.name))
             (card("members", l.t("Members", "成员"), part(l, &self.connected, |members| members.render(l, here))))
             @if !self.topics.is_empty() { (card("reset", l.t("Reset offsets", "重置位点"), self.reset_form(l))) }
             (card("queues", l.t("Queues", "队列"), self.queue_table(l, here)))
         }
+    }
+}
+
+/// A Raft group without accounts knows of a loss only until the group's offset has passed it.
+fn deleted_unread(details: &GroupDetails) -> u64 {
+    match details.counts_since_ms {
+        Some(_) => details.row.deleted,
+        None => details.queues.iter().map(|queue| queue.deleted).sum(),
     }
 }
 

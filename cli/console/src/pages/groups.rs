@@ -33,11 +33,13 @@ pub(super) struct GroupSummary {
     pub(super) per_second: f64,
     pub(super) members: u64,
     pub(super) dead_letters: u64,
+    /// Number of messages that were deleted unread, and that no operator has noted yet.
+    pub(super) unnoted: u64,
 }
 
 impl From<&GroupRow> for GroupSummary {
     fn from(row: &GroupRow) -> Self {
-        let GroupRow { lag, per_second, members, dead_letters, .. } = *row;
+        let GroupRow { lag, per_second, members, dead_letters, unnoted, .. } = *row;
         GroupSummary {
             name: row.name.clone(),
             lag: lag.messages,
@@ -45,6 +47,7 @@ impl From<&GroupRow> for GroupSummary {
             per_second,
             members,
             dead_letters,
+            unnoted,
         }
     }
 }
@@ -123,7 +126,10 @@ pub(super) fn group_table(l: Lang, sorted_page: Option<&Link>, rows: &[GroupSumm
             }
         },
         html! { @for it in rows { tr {
-            td { a href=(Link::group(&it.name)) { (it.name) } }
+            td {
+                a href=(Link::group(&it.name)) { (it.name) }
+                @if it.unnoted > 0 { " " (badge(Tone::Bad, say!(l, "{} lost", "丢失 {} 条", count(it.unnoted)))) }
+            }
             td.number { (count(it.lag)) }
             td.number { (span(l, it.behind_ms)) }
             td.number {

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use ledgermq_admin::journey::{self, CopyKind, Fate};
-use ledgermq_admin::{Error, messages, trace};
+use ledgermq_admin::{Error, journey, messages, trace};
 use ledgermq_client::{FoundMessage, MessageQueue, ReceivedMessage};
 use ledgermq_protocol::names;
 use maud::{Markup, html};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::leg::Leg;
 use super::messages::queue_named;
 use super::summary::{Summary, as_text};
-use crate::actions::messages::{Replay, Resend};
+use crate::actions::messages::Resend;
 use crate::failure::{Failure, FailureKind, Part, Result};
 use crate::format::{clock, count, hex, hex_dump, indented_json, shortened, size, visible};
 use crate::link::Link;
 use crate::view::{Action, Download, Page, Section};
 use crate::visit::Visit;
-use crate::widgets::{self, Gap, Tone, badge, button, card, failure, part, query_field, table, text, time};
+use crate::widgets::{self, Gap, button, card, failure, part, query_field, table, text, time};
 use crate::words::{Lang, Words, say, words};
 
 /// Number of a body's bytes that the page shows. The download has all of them.
@@ -74,18 +74,6 @@ struct Journey {
     /// Number of further consumer groups. `group` chooses one.
     omitted: usize,
     gaps: Vec<Gap>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct Leg {
-    group: String,
-    /// "passed", "filtered", "retrying", "dead", "waiting", "untracked" or "unknown".
-    state: &'static str,
-    why: Words,
-    /// Pairs of a time in ms since 1970 and what has happened then.
-    events: Vec<(i64, Words)>,
-    /// The offset id of the newest retry or dead letter.
-    newest_copy: Option<String>,
 }
 
 /// Names a message by its id, or by its queue and offset.
@@ -155,112 +143,6 @@ async fn journey(visit: &Visit, found: &FoundMessage, only: Option<&str>) -> Res
     Ok(Journey { topic, stored_ms, groups, omitted, gaps: visit.unlisted().await })
 }
 
-impl From<journey::Leg> for Leg {
-    fn from(journey::Leg { group, copies, fate }: journey::Leg) -> Leg {
-        let (state, why) = match fate {
-            Ok(Fate::Passed) if !copies.is_empty() => (
-                "passed",
-                words!(
-                    "The last delivery has not failed. The group has consumed it, unless a reset skipped it.",
-                    "最后一次投递没有失败。除非被位点重置跳过，消费组已消费此消息。"
-                ),
-            ),
-            Ok(Fate::Passed) => (
-                "passed",
-                words!(
-                    "No failure is recorded. \
-                     The group has consumed it, unless a reset, a late start or an earlier filter skipped it.",
-                    "没有失败记录。除非被位点重置、较晚的起点或此前的过滤条件跳过，消费组已消费此消息。"
-                ),
-            ),
-            Ok(Fate::Untraceable) => (
-                "untracked",
-                words!(
-                    "The group is past it. Without an id or a key, a failure cannot be looked up.",
-                    "消费组已越过此消息。它没有 ID 或 Key，无法查询是否失败。"
-                ),
-            ),
-            Ok(Fate::Broadcast) => (
-                "untracked",
-                words!(
-                    "Each member gets all messages, and keeps its offsets itself.",
-                    "广播模式：每个成员都会收到全部消息，并自行保存位点。"
-                ),
-            ),
-            Ok(Fate::Filtered(filter)) => (
-                "filtered",
-                words!(
-                    "The group takes only the messages that match this filter: {}",
-                    "此消费组只接收符合该过滤条件的消息：{}",
-                    shortened(&filter, 300)
-                ),
-            ),
-            Ok(Fate::Retrying(due_ms)) => (
-                "retrying",
-                words!(
-                    "A consumer has failed to process it. The next try is due at {} UTC.",
-                    "消费者处理失败。下次重试时间为 {} UTC。",
-                    clock(due_ms as i64)
-                ),
-            ),
-            Ok(Fate::Dead) => (
-                "dead",
-                words!(
-                    "A consumer has failed to process it, and no try is left. The consumer's log has the cause.",
-                    "消费者处理失败，且重试次数已用完。失败原因见消费者的日志。"
-                ),
-            ),
-            Ok(Fate::Disabled) => (
-                "waiting",
-                words!("An operator has stopped all deliveries to the group.", "管理员已停止向此消费组投递消息。"),
-            ),
-            Ok(Fate::Unattended) => (
-                "waiting",
-                words!(
-                    "No consumer of the group is connected. The message comes as soon as one starts.",
-                    "此消费组没有消费者连接。消费者启动后即会收到该消息。"
-                ),
-            ),
-            Ok(Fate::Queued(0)) => (
-                "waiting",
-                words!(
-                    "It is the next message of its queue, and is not acknowledged yet.",
-                    "它是所在队列的下一条消息，尚未被确认。"
-                ),
-            ),
-            Ok(Fate::Queued(ahead)) => (
-                "waiting",
-                words!("Messages before it in its queue: {}.", "所在队列中排在它之前的消息：{} 条。", count(ahead)),
-            ),
-            Err(why) => ("unknown", Words::untranslated(why)),
-        };
-        let event = |journey::Copy { kind, at_ms, tries, .. }| match kind {
-            CopyKind::Retry => (at_ms, words!("retry {tries}", "第 {tries} 次重试")),
-            CopyKind::DeadLetter => (at_ms, words!("given up as a dead letter", "进入死信队列")),
-            CopyKind::Replay => (at_ms, words!("delivered again by an operator", "由管理员再次投递")),
-        };
-        let newest_copy = copies.last().map(|copy| copy.offset_id.clone());
-        Leg { group, state, why, newest_copy, events: copies.into_iter().map(event).collect() }
-    }
-}
-
-impl Leg {
-    /// Draws the button that delivers the shown message to this group, if that can help.
-    fn remedy(&self, l: Lang, shown: &Summary) -> Markup {
-        let action = |path| Link::to(path).with("group", &self.group).with("topic", &shown.topic);
-        let resend = action(Resend::PATH).with("id", &shown.offset_id);
-        match (self.state, &self.newest_copy) {
-            ("dead", Some(letter)) => {
-                let replay = action(Replay::PATH).with("shown", &shown.offset_id).with("id", letter);
-                button(&replay, "primary small", l.t("Deliver again", "再次投递"))
-            }
-            ("passed", _) => button(&resend, "small", l.t("Deliver once more…", "再投递一次…")),
-            ("filtered", _) => button(&resend, "small", l.t("Deliver anyway…", "仍然投递…")),
-            _ => html! {},
-        }
-    }
-}
-
 impl Page for Message {
     const PATH: &str = "/message";
     const SECTION: Section = Section::Messages;
@@ -304,9 +186,7 @@ impl Page for Message {
 
     /// The page follows a message that is on its way.
     fn is_live(&self) -> bool {
-        self.journey
-            .known()
-            .is_some_and(|it| it.groups.iter().any(|leg| matches!(leg.state, "waiting" | "retrying" | "unknown")))
+        self.journey.known().is_some_and(|it| it.groups.iter().any(Leg::may_change))
     }
 
     fn title(&self, l: Lang) -> String {
@@ -373,22 +253,7 @@ impl Message {
                     th { (l.t("Why", "原因")) }
                     td {}
                 },
-                html! { @for leg in &journey.groups { tr id={ "leg-" (leg.group) } {
-                    td { a href=(Link::group(&leg.group)) { (leg.group) } }
-                    td { @match leg.state {
-                        "passed" => (badge(Tone::Plain, l.t("passed", "已越过"))),
-                        "dead" => (badge(Tone::Bad, l.t("dead letter", "死信"))),
-                        "retrying" => (badge(Tone::Warning, l.t("retrying", "重试中"))),
-                        "waiting" => (badge(Tone::Warning, l.t("waiting", "等待中"))),
-                        "filtered" => (badge(Tone::Plain, l.t("filtered out", "被过滤"))),
-                        _ => (badge(Tone::Plain, l.t("unknown", "未知"))),
-                    } }
-                    td.text {
-                        (text(l.of(&leg.why)))
-                        @for (at_ms, what) in &leg.events { .quiet { (time(*at_ms)) " " (l.of(what)) } }
-                    }
-                    td { (leg.remedy(l, shown)) }
-                } } },
+                html! { @for leg in &journey.groups { (leg.row(l, shown)) } },
                 l.t(
                     "No consumer group has read this topic, so nobody has consumed the message.",
                     "还没有消费组读取过此主题，因此该消息尚未被消费。",

@@ -169,6 +169,10 @@ impl Page for Delayed {
                     button { (l.t("Show", "查询")) }
                 }
                 (delay_table(l, &self.messages))
+                p.quiet { (l.t(
+                    "The retries of POP and gRPC consumers wait in their queues. A group's page counts them.",
+                    "POP 和 gRPC 消费者的重试在原队列中等待，其数量见消费组页面。",
+                )) }
                 @if let Some(next) = &self.next {
                     p.pager { a.button href=(here.set("after", next)) { (l.t("Next", "下一页")) } }
                 }

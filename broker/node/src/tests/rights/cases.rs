@@ -234,6 +234,7 @@ fn look_ups(message: &RemotingCommand) -> Vec<Case> {
         case("Group:g=Get|List", stats("consumerGroup=g")),
         case(GET_BOTH, stats("consumerGroup=g topic=T")),
         case("Group:g=Get|List Topic:T=Get|List Topic:U=Get|List", stats("consumerGroup=g topicList=T;U;")),
+        case(CLUSTER_GET, body(code::LEDGER_MESSAGE_FATE, json!({"trail": {"topic": "T"}}))),
         case(CLUSTER_GET, body(code::LEDGER_CONSUMED_BY, json!({"topic": "T", "queue": 0, "offset": 0}))),
         case("Topic:T=Get|List", fields(code::LEDGER_TOPIC_READERS, "topic=T")),
         case(CLUSTER_GET, fields(code::LEDGER_TOPIC_CENSUS, "")),
