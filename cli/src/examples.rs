@@ -32,6 +32,8 @@ const EXAMPLES: &[&str] = &[
     "ledgermq admin offset reset -g billing -t Orders --time 2h --dry-run",
     "ledgermq admin offset set -g billing -t Orders broker-a:0=1500",
     "ledgermq admin offset clone --from billing -g audit -t Orders",
+    "ledgermq admin offset note -g billing",
+    "ledgermq admin offset remove -g billing -t Refunds",
     "ledgermq admin subscription list",
     "ledgermq admin subscription set billing --tries 5",
     "ledgermq admin subscription delete billing --with-messages",

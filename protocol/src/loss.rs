@@ -163,7 +163,7 @@ fn above_zero(counts: &BTreeMap<String, u64>) -> impl Iterator<Item = (&str, u64
 }
 
 /// Quotes a name for the shell. `|` is the only special character that a name can have.
-fn quoted(name: &str) -> String {
+pub fn quoted(name: &str) -> String {
     if name.contains('|') { format!("'{name}'") } else { name.to_owned() }
 }
 

@@ -5,8 +5,8 @@
 //! load.rs, peers (Java, Go) -- Event lines --> file --> History::read --> checker.rs
 //! ```
 //! All processes of a test run on one machine, so `t` (CLOCK_MONOTONIC, ns) is comparable across
-//! files. The clients' records hold no counters from a broker. Only [`Event::Missed`] comes from the
-//! broker's own account.
+//! files. The clients' records hold no counters from a broker. Only [`Event::Missed`] comes from
+//! the broker's own account.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;

@@ -9,6 +9,8 @@ mod metrics;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use ledgermq_protocol::account::Cause;
+
 use crate::repository::in_repository;
 
 /// The command that rewrites the generated tables.
@@ -101,6 +103,7 @@ fn keys_and_metrics_that_the_manual_names_exist() {
     let mut known = keys::names();
     known.extend(scraped.lines().filter(|line| !line.starts_with("# HELP")).flat_map(words).map(str::to_owned));
     known.extend(metrics::literals(&client).map(str::to_owned));
+    known.extend(Cause::ALL.map(|cause| cause.name().to_owned()));
     known.extend(birth_plan.lines().filter_map(|line| Some(line.split_once(" = ")?.0.to_owned())));
 
     // The pages for users are the README and the pages directly under docs/.

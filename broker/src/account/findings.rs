@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use ledgermq_protocol::loss::quoted;
 use ledgermq_protocol::names;
 use ledgermq_state::tables::{GroupQueue, GroupTopic, QueueBacklog};
 
@@ -118,11 +119,6 @@ fn counted(count: u64, key: &GroupTopic) -> String {
     } else {
         format!("{count} message{s} of topic {topic}")
     }
-}
-
-/// Quotes a name for the shell. `|` is the only special character that a name can have.
-fn quoted(name: &str) -> String {
-    if name.contains('|') { format!("'{name}'") } else { name.to_owned() }
 }
 
 fn duration(ms: u64) -> String {

@@ -8,8 +8,11 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::kv_table::KvTable;
 use ledgermq_protocol::remoting::command::{Language, RemotingCommand};
 use ledgermq_protocol::remoting::request_code::RequestCode;
+use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
+use serde_json::json;
 
 use super::fixture::*;
+use super::grpc_consumer::{group, receive, waiting, with_messages};
 use super::trims::{put_topic, request};
 
 async fn problems(client: &mut Client) -> String {
@@ -54,5 +57,25 @@ async fn expired_messages_are_reported_until_they_are_noted() {
     let [missed] = &account.records[..] else { panic!("{account:?}") };
     assert_eq!((missed.first..missed.end, missed.cause, account.passed), (1..3, Cause::TopicRetention, 1));
     assert!(before_ms <= missed.stored_from_ms && missed.stored_to_ms + 1_000 <= missed.at_ms, "{missed:?}");
+    cluster.stop().await;
+}
+
+/// The finding must name the reset that frees the queue.
+#[tokio::test]
+async fn a_blocked_ordered_queue_is_reported_until_its_message_is_skipped() {
+    let ordered = SubscriptionGroupConfig { consume_message_orderly: true, ..group() };
+    let (cluster, mut client) = with_messages(1, 3, ordered).await;
+    let consumer = cluster.grpc(0).await;
+    assert_eq!(receive(&consumer, waiting(1)).await.len(), 1);
+    assert_eq!(problems(&mut client).await, "");
+
+    cluster.set_clocks(180_000).await;
+    let problem = problems(&mut client).await;
+    assert!(problem.contains("offset 0 of the ordered queue 0 of topic T after 3 min, and 2 more wait"), "{problem}");
+    assert!(problem.contains("offset set -g g -t T ") && problem.ends_with(":0=1`"), "{problem}");
+
+    let skip = json!({"topic": "T", "group": "g", "queue": {"id": 0, "offset": 1}, "dryRun": false});
+    client.change(request(code::LEDGER_RESET_OFFSETS, &[]).with_body(skip.to_string().into_bytes())).await;
+    assert_eq!(problems(&mut client).await, "");
     cluster.stop().await;
 }

@@ -53,11 +53,19 @@ async fn a_reset_backwards_counts_the_messages_that_it_keeps() {
     check_reset(3, 2, 0, 1).await;
 }
 
-/// Offset 3 is acknowledged, so a reset to it is a replay. A reset to offset 6 repeats nothing.
 #[tokio::test]
 async fn a_reset_that_repeats_no_acknowledged_message_is_a_skip() {
-    check_reset(4, 3, 0, 2).await;
     check_reset(4, 6, 2, 0).await;
+}
+
+#[tokio::test]
+async fn a_reset_to_an_acknowledged_message_is_a_replay() {
+    check_reset(4, 3, 0, 2).await;
+}
+
+/// A member of release 0.3.0 would keep the messages.
+#[tokio::test]
+async fn a_reset_below_level_4_skips_only_by_moving_forward() {
     check_reset(3, 6, 0, 2).await;
 }
 
