@@ -95,9 +95,7 @@ impl LiveState {
 
     /// Whether a topic may have an account. The answer costs the same for any number of groups.
     fn may_have_accounts(&self, topic: &TopicKey, tables: &Tables) -> bool {
-        names::is_group_topic(&topic.name)
-            || self.changed_groups(topic).next().is_some()
-            || tables.with_offsets(|offsets| offsets.groups_of(topic).next().is_some())
+        names::is_group_topic(&topic.name) || self.has_any_offset(topic, tables)
     }
 
     fn offset_of(&self, of: &GroupTopic, queue: u32, tables: &Tables) -> Option<u64> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::live::LiveState;
 use crate::command::{AccountName, CommitOffsets};
 use crate::plant::{self, Bug};
-use crate::tables::{CommittedOffset, Effect, GroupQueue, GroupTopic, Tables, TopicKey, reset_keeps_pops};
+use crate::tables::{CommittedOffset, Effect, GroupQueue, GroupTopic, Offsets, Tables, TopicKey, reset_keeps_pops};
 
 /// The offsets that the current batch of applied entries has changed, by topic, group and queue.
 /// `None` stands for a removed offset.
@@ -39,6 +39,17 @@ impl LiveState {
             || tables.with_offsets(|offsets| offsets.queues(&of.group, &of.topic).any(is_kept))
     }
 
+    /// Whether any consumer group has an offset in a topic. An offset that the current batch has
+    /// removed must not count, because each replica cuts its batches differently.
+    pub(super) fn has_any_offset(&self, topic: &TopicKey, tables: &Tables) -> bool {
+        let is_kept =
+            |group: &Arc<str>, queue| !self.changed_offsets.contains_key(&(topic.clone(), group.clone(), queue));
+        let has_kept_offset = |offsets: &Offsets| {
+            offsets.groups_of(topic).any(|group| offsets.queues(group, topic).any(|queue| is_kept(group, queue)))
+        };
+        self.changed_groups(topic).next().is_some() || tables.with_offsets(has_kept_offset)
+    }
+
     fn changed_in(&self, of: &GroupTopic) -> impl Iterator<Item = (u32, Option<CommittedOffset>)> {
         let key = |queue| (of.topic.clone(), Arc::clone(&of.group), queue);
         self.changed_offsets.range(key(0)..=key(u32::MAX)).map(|((.., queue), committed)| (*queue, *committed))
@@ -47,7 +58,8 @@ impl LiveState {
     /// Returns the consumer groups that have got an offset in a topic during the current batch.
     pub(super) fn changed_groups(&self, topic: &TopicKey) -> impl Iterator<Item = &Arc<str>> {
         let from_first = self.changed_offsets.range((topic.clone(), Arc::from(""), 0)..);
-        from_first.take_while(move |((of, ..), _)| of == topic).map(|((_, group, _), _)| group)
+        let changes = from_first.take_while(move |((of, ..), _)| of == topic);
+        changes.filter(|(_, committed)| committed.is_some()).map(|((_, group, _), _)| group)
     }
 
     /// Stores an offset. Every change of an offset comes through here, so the account sees it.

@@ -283,6 +283,15 @@ fn removed_offsets_are_owed_nothing() {
     }
 }
 
+/// The result must equal that of a replica which applies the removal in an earlier batch.
+#[test]
+fn a_deletion_after_the_last_removal_leaves_no_row() {
+    let mut world = World::new();
+    world.run([world.commit("g", 1)]);
+    world.run([Command::RemoveOffsets(name("A")), world.trim("A", 3, Cause::Purge)]);
+    assert!(world.machine.tables().with_accounts(|accounts| accounts.deletions.is_empty()));
+}
+
 /// No consumer has an offset in these topics, yet the group is owed their messages.
 #[test]
 fn retries_and_dead_letters_are_owed_to_their_group() {
