@@ -143,7 +143,9 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
         let verdict = self.admit_plain(item, index, now_ms);
         match (verdict, item, booking) {
             (Verdict::Take { .. }, Item::Command(command), Some(booking)) if self.tables.level() >= ACCOUNT_LEVEL => {
-                *command = command.booked(booking.at(now_ms.max(self.tables.last_store_ms())));
+                // No message that the command deletes may be newer than the booking.
+                let last_store_ms = self.projection.as_ref().map_or(0, |projection| projection.last_store_ms);
+                *command = command.booked(booking.at(now_ms.max(last_store_ms)));
                 Verdict::Take { len: command.encoded_len(), records: 0 }
             }
             (verdict, ..) => verdict,
