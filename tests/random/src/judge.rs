@@ -3,7 +3,7 @@
 //! | Check | Module |
 //! |---|---|
 //! | Nothing acknowledged is lost, unless a recorded order has deleted it | [`messages`], [`keys`] |
-//! | Each message was delivered, still waits, or lies in a recorded range | [`books`], [`absent`] |
+//! | Each message was delivered, still waits, or lies in a recorded range | [`books`], [`absent`], [`shortage`] |
 //! | Replicas are equal, and all Raft groups match the model | [`replicas`], [`facts`] |
 //! | The cluster is healthy, and nothing moves any more | [`health`] |
 //! | A planned step without a fault beside it has failed no call | [`calls`] |
@@ -20,6 +20,7 @@ pub(crate) mod keys;
 pub(crate) mod messages;
 pub(crate) mod replicas;
 pub(crate) mod restores;
+pub(crate) mod shortage;
 
 use anyhow::Result;
 

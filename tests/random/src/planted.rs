@@ -25,7 +25,7 @@ struct Planted {
     symptoms: &'static [Symptom],
 }
 
-const PLANTED: [Planted; 13] = [
+const PLANTED: [Planted; 15] = [
     Planted { name: "early-ack", in_crate: "dledger", first_seed: 10, symptoms: &[(Rule::Lost, "")] },
     Planted { name: "timers-early", in_crate: "state", first_seed: 7, symptoms: &[(Rule::Messages, "too early")] },
     Planted {
@@ -64,7 +64,18 @@ const PLANTED: [Planted; 13] = [
         first_seed: 15,
         symptoms: &[(Rule::Crash, "panicked"), (Rule::Messages, "divergent")],
     },
-    // No schedule lets `retention_bytes` or a full disk delete, so only the simulator has those two.
+    Planted {
+        name: "retention-bytes-miscounted",
+        in_crate: "state",
+        first_seed: 9,
+        symptoms: &[(Rule::Books, "a range of retention_bytes ")],
+    },
+    Planted {
+        name: "full-disk-miscounted",
+        in_crate: "state",
+        first_seed: 9,
+        symptoms: &[(Rule::Books, "a range of full_disk ")],
+    },
     Planted {
         name: "retention-ms-miscounted",
         in_crate: "state",
@@ -80,13 +91,13 @@ const PLANTED: [Planted; 13] = [
     Planted {
         name: "purge-miscounted",
         in_crate: "state",
-        first_seed: 1,
+        first_seed: 4,
         symptoms: &[(Rule::Books, "a range of purge ")],
     },
     Planted {
         name: "topic-deletion-miscounted",
         in_crate: "state",
-        first_seed: 1,
+        first_seed: 20,
         symptoms: &[(Rule::Books, "a range of topic_deletion ")],
     },
     Planted {

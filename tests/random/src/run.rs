@@ -15,7 +15,7 @@ use crate::board::Board;
 use crate::clients::Clients;
 use crate::finding::{Effect, Rule, Verdict};
 use crate::journal::Journal;
-use crate::judge::{self, books, calls, facts, health, keys, messages, replicas, restores};
+use crate::judge::{self, books, calls, facts, health, keys, messages, replicas, restores, shortage};
 use crate::play::changes;
 use crate::rehearsal::Copy;
 use crate::scene::{SPARE_MACHINE, Scene, persist};
@@ -104,6 +104,7 @@ fn play_and_judge(scene: &Scene, schedule: &Schedule) -> Result<String> {
     judge::note(scene, Rule::Books, books::await_balance(scene));
     judge::check_exercise(scene, schedule.steps.len());
     drop(clients);
+    judge::note(scene, Rule::Books, shortage::check(scene));
     judge::note(scene, Rule::Replicas, replicas::stop_and_compare(scene));
     Ok(summary)
 }

@@ -99,7 +99,7 @@ fn create_absent_group(scene: &Scene) -> Result<()> {
 }
 
 /// Repeats a command until it succeeds. A busy machine can make any command time out.
-fn insist(scene: &Scene, words: &str) -> Result<()> {
+pub(crate) fn insist(scene: &Scene, words: &str) -> Result<()> {
     persist(PATIENCE, || scene.must_order(words)).map(drop)
 }
 
