@@ -165,8 +165,9 @@ fn offsets(cluster: &Cluster) {
 /// consumer with its original id and topic.
 fn dead_letters(cluster: &Cluster, id: &str) {
     let shown = admin(cluster, &["message", "show", id, "-t", TOPIC]);
-    let consumed = |group: &Value| group["group"] == GROUP && group["consumed"] == true;
-    assert!(shown["groups"].as_array().unwrap().iter().any(consumed), "{shown}");
+    // The undone replay has skipped the message.
+    let is_skipped = |group: &Value| group["group"] == GROUP && group["fate"] == "skipped";
+    assert!(shown["groups"].as_array().unwrap().iter().any(is_skipped), "{shown}");
     let offset_id = text(&shown["offset_id"]);
     let physical_offset = u64::from_str_radix(&offset_id[offset_id.len() - 16..], 16).unwrap();
     let fields = [

@@ -61,8 +61,8 @@ fn resets(cluster: &Cluster, leaders: &mut [Connection]) {
     send(&mut leaders[0], "");
     let reset = admin(cluster, "offset reset -g billing -t Bills --time now");
     let counts = ["skipped", "unacknowledged_skipped", "unacknowledged_kept"].map(|name| &reset[name]);
-    assert_eq!(counts, [2, 1, 2], "{reset}");
-    assert_eq!(admin(cluster, "offset show -g billing")["lag"], 2);
+    assert_eq!(counts, [4, 3, 0], "{reset}");
+    assert_eq!(admin(cluster, "offset show -g billing")["lag"], 0);
     let undo = reset["undo"].as_str().unwrap();
     admin(cluster, &format!("offset set {}", &undo[undo.find("--group").unwrap()..]));
     assert_eq!(admin(cluster, "offset show -g billing")["lag"], 4);

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::names;
 use ledgermq_state::apply::CLOSED_BOOKS_MAX;
-use ledgermq_state::command::{ACCOUNT_LEVEL, AccountName, OffsetCommit};
+use ledgermq_state::command::{ACCOUNT_LEVEL, AccountName};
 
 use super::oracle::{Oracle, OracleTopic};
 
@@ -51,13 +51,13 @@ struct Queue {
     messages: Vec<Message>,
     /// Offset of the first retained message.
     first: usize,
-    /// The group's offset. In its own dead letters, this is the highest offset of any group.
-    offset: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Account {
     queues: Vec<Queue>,
+    /// Raft index of the last entry before the topic's deletion.
+    closed_after: u64,
 }
 
 /// Names an account: consumer group, topic and incarnation.
@@ -88,7 +88,7 @@ impl OracleAccounts {
                 let mut account = earlier.remove(&key).unwrap_or_default();
                 account.queues.resize_with(topic.queues as usize, Queue::default);
                 for (id, queue) in (0..).zip(&mut account.queues) {
-                    let sight = Sight::of(oracle, &key, id, queue);
+                    let sight = Sight::of(oracle, &key, id);
                     queue.follow(&sight, cause, &mut self.events);
                     queue.add_messages(&sight, topic, id, is_counting);
                 }
@@ -96,27 +96,23 @@ impl OracleAccounts {
             }
         }
         for (key, account) in earlier {
-            self.close(key, account, cause.unwrap_or_default());
+            self.close(key, Account { closed_after: oracle.read, ..account }, cause.unwrap_or_default());
         }
     }
 
-    /// Closes the account in a deleted topic. It stays only if the group has lost messages.
+    /// Closes the account in a deleted topic. It stays only if the group has missed messages.
     fn close(&mut self, key: Key, mut account: Account, cause: Cause) {
         account.messages().for_each(|message| message.delete(cause, &mut self.events));
-        if !account.messages().any(|message| matches!(message.fate, Fate::Deleted { .. })) {
+        if !account.messages().any(|message| matches!(message.fate, Fate::Deleted { .. } | Fate::Skipped)) {
             return;
         }
-        let has_room = self.closed.keys().filter(|(group, ..)| *group == key.0).count() < CLOSED_BOOKS_MAX;
-        let key = if has_room { key } else { (key.0, String::new(), 0) };
-        self.closed.entry(key).or_default().queues.extend(account.queues);
-    }
-
-    /// Lets any group's commit in a dead-letter topic count for the owner of the letters.
-    pub(super) fn commit(&mut self, commit: &OffsetCommit) {
-        let Some(owner) = names::dlq_topic_group(&commit.topic) else { return };
-        if let Some(account) = self.open.get_mut(&(owner.to_owned(), commit.topic.clone(), commit.incarnation)) {
-            let offset = &mut account.queues[commit.queue as usize].offset;
-            *offset = Some(commit.offset).max(*offset);
+        let group = key.0.clone();
+        self.closed.insert(key, account);
+        let listed = Vec::from_iter(self.closed.iter().filter(|((of, topic, _), _)| *of == group && !topic.is_empty()));
+        let oldest = listed.iter().min_by_key(|(_, account)| (account.has_unnoted(), account.closed_after));
+        if let Some(oldest) = oldest.filter(|_| listed.len() > CLOSED_BOOKS_MAX).map(|(key, _)| (*key).clone()) {
+            let queues = self.closed.remove(&oldest).unwrap_or_default().queues;
+            self.closed.entry((group, String::new(), 0)).or_default().queues.extend(queues);
         }
     }
 
@@ -147,6 +143,11 @@ fn readers<'a>(oracle: &Oracle, name: &'a str, topic: &'a OracleTopic) -> BTreeS
 }
 
 impl Account {
+    fn has_unnoted(&self) -> bool {
+        let mut messages = self.queues.iter().flat_map(|queue| &queue.messages);
+        messages.any(|message| matches!(message.fate, Fate::Deleted { is_noted: false, .. }))
+    }
+
     fn messages(&mut self) -> impl Iterator<Item = &mut Message> {
         self.queues.iter_mut().flat_map(|queue| &mut queue.messages)
     }
@@ -162,10 +163,12 @@ struct Sight {
 }
 
 impl Sight {
-    fn of(oracle: &Oracle, (group, name, incarnation): &Key, id: u32, before: &Queue) -> Sight {
+    fn of(oracle: &Oracle, (group, name, incarnation): &Key, id: u32) -> Sight {
         let topic = &oracle.topics[name];
-        let has_own_letters = names::dlq_topic_group(name) == Some(group);
-        let offset = if has_own_letters { before.offset } else { topic.offsets.get(&(group.clone(), id)).copied() };
+        let mut offset = topic.offsets.get(&(group.clone(), id)).copied();
+        if offset.is_none() && names::dlq_topic_group(name) == Some(group) {
+            offset = topic.offsets.iter().filter(|((_, queue), _)| *queue == id).map(|(_, offset)| *offset).max();
+        }
         Sight {
             first: topic.first_offset(id, oracle.kept_pos) as usize,
             offset,
@@ -193,8 +196,7 @@ impl Sight {
 impl Queue {
     /// Changes the fates of the messages that were retained before the entry.
     fn follow(&mut self, now: &Sight, cause: Option<Cause>, events: &mut BTreeMap<&'static str, u64>) {
-        // A queue's first offset is the group's start, and skips nothing.
-        let is_reset = cause == Some(Cause::Reset) && self.offset.is_some();
+        let is_reset = cause == Some(Cause::Reset);
         for (offset, message) in self.messages.iter_mut().enumerate().skip(self.first) {
             if offset < now.first {
                 message.delete(cause.unwrap_or_default(), events);
@@ -213,7 +215,7 @@ impl Queue {
             message.fate = fate;
             *events.entry(event).or_default() += 1;
         }
-        (self.first, self.offset) = (now.first, now.offset);
+        self.first = now.first;
     }
 
     /// Adds the messages that are new, or that are older than a new account.

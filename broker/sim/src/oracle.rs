@@ -220,7 +220,6 @@ impl Oracle {
         let key = (commit.group.clone(), commit.queue);
         if let Some(topic) = topic.filter(|topic| !topic.resets.contains(&key)) {
             topic.offsets.insert(key, commit.offset);
-            self.accounts.commit(&commit);
         }
     }
 

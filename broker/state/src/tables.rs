@@ -38,7 +38,7 @@ use ledgermq_protocol::retention::topic_retention_ms;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-pub use account::{AccountEffect, Accounts, QueueBacklog, Statement, reader_of};
+pub use account::{AccountEffect, Accounts, QueueBacklog, Statement};
 pub use catalogue::{Catalogue, CatalogueChange, CatalogueRow, RowVersion, TOMBSTONES_MAX};
 pub use dedup::{CopyId, DedupWindow, FirstCopy};
 pub use history::History;
@@ -50,7 +50,7 @@ pub use store_times::StoreTimes;
 pub use timer::{Half, TimerPlace, WaitingCounts};
 pub use topic::{Topic, TopicKey};
 
-pub(crate) use account::is_owed;
+pub(crate) use account::{has_own_letters, is_owed};
 pub(crate) use history::lowest_mark;
 pub(crate) use locks::Locks;
 pub(crate) use offsets::Offsets;

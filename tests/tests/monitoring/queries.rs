@@ -45,6 +45,7 @@ impl Exported {
         let is_word = |letter: char| letter.is_ascii_alphanumeric() || "_$.".contains(letter);
         let (mut mistakes, mut available) = (Vec::new(), BTreeSet::from(TARGET_LABELS));
         let templates = shown.split("{{").skip(1).map(|rest| rest.split_once("}}").unwrap().0);
+        let templates = templates.filter(|template| !template.contains("$value"));
         let mut wanted: Vec<&str> = templates.map(|label| label.trim().trim_start_matches("$labels.")).collect();
         let mut rest = query;
         while let Some(start) = rest.find(is_word) {

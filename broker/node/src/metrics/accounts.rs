@@ -9,6 +9,7 @@ use ledgermq_broker::account::{self, Standing};
 use ledgermq_broker::replica::Replica;
 use ledgermq_net::metrics::Metrics;
 use ledgermq_protocol::names;
+use ledgermq_state::tables::Statement;
 
 use super::highest::keep_highest;
 
@@ -96,9 +97,9 @@ fn positive(values: impl IntoIterator<Item = (&'static str, u64)>) -> Vec<(&'sta
 }
 
 fn lag(standing: &Standing) -> Vec<(&'static str, u64)> {
-    let account = &standing.statement.account;
-    let is_unused_retry_topic = account.stored == 0 && names::is_retry_topic(&account.topic);
-    Vec::from_iter((standing.statement.is_lag && !is_unused_retry_topic).then(|| ("", account.lag())))
+    let Statement { account, is_lag, has_offset, .. } = &standing.statement;
+    let is_unused_retry_topic = account.stored == 0 && !has_offset;
+    Vec::from_iter((*is_lag && !is_unused_retry_topic).then(|| ("", account.lag())))
 }
 
 fn unfinished(standing: &Standing) -> Vec<(&'static str, u64)> {

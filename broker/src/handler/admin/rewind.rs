@@ -7,7 +7,7 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::admin::ResetOffset;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
-use ledgermq_state::tables::{GroupQueue, reset_keeps_pops};
+use ledgermq_state::tables::{GroupQueue, Statement, reset_keeps_pops};
 use serde::{Deserialize, Serialize};
 
 use super::reset_offset::{Target, Targets, carry_out, targets};
@@ -53,7 +53,7 @@ struct Resets {
 struct Reset {
     queue: u32,
     /// The consumer group's offset before the reset, at least the queue's minimum offset. `None`
-    /// means that the consumer group had no offset.
+    /// means that the consumer group had no offset, and skips no message that it is owed.
     from: Option<u64>,
     to: u64,
     /// The offset after the queue's last message.
@@ -75,7 +75,7 @@ struct Unacknowledged {
 }
 
 impl Reset {
-    fn of(replica: &Replica, group: &str, targets: &Targets, (queue, to): Target) -> Self {
+    fn of(replica: &Replica, group: &str, account: Option<&Statement>, targets: &Targets, (queue, to): Target) -> Self {
         let (tables, topic) = (replica.tables(), &targets.topic);
         let from = tables.offset(group, topic.key(), queue);
         let key = GroupQueue { group: group.into(), topic: topic.key().clone(), queue };
@@ -84,7 +84,9 @@ impl Reset {
         let (kept, dropped) = if keeps { (before, 0) } else { (0, before) };
         let first = tables.first_unconsumed(group, topic.key(), queue).filter(|first| Some(*first) != from);
         let unacknowledged = first.map(|first_unconsumed| Unacknowledged { first_unconsumed, dropped, kept });
-        let from = from.map(|from| from.max(topic.min_offset(queue)));
+        // An account also waits for the messages of a queue in which the group has no offset.
+        let first_skipped = account.and_then(|account| account.consumed_end(queue)).filter(|first| *first < to);
+        let from = from.or(first_skipped).map(|from| from.max(topic.min_offset(queue)));
         Reset { queue, from, to, end: topic.next_offset(queue), unacknowledged }
     }
 }
@@ -95,7 +97,10 @@ pub async fn reset_offsets(replica: Arc<Replica>, request: RemotingCommand, _: &
     flush_group_offsets(&replica, &asked.group).await?;
     let (for_targets, target_of) = (Arc::clone(&replica), asked.clone());
     let targets = from_disk("a reset of offsets", move || find(&for_targets, &target_of)).await??;
-    let of_queue = |target: &Target| Reset::of(&replica, &asked.group, &targets, *target);
+    let (tables, group) = (replica.tables(), asked.group.as_str().into());
+    let account =
+        tables.readers(targets.topic.key()).contains(&group).then(|| tables.statement(&group, &targets.topic, 0));
+    let of_queue = |target: &Target| Reset::of(&replica, &group, account.as_ref(), &targets, *target);
     let resets = Resets { queues: targets.all.iter().map(of_queue).collect() };
     if !asked.dry_run {
         carry_out(&replica, &by_time(&asked, asked.time_ms.unwrap_or(0)), &targets).await?;

@@ -3,7 +3,6 @@
 //! Nothing here has an effect below [`ACCOUNT_LEVEL`], where earlier releases apply the same log.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
 
 use ledgermq_protocol::names;
@@ -12,9 +11,11 @@ use prost::Message;
 use super::live::LiveState;
 use crate::books::{Book, DeletedRange};
 use crate::command::{ACCOUNT_LEVEL, AccountName, Booking, InheritBooks, InheritedBook, PutTopic};
-use crate::tables::{AccountEffect, Effect, GroupQueue, GroupTopic, QueuePops, Tables, TopicKey, is_owed, reader_of};
+use crate::tables::{
+    AccountEffect, Effect, GroupQueue, GroupTopic, QueuePops, Tables, TopicKey, has_own_letters, is_owed,
+};
 
-/// Maximum number of deleted topics in which a consumer group keeps a book. The totals of further
+/// Maximum number of deleted topics in which a consumer group keeps a book. The totals of older
 /// ones go into one book without a topic.
 pub const CLOSED_BOOKS_MAX: usize = 64;
 
@@ -72,12 +73,29 @@ impl LiveState {
         }
     }
 
-    /// Begins the accounts of a new consumer group in retry and dead-letter topics that already
-    /// exist.
-    pub(super) fn open_own_books(&mut self, group: &Arc<str>) {
-        for name in [names::retry_topic(group), names::dlq_topic(group)] {
-            let Some(live) = self.topics.get(name.as_str()) else { continue };
-            self.open_book(&GroupTopic { group: Arc::clone(group), topic: live.topic.key().clone() });
+    /// Returns a group's accounts in those of its retry and dead-letter topics that exist.
+    fn own_accounts(&self, group: &Arc<str>) -> Vec<GroupTopic> {
+        let names = [names::retry_topic(group), names::dlq_topic(group)];
+        let topics = names.iter().filter_map(|name| self.topics.get(name.as_str()));
+        topics.map(|live| GroupTopic { group: Arc::clone(group), topic: live.topic.key().clone() }).collect()
+    }
+
+    /// Begins the own accounts of a new consumer group. An account with offsets goes on.
+    pub(super) fn open_own_books(&mut self, group: &Arc<str>, tables: &Tables) {
+        for of in self.own_accounts(group) {
+            if !self.has_offsets(&of, tables) {
+                self.open_book(&of);
+            }
+        }
+    }
+
+    /// Records the losses in a group's own accounts, before the group is deleted. They count again
+    /// if the group returns with its offsets.
+    pub(super) fn settle_own_books(&mut self, group: &Arc<str>, tables: &Tables) {
+        for of in self.own_accounts(group) {
+            if self.keeps_accounts() && self.has_account(&of, tables) {
+                self.settle(&of, tables);
+            }
         }
     }
 
@@ -98,9 +116,16 @@ impl LiveState {
         names::is_group_topic(&topic.name) || self.has_any_offset(topic, tables)
     }
 
+    /// Returns the offset that counts for an account.
     fn offset_of(&self, of: &GroupTopic, queue: u32, tables: &Tables) -> Option<u64> {
-        let key = GroupQueue { group: reader_of(of).into(), topic: of.topic.clone(), queue };
-        self.committed(&key, tables).map(|committed| committed.offset)
+        let offset =
+            |group| Some(self.committed(&GroupQueue { group, topic: of.topic.clone(), queue }, tables)?.offset);
+        let own = offset(Arc::clone(&of.group));
+        if own.is_some() || !has_own_letters(of) {
+            return own;
+        }
+        let readers = tables.groups_of_topic(&of.topic).into_iter().chain(self.changed_groups(&of.topic).cloned());
+        readers.filter_map(offset).max()
     }
 
     /// Records what a queue has lost since the group's offset last moved.
@@ -143,20 +168,12 @@ impl LiveState {
         if !self.keeps_accounts() {
             return;
         }
-        let letters_of = names::dlq_topic_group(&key.topic.name);
-        if let Some(owner) = letters_of {
-            self.book_handled_letters(
-                GroupTopic { group: owner.into(), topic: key.topic.clone() },
-                key.queue,
-                to,
-                tables,
-            );
-        }
-        if letters_of == Some(&key.group) || names::is_system_group(&key.group) {
+        self.settle_letters(&key.topic, tables);
+        if names::is_system_group(&key.group) {
             return;
         }
         let (of, queue) = (GroupTopic { group: Arc::clone(&key.group), topic: key.topic.clone() }, key.queue);
-        let from = self.committed(key, tables).map(|committed| committed.offset);
+        let from = self.offset_of(&of, queue, tables);
         if from.is_none() && !self.has_account(&of, tables) {
             self.open_book(&of);
         }
@@ -175,30 +192,37 @@ impl LiveState {
         }
     }
 
-    /// A dead letter is handled once any consumer group has passed it: a replay, or an application
-    /// that reads the dead letters.
-    fn book_handled_letters(&mut self, owner: GroupTopic, queue: u32, to: u64, tables: &Tables) {
-        if !self.has_account(&owner, tables) {
+    /// Settles the owner's account in a dead-letter topic, before any group's offsets change there.
+    /// A lower offset must not make a handled letter count as lost.
+    pub(super) fn settle_letters(&mut self, topic: &TopicKey, tables: &Tables) {
+        let Some(owner) = names::dlq_topic_group(&topic.name).filter(|_| self.keeps_accounts()) else { return };
+        let Some(live) = self.topics.get(&topic.name).filter(|live| live.topic.key() == topic) else { return };
+        let (of, queue_count) = (GroupTopic { group: owner.into(), topic: topic.clone() }, live.topic.queue_count());
+        if !self.has_account(&of, tables) {
             return;
         }
-        let replayed = self.offset_of(&owner, queue, tables);
-        self.settle_queue(&owner, queue, replayed);
-        let book = self.book(&owner);
-        book.set_settled(queue, Some(book.owed_from(queue, replayed).max(to)));
+        self.settle(&of, tables);
+        for queue in 0..queue_count {
+            let first = self.topics[&topic.name].first(queue);
+            if self.accounts.books.get(&of).and_then(|book| book.settled(queue)).unwrap_or(0) < first {
+                self.book(&of).set_settled(queue, Some(first));
+            }
+        }
     }
 
-    /// Records what a reset skips: the offsets `moved`, and the popped messages if it
+    /// Records what a reset to `to` skips: the waiting messages, and the popped ones if it
     /// `drops_popped`.
-    pub(super) fn book_skip(&mut self, key: &GroupQueue, moved: Range<u64>, drops_popped: bool, tables: &Tables) {
+    pub(super) fn book_skip(&mut self, key: &GroupQueue, to: u64, drops_popped: bool, tables: &Tables) {
         let of = GroupTopic { group: Arc::clone(&key.group), topic: key.topic.clone() };
-        if !self.keeps_accounts() || reader_of(&of) != &*of.group || !self.has_account(&of, tables) {
+        let from = self.offset_of(&of, key.queue, tables);
+        if !self.keeps_accounts() || !is_owed(&self.topics[&key.topic.name].topic, key.queue, from) {
             return;
         }
-        self.settle_queue(&of, key.queue, Some(moved.start));
+        self.settle_queue(&of, key.queue, from);
         if drops_popped {
-            self.book_popped(key, moved.end, tables);
+            self.book_popped(key, to, tables);
         }
-        let skipped = moved.start.max(self.topics[&key.topic.name].first(key.queue))..moved.end;
+        let skipped = from.unwrap_or(0).max(self.topics[&key.topic.name].first(key.queue))..to;
         if !skipped.is_empty() {
             let booking = self.booking;
             self.book(&of).record(key.queue, skipped, booking);
@@ -248,27 +272,37 @@ impl LiveState {
         }
     }
 
-    /// Closes the accounts in a topic that is about to be deleted. Only a book with losses stays.
+    /// Closes the accounts in a topic that is about to be deleted. Only a book with a mishap stays.
     pub(super) fn close_books(&mut self, topic: &TopicKey, tables: &Tables) {
         if !self.keeps_accounts() {
             return;
         }
         for of in self.accounts_in(topic, tables) {
             let stored = self.book_remainder(&of, tables);
-            let Some(mut book) = self.take_book(&of).filter(|book| book.has_losses()) else { continue };
+            let Some(mut book) = self.take_book(&of).filter(|book| book.has_mishaps()) else { continue };
             Arc::make_mut(&mut book).close(self.command_index, stored);
-            let closed = self.accounts.books_of(&of.group).filter(|(_, book)| book.closed_index > 0);
-            if closed.count() < CLOSED_BOOKS_MAX {
-                *self.book(&of) = Arc::unwrap_or_clone(book);
-            } else {
-                let nameless = TopicKey { name: "".into(), incarnation: 0 };
-                self.book(&GroupTopic { group: of.group, topic: nameless }).add_totals(&book);
-            }
+            *self.book(&of) = Arc::unwrap_or_clone(book);
+            self.bound_closed_books(&of.group);
         }
         if let Some(owner) = names::retry_topic_group(&topic.name) {
             self.forget_delayed_retries(owner);
         }
         self.drop_deletions(topic);
+    }
+
+    /// Keeps only the totals of a group's oldest closed book, if it has too many. A book with
+    /// unnoted losses goes last.
+    fn bound_closed_books(&mut self, group: &Arc<str>) {
+        let is_listed = |(key, book): &(&GroupTopic, &Arc<Book>)| book.closed_index > 0 && !key.topic.name.is_empty();
+        let closed = Vec::from_iter(self.accounts.books_of(group).filter(is_listed));
+        let oldest = closed.iter().min_by_key(|(_, book)| (book.has_unnoted(), book.closed_index));
+        let Some(oldest) = oldest.filter(|_| closed.len() > CLOSED_BOOKS_MAX).map(|(key, _)| (*key).clone()) else {
+            return;
+        };
+        if let Some(book) = self.take_book(&oldest) {
+            let nameless = TopicKey { name: "".into(), incarnation: 0 };
+            self.book(&GroupTopic { group: oldest.group, topic: nameless }).add_totals(&book);
+        }
     }
 
     /// Records everything that a group has not consumed as missed. Returns the number of messages
@@ -310,10 +344,10 @@ impl LiveState {
     }
 
     /// Deletes the books that have nothing to tell once these topics are gone: those of groups
-    /// without an account, and inherited ones without losses.
+    /// without an account, and inherited ones without a mishap.
     pub(super) fn drop_idle_books(&mut self, topics: &BTreeSet<&TopicKey>) {
         let names = BTreeSet::from_iter(topics.iter().map(|topic| &topic.name));
-        let is_idle = |book: &Book| book.closed_with.is_none() || !book.has_losses();
+        let is_idle = |book: &Book| book.closed_with.is_none() || !book.has_mishaps();
         let gone = self.accounts.books.extract_if(.., |key, book| names.contains(&key.topic.name) && is_idle(book));
         self.changed_books.extend(gone.map(|(key, _)| key));
     }

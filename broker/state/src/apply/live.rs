@@ -118,22 +118,20 @@ impl LiveState {
     pub(super) fn command(&mut self, index: u64, command: Command, tables: &Tables) {
         self.clear_marks(&command);
         match command {
-            Command::Genesis(genesis) => self.genesis(index, genesis),
+            Command::Genesis(genesis) => self.genesis(index, genesis, tables),
             Command::PutTopic(put) | Command::PutHalfTopic(put) => {
                 self.book_read_queues(&put, tables);
                 self.put_topic(index, put);
             }
             Command::DeleteTopic(delete) => self.delete_topics(index, [delete.topic], tables),
-            Command::PutSubscriptionGroup(put) => self.put_group(index, put),
+            Command::PutSubscriptionGroup(put) => self.put_group(index, put, tables),
             Command::DeleteSubscriptionGroup(delete) => {
                 self.delete_groups(index, [delete.group], delete.clean_offsets, tables);
             }
             Command::CommitOffsets(commit) => {
                 self.set_offsets(commit, tables, |live, key, offset| live.commit(key, offset, tables));
             }
-            Command::ResetOffsets(reset) => {
-                self.set_offsets(reset, tables, |live, key, offset| live.reset(key, offset, tables));
-            }
+            Command::ResetOffsets(reset) => self.reset_offsets(reset, tables),
             Command::TakeUpResets(taken) => self.set_offsets(taken, tables, Self::take_up),
             Command::NoteLosses(name) => self.note_losses(&name, tables),
             Command::InheritBooks(inherit) => self.inherit_books(inherit),
@@ -173,7 +171,7 @@ impl LiveState {
         }
     }
 
-    fn genesis(&mut self, index: u64, genesis: Genesis) {
+    fn genesis(&mut self, index: u64, genesis: Genesis, tables: &Tables) {
         if self.genesis.is_some() {
             return;
         }
@@ -181,7 +179,7 @@ impl LiveState {
         let genesis = Arc::new(genesis);
         self.effects.push(Effect::Genesis(genesis.clone()));
         genesis.topics.iter().for_each(|put| self.put_topic(index, put.clone()));
-        genesis.groups.iter().for_each(|put| self.put_group(index, put.clone()));
+        genesis.groups.iter().for_each(|put| self.put_group(index, put.clone(), tables));
         self.genesis = Some(genesis);
     }
 
@@ -265,14 +263,14 @@ impl LiveState {
         }
     }
 
-    fn put_group(&mut self, index: u64, put: PutSubscriptionGroup) {
+    fn put_group(&mut self, index: u64, put: PutSubscriptionGroup, tables: &Tables) {
         if self.groups.contains_key(put.group.as_str()) && !put.replace {
             return;
         }
         let group: Arc<str> = put.group.into();
         let settings = Arc::new(put.settings);
         if self.groups.insert(group.clone(), settings.clone()).is_none() {
-            self.open_own_books(&group);
+            self.open_own_books(&group, tables);
         }
         self.groups_version = index;
         self.effects.push(Effect::GroupPut { group, settings });
@@ -289,6 +287,7 @@ impl LiveState {
     ) {
         let groups: BTreeSet<Arc<str>> = names.into_iter().map(Arc::from).collect();
         for group in &groups {
+            self.settle_own_books(group, tables);
             if self.groups.remove(group).is_some() {
                 self.groups_version = index;
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::live::LiveState;
-use crate::command::{AccountName, CommitOffsets};
+use crate::command::{AccountName, CommitOffsets, OffsetCommit};
 use crate::plant::{self, Bug};
 use crate::tables::{CommittedOffset, Effect, GroupQueue, GroupTopic, Offsets, Tables, TopicKey, reset_keeps_pops};
 
@@ -103,18 +103,31 @@ impl LiveState {
         (!self.resets.contains_key(key) && !is_behind).then_some(CommittedOffset { offset, is_reset: false })
     }
 
+    /// Applies a reset. A group without an account starts at the targets, and skips nothing.
+    pub(super) fn reset_offsets(&mut self, reset: CommitOffsets, tables: &Tables) {
+        let account = |it: &OffsetCommit| {
+            let topic = self.topics.get(it.topic.as_str())?.topic.key().clone();
+            Some(GroupTopic { group: it.group.as_str().into(), topic })
+        };
+        let mut accounts = BTreeSet::from_iter(reset.offsets.iter().filter_map(account));
+        accounts.retain(|of| self.has_account(of, tables));
+        self.set_offsets(reset, tables, |live, key, offset| {
+            let has_account = accounts.contains(&GroupTopic { group: key.group.clone(), topic: key.topic.clone() });
+            Some(live.reset(key, offset, has_account, tables))
+        });
+    }
+
     /// Resets a group's offset, and forgets the unacknowledged popped messages that the reset
     /// repeats or skips.
-    pub(super) fn reset(&mut self, key: &GroupQueue, offset: u64, tables: &Tables) -> Option<CommittedOffset> {
+    fn reset(&mut self, key: &GroupQueue, offset: u64, has_account: bool, tables: &Tables) -> CommittedOffset {
         let from = self.committed(key, tables).map(|committed| committed.offset);
         let keeps_pops = reset_keeps_pops(self.level(), from, offset, self.booking.skips_popped);
-        // A group without an offset starts at the target, and skips nothing.
-        if let Some(from) = from {
-            self.book_skip(key, from..offset, !keeps_pops, tables);
+        if has_account {
+            self.book_skip(key, offset, !keeps_pops, tables);
         }
         self.forget_pops_from(key.clone(), if keeps_pops { offset } else { 0 });
         self.resets.insert(key.clone(), offset);
-        Some(CommittedOffset { offset, is_reset: true })
+        CommittedOffset { offset, is_reset: true }
     }
 
     /// Ends a pending offset reset because a consumer has resumed from `offset`. Does nothing if a
@@ -128,9 +141,11 @@ impl LiveState {
 
     /// Removes a consumer group's offsets in a topic, with its popped messages, start and account.
     pub(super) fn remove_offsets(&mut self, name: &AccountName, tables: &Tables) {
+        let topic = self.topics.get(name.topic.as_str()).map(|live| live.topic.key().clone());
+        topic.iter().for_each(|topic| self.settle_letters(topic, tables));
         self.drop_books(&name.group, |topic| *topic.name == name.topic);
-        let Some(live) = self.topics.get(name.topic.as_str()) else { return };
-        let of = GroupTopic { group: name.group.as_str().into(), topic: live.topic.key().clone() };
+        let Some(topic) = topic else { return };
+        let of = GroupTopic { group: name.group.as_str().into(), topic };
         let queues = Vec::from_iter(self.queues_with_offset(&of, tables));
         for &queue in &queues {
             let key = GroupQueue { group: Arc::clone(&of.group), topic: of.topic.clone(), queue };
@@ -146,8 +161,23 @@ impl LiveState {
         self.effects.push(Effect::OffsetsRemoved { key: of, queues });
     }
 
+    /// Returns the topics in which any of these consumer groups has an offset.
+    fn topics_with_offsets(&self, groups: &BTreeSet<Arc<str>>, tables: &Tables) -> BTreeSet<TopicKey> {
+        let changed = self.changed_offsets.keys().filter(|(_, group, _)| groups.contains(group));
+        let mut all = BTreeSet::from_iter(changed.map(|(topic, group, _)| (group.clone(), topic.clone())));
+        for group in groups {
+            let stored = tables.with_offsets(|offsets| offsets.topics_of(group));
+            all.extend(stored.into_iter().map(|topic| (group.clone(), topic)));
+        }
+        let all = all.into_iter().map(|(group, topic)| GroupTopic { group, topic });
+        all.filter(|of| self.has_offsets(of, tables)).map(|of| of.topic).collect()
+    }
+
     /// Hides all offsets of these deleted consumer groups from the rest of the current batch.
     pub(super) fn forget_offsets(&mut self, groups: &BTreeSet<Arc<str>>, tables: &Tables) {
+        for topic in self.topics_with_offsets(groups, tables) {
+            self.settle_letters(&topic, tables);
+        }
         let changed = self.changed_offsets.iter_mut().filter(|((_, group, _), _)| groups.contains(group));
         changed.for_each(|(_, committed)| *committed = None);
         for group in groups {

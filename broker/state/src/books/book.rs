@@ -181,9 +181,14 @@ impl Book {
         self.records.iter_mut().for_each(|record| record.is_noted = true);
     }
 
-    /// Whether any message was deleted unread.
-    pub(crate) fn has_losses(&self) -> bool {
-        self.missed.keys().any(|cause| *cause != RESET)
+    /// Whether an operator has yet to note a settled loss.
+    pub(crate) fn has_unnoted(&self) -> bool {
+        self.unnoted > 0
+    }
+
+    /// Whether any message was skipped, deleted unread or given up.
+    pub(crate) fn has_mishaps(&self) -> bool {
+        self.missed.values().any(|count| *count > 0) || self.dead_letters > 0
     }
 
     /// Ends the book of queues that have stored `messages` in all. The book must be settled.

@@ -56,6 +56,8 @@ pub struct Statement {
     /// Whether the backlog counts as lag. A group's dead letters do only if the group consumes
     /// them.
     pub is_lag: bool,
+    /// Whether the group has stored an offset in the topic.
+    pub has_offset: bool,
 }
 
 /// The retained messages of one queue that a consumer group has not consumed.
@@ -108,10 +110,10 @@ impl Accounts {
     }
 }
 
-/// Returns the consumer group whose offsets count for an account. `dlq replay` commits its progress
-/// in a group's dead letters as the tools' group.
-pub fn reader_of(key: &GroupTopic) -> &str {
-    if names::dlq_topic_group(&key.topic.name) == Some(&key.group) { names::TOOLS_CONSUMER_GROUP } else { &key.group }
+/// Whether an account is that of a group's own dead letters. Where the group has no offset there,
+/// the furthest offset of any group counts: that of `dlq replay`, or of an application.
+pub(crate) fn has_own_letters(key: &GroupTopic) -> bool {
+    names::dlq_topic_group(&key.topic.name) == Some(&key.group)
 }
 
 /// Whether a consumer group with this offset is owed the messages of a queue. A group never gets an
@@ -173,7 +175,7 @@ impl Tables {
         // The system's groups keep no books, so they have no losses either.
         let deletions = accounts.deletions.get(topic.key()).filter(|_| !names::is_system_group(group));
         let deletions = deletions.map_or_else(Cow::default, |it| Cow::Borrowed(&**it));
-        let offsets = self.offsets.read().in_topic(reader_of(&key), topic.key(), topic.queue_count());
+        let offsets = self.counted_offsets(&key, topic.queue_count());
         let pops = self.pops.read();
         let popped = BTreeMap::from_iter(pops.in_topic(group, topic.key()).map(|(key, popped)| (key.queue, popped)));
         let (mut account, mut backlog) = (Account::default(), Vec::new());
@@ -192,8 +194,21 @@ impl Tables {
         drop(pops);
         account.topic = topic.name().to_string();
         book.fill(&mut account);
-        let is_lag = reader_of(&key) == &**group || self.offsets.read().queues(group, topic.key()).next().is_some();
-        Statement { key, account, backlog, book, is_lag }
+        let has_offset = self.offsets.read().queues(group, topic.key()).next().is_some();
+        Statement { is_lag: has_offset || !has_own_letters(&key), key, account, backlog, book, has_offset }
+    }
+
+    /// Returns the offsets that count for an account, by queue id.
+    fn counted_offsets(&self, key: &GroupTopic, queue_count: u32) -> Vec<Option<u64>> {
+        let offsets = self.offsets.read();
+        let own = offsets.in_topic(&key.group, &key.topic, queue_count);
+        if !has_own_letters(key) {
+            return own;
+        }
+        let of_readers = offsets.groups_of(&key.topic).map(|reader| offsets.in_topic(reader, &key.topic, queue_count));
+        let of_readers = Vec::from_iter(of_readers);
+        let furthest = |queue: usize| of_readers.iter().filter_map(|offsets| offsets[queue]).max();
+        own.into_iter().enumerate().map(|(queue, offset)| offset.or_else(|| furthest(queue))).collect()
     }
 
     /// Returns the number of a group's unconsumed messages before `ends`, which has an offset for
@@ -236,7 +251,14 @@ impl Statement {
         let mut account = Account::default();
         (account.topic, account.stored, account.is_closed) = (key.topic.name.to_string(), book.closed_with?, true);
         book.fill(&mut account);
-        Some(Statement { key: key.clone(), account, backlog: Vec::new(), book: Arc::clone(book), is_lag: false })
+        Some(Statement {
+            key: key.clone(),
+            account,
+            backlog: Vec::new(),
+            book: Arc::clone(book),
+            is_lag: false,
+            has_offset: false,
+        })
     }
 
     /// Returns the account as the retiring Raft group `broker_name` hands it over.

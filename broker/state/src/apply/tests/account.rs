@@ -246,6 +246,7 @@ fn a_deleted_topic_leaves_its_losses_until_they_are_removed() {
     }
     let accounts = world.restart().accounts("g");
     assert_eq!((accounts.len(), &*accounts[0].topic, accounts[0].unnoted), (CLOSED_BOOKS_MAX + 1, "", 3));
+    assert!(accounts.iter().any(|account| account.topic == format!("T{}", CLOSED_BOOKS_MAX + 2)));
 }
 
 /// The group has no offset in the second queue, so only the topic's settings make it owed.
@@ -305,6 +306,49 @@ fn retries_and_dead_letters_are_owed_to_their_group() {
     world.run([world.trim("%RETRY%g", 4, Cause::RetentionMs), world.trim("%DLQ%g", 3, Cause::RetentionMs)]);
     let counts = Vec::from_iter(world.accounts("g").iter().map(|it| (it.deleted_total(), it.lag(), it.dead_letters)));
     assert_eq!(counts, [(1, 2, 0), (4, 1, 0), (0, 0, 5)]);
+}
+
+/// Returns a world in which the group g has five dead letters.
+fn with_letters() -> World {
+    let mut world = World::new();
+    let put = PutTopic { topic: "%DLQ%g".into(), settings: TopicSettings::plain(1), replace: false };
+    world.run([Command::PutTopic(put)]);
+    world.send("%DLQ%g", 5);
+    world
+}
+
+/// A reader that looks at the dead letters and then leaves has not handled them.
+#[test]
+fn dead_letters_wait_again_when_their_reader_goes_back() {
+    let mut world = with_letters();
+    let read_to = |world: &World, offset| Command::CommitOffsets(world.offsets("h", "%DLQ%g", offset));
+    world.run([read_to(&world, 5), world.trim("%DLQ%g", 2, Cause::Purge), read_to(&world, 4)]);
+    assert_eq!(world.account("g").waiting, 1);
+    world.run([Command::RemoveOffsets(AccountName { group: "h".into(), topic: "%DLQ%g".into() })]);
+    let account = world.account("g");
+    assert_eq!((account.passed, account.waiting, account.deleted_total()), (2, 3, 0));
+}
+
+/// `mqadmin` deletes a group without its offsets, and the next consumer creates it again.
+#[test]
+fn a_group_that_returns_with_its_offsets_has_its_losses() {
+    let mut world = with_letters();
+    let delete = Command::DeleteSubscriptionGroup(DeleteSubscriptionGroup { group: "g".into(), clean_offsets: false });
+    world.run([world.trim("%DLQ%g", 2, Cause::Purge), delete, put_group("g")]);
+    assert_eq!((world.account("g").unnoted, world.account("g").uncounted), (2, 0));
+}
+
+/// The topic has got a queue while the service was down. The record must also outlive the queues.
+#[test]
+fn a_reset_skips_in_a_queue_without_an_offset() {
+    let mut world = World::new();
+    let put = PutTopic { topic: "A".into(), settings: TopicSettings::plain(2), replace: true };
+    world.run([world.commit("g", 10), Command::PutTopic(put)]);
+    world.log.propose(vec![send("A", 1, &["x"; 5], "", from_template(1))]);
+    let mut reset = world.offsets("g", "A", 5);
+    reset.offsets[0].queue = 1;
+    world.run([Command::ResetOffsets(reset), delete("A")]);
+    assert_eq!(world.records("g"), [(0..5, Cause::Reset)]);
 }
 
 /// The heir has a topic of the same name and incarnation, and may get the books twice.
