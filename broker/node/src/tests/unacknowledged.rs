@@ -63,6 +63,20 @@ async fn a_reset_to_an_acknowledged_message_is_a_replay() {
     check_reset(4, 3, 0, 2).await;
 }
 
+/// `mqadmin -f false` promises to skip nothing, also if its time is a moment ago.
+#[tokio::test]
+async fn an_unforced_reset_by_time_keeps_the_unacknowledged_messages() {
+    let (cluster, mut client) = with_failures(4).await;
+    receive(&cluster.grpc(0).await, waiting(1)).await;
+    let time_ms = (cluster.nodes[0].replicas[0].log.time_ms() + 1).to_string();
+    for (force, kept) in [("false", 3), ("true", 0)] {
+        let fields = [("topic", "T"), ("group", "g"), ("timestamp", &time_ms), ("isForce", force)];
+        client.change(super::trims::request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &fields)).await;
+        assert_eq!(held(&cluster).await.len(), kept, "{force}");
+    }
+    cluster.stop().await;
+}
+
 /// A member of release 0.3.0 would keep the messages.
 #[tokio::test]
 async fn a_reset_below_level_4_skips_only_by_moving_forward() {

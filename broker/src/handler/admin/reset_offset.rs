@@ -53,7 +53,9 @@ pub async fn reset_offset(replica: Arc<Replica>, request: RemotingCommand, _: &R
     flush_group_offsets(&replica, &asked.group).await?;
     let (for_targets, target_of) = (Arc::clone(&replica), asked.clone());
     let mut targets = from_disk("a reset of offsets", move || targets(&for_targets, &target_of)).await??;
-    if asked.timestamp_ms >= replica.log.time_ms().saturating_sub(NOW_MS).cast_signed() {
+    // Without `force`, a reset by time must skip nothing.
+    let is_now = asked.timestamp_ms >= replica.log.time_ms().saturating_sub(NOW_MS).cast_signed();
+    if is_now && asked.force != Some(false) {
         targets.skip_at_ends(replica.tables(), &asked.group);
     }
     carry_out(&replica, &asked, &targets).await?;
