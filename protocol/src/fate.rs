@@ -128,7 +128,7 @@ pub enum Fate {
         may_be_skipped: bool,
     },
     /// The group has passed the message, but a failure cannot be looked up. The message has neither
-    /// an id nor a key of its own.
+    /// an id nor a key of its own, or its copies may be deleted with their topic.
     Untraceable,
     /// No filter of the members matches the message.
     Filtered {

@@ -163,6 +163,11 @@ fn a_topic_leaves_a_group_without_losing_messages() {
     assert_eq!(scene.send("broker-c", "T", ""), 0);
     scene.expect("admin topic leave T --broker broker-c --yes", 1, &["1 message of topic T, which no group reads"]);
     scene.expect("consume -t T -g g", 0, &[]);
+    // The group has read nothing in broker-a, and must have its account there too.
+    assert_eq!(scene.send("broker-a", "T", ""), 0);
+    scene.expect("admin topic purge T --broker broker-a --yes", 0, &["1 unread message of topic T for group g"]);
+    scene.expect("admin offset note -g g", 0, &["has missed 1 "]);
+    scene.expect("admin offset note -g g -t Typo", 1, &["Typo"]);
     assert_eq!(scene.send("broker-c", "T", ""), 0);
     scene.expect("admin topic leave T --broker broker-c --yes", 1, &["nothing was changed", "offset remove -g g -t T"]);
     scene.expect("admin topic leave T --broker broker-c --yes --wait 1s", 1, &["takes no more sends"]);
@@ -363,4 +368,18 @@ fn a_deletion_of_old_messages_is_counted_and_confirmed() {
     scene.expect("admin config -g broker-c retention_ms=9h --yes", 0, &[]);
     scene.expect("admin topic create Clicks --retention 9h --broker broker-c", 0, &[]);
     scene.expect("admin topic create Clicks --retention 9h --broker broker-b", 1, &["after 3600000 ms"]);
+}
+
+/// A service that was down for long is just what a prune selects.
+#[test]
+fn a_prune_names_the_groups_that_are_still_owed_messages() {
+    let scene = Scene::start(&[]);
+    scene.expect("admin topic create T --queues 1", 0, &[]);
+    scene.expect("consume -t T -g g", 0, &[]);
+    assert_eq!(scene.send("broker-a", "T", ""), 0);
+    let is_named = || {
+        let mut prune = scene.command("admin subscription prune --unused-for 1s --dry-run");
+        Ok(program::words(&program::output(&mut prune)?).contains("group g has 1 unread message"))
+    };
+    await_that("the preview names the group", PATIENCE, is_named).unwrap();
 }

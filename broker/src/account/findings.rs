@@ -2,11 +2,13 @@
 //! queues that do not move.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ledgermq_protocol::account::Account;
 use ledgermq_protocol::loss::quoted;
 use ledgermq_protocol::names;
-use ledgermq_state::tables::{GroupQueue, GroupTopic, QueueBacklog};
+use ledgermq_state::tables::{GroupQueue, GroupTopic, QueueBacklog, Statement};
 
 use super::{Standing, age_ms};
 use crate::replica::Replica;
@@ -19,39 +21,50 @@ pub(crate) fn problems(replica: &Replica, max: usize) -> Vec<String> {
     let mut all = super::of_all(replica);
     all.retain(|standing| !names::is_system_group(&standing.statement.key.group));
 
-    let mut lost = Vec::from_iter(all.iter().filter(|it| it.statement.account.unnoted > 0));
-    lost.sort_by_key(|it| Reverse(it.statement.account.unnoted));
+    // The place keeps `admin health` from merging the equal counts of several Raft groups.
+    let place = &replica.identity().broker_name;
+    let mut lost = unnoted_losses(&all);
+    lost.sort_by_key(|(_, account)| Reverse(account.unnoted));
     let mut expiring = Vec::from_iter(all.iter().filter_map(|it| Some((it.expires_in_ms()?, it))));
     expiring.sort_by_key(|(left_ms, _)| *left_ms);
     let mut old = Vec::from_iter(all.iter().filter(|it| it.oldest_ms() >= Some(BLOCKED_AFTER_MS)));
     old.sort_by_key(|it| Reverse(it.oldest_ms()));
 
-    let mut problems = Vec::from_iter(lost.iter().take(max).map(|it| loss(it)));
+    let mut problems = Vec::from_iter(lost.iter().take(max).map(|(key, account)| loss(key, account, place)));
     problems.extend(more(lost.len(), max, "have losses that nobody has noted"));
-    problems.extend(expiring.iter().take(max).map(|(left_ms, it)| expiry(it, *left_ms)));
+    problems.extend(expiring.iter().take(max).map(|(left_ms, it)| expiry(it, *left_ms, place)));
     problems.extend(more(expiring.len(), max, "have messages that will expire"));
     problems.extend(old.iter().filter_map(|it| blocked_queue(replica, it)).take(max));
     problems
+}
+
+/// Returns the accounts with unnoted losses. Those in topics of one name are summed up.
+fn unnoted_losses(all: &[Standing]) -> Vec<(&GroupTopic, Account)> {
+    let mut sums: BTreeMap<(&str, &str), (&GroupTopic, Account)> = BTreeMap::new();
+    for Statement { key, account, .. } in all.iter().map(|it| &it.statement).filter(|it| it.account.unnoted > 0) {
+        let sum = sums.entry((&key.group, &key.topic.name));
+        sum.and_modify(|(_, sum)| sum.add(account.clone())).or_insert_with(|| (key, account.clone()));
+    }
+    sums.into_values().collect()
 }
 
 fn more(count: usize, max: usize, what: &str) -> Option<String> {
     (count > max).then(|| format!("{} more accounts {what}: see `ledgermq admin offset show`", count - max))
 }
 
-fn loss(standing: &Standing) -> String {
-    let (key, account) = (&standing.statement.key, &standing.statement.account);
+fn loss(key: &GroupTopic, account: &Account, place: &str) -> String {
     let causes = Vec::from_iter(account.deleted.keys().map(|cause| cause.text())).join(" or ");
     let group = quoted(&key.group);
     format!(
-        "consumer group {} has missed {}, deleted unread by {causes}: `ledgermq admin offset show -g {group}` lists \
-         the offsets, and `ledgermq admin offset note -g {group}` ends this warning{}",
+        "consumer group {} has missed {} in {place}, deleted unread by {causes}: `ledgermq admin offset show -g \
+         {group}` lists the offsets, and `ledgermq admin offset note -g {group}` ends this warning{}",
         key.group,
         counted(account.unnoted, key),
         if account.is_closed { String::new() } else { if_abandoned(key) },
     )
 }
 
-fn expiry(standing: &Standing, left_ms: u64) -> String {
+fn expiry(standing: &Standing, left_ms: u64, place: &str) -> String {
     let key = &standing.statement.key;
     let when = if left_ms == 0 { "at any moment".to_owned() } else { format!("in {}", duration(left_ms)) };
     let mend = if standing.statement.is_lag {
@@ -60,7 +73,7 @@ fn expiry(standing: &Standing, left_ms: u64) -> String {
         format!("see `ledgermq admin dlq list -g {}`", quoted(&key.group))
     };
     format!(
-        "consumer group {} has not consumed {}, and the oldest will expire {when}: {mend}{}",
+        "consumer group {} has not consumed {} in {place}, and the oldest will expire {when}: {mend}{}",
         key.group,
         counted(standing.statement.account.lag(), key),
         if standing.statement.is_lag { if_abandoned(key) } else { String::new() },

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ledgermq_protocol::prune::MAX_DELETED_GROUPS;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use crate::census::{self, GroupRow, Partial};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
@@ -26,6 +27,14 @@ impl Prune {
     pub async fn plan(cluster: &Cluster, unused_for: Duration) -> Result<Prune> {
         let broker_names = cluster.broker_names().await?;
         Ok(Prune { groups: list(cluster, &broker_names, unused_for).await?, broker_names, unused_for })
+    }
+
+    /// Returns those of the planned groups that have unconsumed messages or unnoted losses. Returns
+    /// `None` unless all Raft groups have told them.
+    pub async fn owed_groups(&self, cluster: &Cluster) -> Option<Vec<GroupRow>> {
+        let Partial { mut known, silent } = census::groups(cluster, &self.broker_names).await.ok()?;
+        known.retain(|row| self.groups.contains_key(&row.name) && (row.lag.messages > 0 || row.unnoted > 0));
+        silent.is_empty().then_some(known)
     }
 
     /// Deletes the planned groups that are still unused, and returns them.

@@ -292,7 +292,7 @@ async fn print_all(
 async fn open(consumer: &PullConsumer, args: &ConsumeArgs) -> Result<TopicStream> {
     let topic = &args.topic;
     if args.group.is_some() {
-        return Ok(consumer.resume_topic_stream(topic, StartAt::Begin).await?);
+        return Ok(consumer.stream_of_queues(group_offsets(consumer, topic).await?));
     }
     if args.broker.is_none() && args.queue.is_none() {
         return Ok(consumer.topic_stream(topic, args.start_at()).await?);
@@ -314,6 +314,29 @@ async fn open(consumer: &PullConsumer, args: &ConsumeArgs) -> Result<TopicStream
         starts.push((queue, offset));
     }
     Ok(consumer.stream_of_queues(starts))
+}
+
+/// Returns the group's offset in each queue, and stores the first offset where it has none. A Raft
+/// group without any offset would keep no account of what the group misses later.
+async fn group_offsets(consumer: &PullConsumer, topic: &str) -> Result<Vec<(MessageQueue, i64)>> {
+    let mut offsets = Vec::new();
+    for queue in consumer.queues(topic).await? {
+        let offset = match consumer.committed_offset(&queue).await? {
+            Some(offset) => offset,
+            None => start_group(consumer, &queue).await?,
+        };
+        offsets.push((queue, offset));
+    }
+    Ok(offsets)
+}
+
+async fn start_group(consumer: &PullConsumer, queue: &MessageQueue) -> Result<i64> {
+    let (first, end) = (consumer.min_offset(queue).await?, consumer.max_offset(queue).await?);
+    // Only a pull creates the group. If this one fails, the reading reports why.
+    if consumer.pull(queue, end, 1, Duration::ZERO).await.is_ok() {
+        consumer.commit_offset(queue, first).await?;
+    }
+    Ok(first)
 }
 
 /// Commits the pending offsets. Cancel safe: an offset is removed only after the broker has stored

@@ -42,10 +42,7 @@ async fn expired_messages_are_reported_until_they_are_noted() {
     let lost = || tables.statement(&"g".into(), &tables.topic("T").unwrap(), 0).account.unnoted;
     await_that("the messages expire", || lost() == 2).await;
     let problem = problems(&mut client).await;
-    assert!(
-        problem.starts_with("consumer group g has missed 2 messages of topic T, deleted unread by the"),
-        "{problem}"
-    );
+    assert!(problem.starts_with("consumer group g has missed 2 messages of topic T in "), "{problem}");
     assert!(problem.ends_with("`ledgermq admin offset remove -g g -t T`"), "{problem}");
 
     let note = AccountChange { group: "g".into(), topic: "T".into(), action: AccountAction::Note };

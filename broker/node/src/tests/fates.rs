@@ -86,6 +86,9 @@ async fn a_committed_message_may_be_in_a_retry_or_dead() {
     scene.commit(3).await;
     assert!(matches!(scene.fate(0).await, Fate::Retrying { tries: 1, .. }));
     assert_eq!([scene.fate(1).await, scene.fate(2).await], [Fate::Dead, PASSED]);
+    let delete = RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER, 0).with_ext("topic", "%DLQ%g");
+    scene.client.change(delete).await;
+    assert_eq!(scene.fate(1).await, Fate::Untraceable);
     scene.cluster.stop().await;
 }
 

@@ -101,7 +101,9 @@ impl Leg {
             }
             Fate::Passed { may_be_skipped } => self.why_passed(*may_be_skipped).into(),
             Fate::Untraceable => {
-                "The group is past it. Without an id or a key of its own, a failure cannot be looked up.".into()
+                "The group is past it, but a failure cannot be looked up. The message has no id or key of its own, \
+                 or a topic of retries or dead letters was deleted."
+                    .into()
             }
             Fate::Filtered { filters } => {
                 format!("No filter of the group's members matches it: {}", filters.join("; "))

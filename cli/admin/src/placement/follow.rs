@@ -13,6 +13,9 @@ use crate::error::{Error, Result};
 /// Time without any progress after which the wait fails. The cluster itself keeps trying.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Longest wait for the name servers to forget a retired group.
+const UNLISTING_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Time over which the rate of copying is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(20);
 
@@ -74,7 +77,12 @@ pub async fn follow(cluster: &Cluster, goal: &Goal, mut on_progress: impl FnMut(
             }
             Err(error) => return Err(error),
         };
-        let Some(pending) = goal.pending(&overview)? else { return Ok(overview) };
+        let Some(pending) = goal.pending(&overview)? else {
+            if let Goal::GroupRetired(name) = goal {
+                await_unlisted(cluster, name).await;
+            }
+            return Ok(overview);
+        };
         // A stuck copy of a busy group lacks ever more bytes, which is no progress.
         if pending.work != last.work || pending.missing_bytes < last.missing_bytes {
             last = pending.clone();
@@ -91,6 +99,13 @@ pub async fn follow(cluster: &Cluster, goal: &Goal, mut on_progress: impl FnMut(
             });
         }
     }
+}
+
+/// Waits a moment for the end of a retired group's replicas. Until then, the next command would
+/// count the group's accounts twice.
+async fn await_unlisted(cluster: &Cluster, name: &String) {
+    let mut wait = Wait::up_to(UNLISTING_TIMEOUT, "the name servers to forget the group");
+    while cluster.broker_names().await.is_ok_and(|names| names.contains(name)) && wait.pause().await.is_ok() {}
 }
 
 impl Goal {

@@ -5,6 +5,7 @@ use anyhow::Result;
 use clap::Args;
 use ledgermq_admin::account::{Account, AccountAction, Books, Missed};
 use ledgermq_admin::{Error, moment};
+use ledgermq_protocol::loss::quoted;
 use serde_json::{Value, json};
 
 use super::session::Session;
@@ -39,6 +40,9 @@ pub(super) struct RemoveArgs {
 pub(super) async fn note_losses(session: &Session, NoteArgs { group, topic }: &NoteArgs) -> Result<()> {
     let mut books = Books::read(&session.cluster, group, topic.as_deref()).await?;
     books.check_complete()?;
+    if topic.is_some() && books.accounts.is_empty() {
+        return Err(Error::NoOffsets { group: group.clone(), topic: topic.clone() }.into());
+    }
     books.accounts.retain(|account| account.unnoted > 0);
     for account in &books.accounts {
         books.change(&session.cluster, group, &account.topic, AccountAction::Note).await?;
@@ -121,7 +125,7 @@ fn show_records(group: &str, account: &Account) {
     if account.records.is_empty() && account.unlisted() == 0 {
         return;
     }
-    say(format_args!("\nmessages of {} that {group} has missed:", topic_of(account)));
+    say(format_args!("\nmessages of {} that {group} has missed (times in UTC):", topic_of(account)));
     let row = |missed: &Missed| {
         vec![
             missed.broker_name.clone(),
@@ -142,7 +146,8 @@ fn show_records(group: &str, account: &Account) {
     }
     if account.unnoted > 0 {
         let count = grouped(account.unnoted);
-        say(format_args!("`admin health` warns of {count} of them until you run `ledgermq admin offset note`"));
+        let command = format!("ledgermq admin offset note -g {}", quoted(group));
+        say(format_args!("`admin health` warns of {count} of them until you run `{command}`"));
     }
 }
 

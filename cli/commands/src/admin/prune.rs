@@ -5,12 +5,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ledgermq_admin::census::GroupRow;
+use ledgermq_admin::losses::several;
 use ledgermq_admin::moment;
 use ledgermq_admin::prune::{Prune, Unused};
 use serde_json::json;
 
 use super::session::Session;
-use crate::terminal::{confirm, say, show_table};
+use crate::terminal::{confirm, note, say, show_table};
+
+/// Maximum number of consumer groups that the warnings name.
+const WARNINGS_MAX: usize = 20;
 
 /// Arguments of `admin subscription prune`.
 #[derive(Debug, Clone, Args)]
@@ -32,6 +37,9 @@ fn duration(text: &str) -> Result<Duration> {
 pub(super) async fn prune(session: &Session, args: &PruneArgs) -> Result<()> {
     let prune = Prune::plan(&session.cluster, args.unused_for).await?;
     let listed = prune.groups.len();
+    if listed > 0 {
+        warn_of(prune.owed_groups(&session.cluster).await.as_deref());
+    }
     let groups = if args.dry_run || listed == 0 {
         prune.groups
     } else {
@@ -40,6 +48,18 @@ pub(super) async fn prune(session: &Session, args: &PruneArgs) -> Result<()> {
     };
     show(session, &groups, listed - groups.len(), args.dry_run);
     Ok(())
+}
+
+/// Says which accounts end with the groups.
+fn warn_of(owed: Option<&[GroupRow]>) {
+    let Some(owed) = owed else { return note("warning: the unread messages of these groups could not be counted") };
+    for GroupRow { name, lag, unnoted, .. } in owed.iter().take(WARNINGS_MAX) {
+        let unread = several(lag.messages, "unread message");
+        note(format_args!("warning: group {name} has {unread}, and has missed {unnoted} that nobody has noted"));
+    }
+    if owed.len() > WARNINGS_MAX {
+        note(format_args!("warning: {} more groups have unread or missed messages", owed.len() - WARNINGS_MAX));
+    }
 }
 
 fn show(session: &Session, groups: &Unused, spared: usize, dry_run: bool) {

@@ -140,7 +140,9 @@ fn why_in_chinese(leg: &journey::Leg) -> String {
             (true, true) => "没有失败记录。除非被位点重置、较晚的起点或此前的过滤条件跳过，消费组已消费此消息。",
         }
         .into(),
-        Fate::Untraceable => "消费组已越过此消息。它没有自己的 ID 或 Key，无法查询是否失败。".into(),
+        Fate::Untraceable => {
+            "消费组已越过此消息。它没有自己的 ID 或 Key，或者重试或死信主题已被删除，无法查询是否失败。".into()
+        }
         Fate::Filtered { filters } => format!("此消息不符合任何成员的过滤条件：{}", filters.join("; ")),
         Fate::Missed { cause: Cause::Reset, at_ms } => format!("位点重置已于 {} UTC 跳过此消息。", time(at_ms)),
         Fate::Missed { cause, at_ms } => {

@@ -118,7 +118,7 @@ impl<'a> Search<'a> {
     /// Returns the stations for one consumer group, oldest first.
     pub(super) fn stations(&self, group: &Arc<str>) -> Result<Vec<Station>, Refusal> {
         let (tables, retry_topic) = (self.replica.tables(), names::retry_topic(group));
-        let (mut found, mut is_complete) = (Vec::new(), self.is_complete);
+        let (mut found, mut is_complete) = (Vec::new(), self.is_complete && !self.has_lost_copies(group));
         if let Some(original) = self.named.filter(|named| named.kind(group) == StationKind::Original) {
             let topic = tables.topic(&original.topic);
             found.extend(topic.iter().flat_map(|topic| self.judged(group, topic, std::slice::from_ref(original))));
@@ -134,7 +134,7 @@ impl<'a> Search<'a> {
         }
         found.sort_by_key(|(position, _)| *position);
         let mut stations = Vec::from_iter(found.into_iter().map(|(_, station)| station));
-        // The search reads the newest copies, so it can miss only the failure of an original.
+        // A search reads the newest copies, so it can miss only the failure of an original.
         if let [only] = &mut stations[..]
             && only.kind == StationKind::Original
             && only.fate.is_consumed()
@@ -143,6 +143,17 @@ impl<'a> Search<'a> {
             only.fate = Fate::Untraceable;
         }
         Ok(stations)
+    }
+
+    /// Whether a retry or dead-letter topic was deleted with unread copies, since the message came.
+    /// The key index of such a topic is gone.
+    fn has_lost_copies(&self, group: &str) -> bool {
+        let since_ms = self.named.map_or(self.trail.from_ms, |named| named.message.stored_ms);
+        self.replica.tables().with_accounts(|accounts| {
+            let own = accounts.books_of(group).filter(|(key, _)| names::topic_group(&key.topic.name) == Some(group));
+            let closed = own.filter(|(_, book)| book.closed_with.is_some());
+            closed.flat_map(|(_, book)| book.records("")).any(|record| record.at_ms >= since_ms)
+        })
     }
 
     /// Returns the stations of some records in one topic, each with its log position.
