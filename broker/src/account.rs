@@ -10,6 +10,7 @@ pub mod loss_log;
 
 use std::sync::Arc;
 
+use ledgermq_protocol::names;
 use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{Statement, Topic};
@@ -38,8 +39,21 @@ impl Standing {
 
     /// Returns the time until the oldest unconsumed message expires, once half of its time is over.
     pub fn expires_in_ms(&self) -> Option<u64> {
-        let (age_ms, retention_ms) = self.oldest_ms().zip(self.retention_ms)?;
-        (age_ms >= retention_ms / 2).then(|| retention_ms.saturating_sub(age_ms))
+        expires_in_ms(self.oldest_ms(), self.retention_ms)
+    }
+
+    fn add_times(
+        &mut self,
+        replica: &Replica,
+        topic: &Topic,
+        retention_ms: Option<u64>,
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
+        let age = |stored_ms: u64| now_ms.saturating_sub(stored_ms);
+        self.waiting_age_ms = ages::oldest_store_ms(replica, topic, &self.statement.first_waiting())?.map(age);
+        self.popped_age_ms = ages::oldest_store_ms(replica, topic, &self.statement.first_popped())?.map(age);
+        self.retention_ms = retention_ms;
+        Ok(())
     }
 }
 
@@ -49,43 +63,82 @@ impl Standing {
 /// Fails if the log or a queue cannot be read.
 pub fn of_group(replica: &Replica, group: &Arc<str>) -> Result<Vec<Standing>, Refusal> {
     let now_ms = replica.log.time_ms();
-    let standings = without_times(replica, group, now_ms).into_iter();
-    standings.map(|mut standing| add_times(replica, &mut standing, now_ms).map(|()| standing)).collect()
+    let mut standings = without_times(replica, replica.tables().statements(group, now_ms));
+    for standing in &mut standings {
+        if let Some(topic) = replica.tables().topic(&standing.statement.key.topic.name) {
+            standing.add_times(replica, &topic, retention_ms(replica, &topic), now_ms)?;
+        }
+    }
+    Ok(standings)
 }
 
-/// Returns the accounts of all consumer groups. An account whose messages cannot be read has no
-/// times, so that one damaged record hides no loss.
+/// Returns the accounts of all consumer groups, in no order.
 pub fn of_all(replica: &Replica) -> Vec<Standing> {
     let (tables, now_ms) = (replica.tables(), replica.log.time_ms());
-    let groups = tables.groups_with_accounts();
-    let mut all = Vec::from_iter(groups.iter().flat_map(|group| without_times(replica, group, now_ms)));
-    for standing in &mut all {
-        if let Err(refusal) = add_times(replica, standing, now_ms) {
-            tracing::debug!(%refusal, account = ?standing.statement.key, "the age of a backlog is unknown");
-        }
+    let mut all = without_times(replica, tables.closed_statements());
+    for topic in tables.topics_unsorted() {
+        all.append(&mut in_topic(replica, &topic, tables.statements_in(&topic, now_ms)));
     }
     all
 }
 
-fn without_times(replica: &Replica, group: &Arc<str>, now_ms: u64) -> Vec<Standing> {
-    let statements = replica.tables().statements(group, now_ms).into_iter();
-    let standing = |statement| Standing { statement, waiting_age_ms: None, popped_age_ms: None, retention_ms: None };
-    statements.filter(|statement| inherited::counts(replica, statement)).map(standing).collect()
+/// Returns the accounts of the consumer groups that may have a finding. One look at a topic's
+/// lowest offsets clears all its groups.
+fn of_suspects(replica: &Replica) -> Vec<Standing> {
+    let (tables, now_ms) = (replica.tables(), replica.log.time_ms());
+    let mut groups = tables.groups_with_open_items();
+    for topic in tables.topics_unsorted().iter().filter(|topic| topic.messages() > 0) {
+        if names::is_group_topic(topic.name()) || has_old_backlog(replica, topic) {
+            groups.extend(tables.readers(topic.key()));
+        }
+    }
+    let mut all = Vec::new();
+    for statement in groups.iter().flat_map(|group| tables.statements(group, now_ms)) {
+        all.append(&mut match tables.topic(&statement.key.topic.name) {
+            Some(topic) => in_topic(replica, &topic, vec![statement]),
+            None => without_times(replica, vec![statement]),
+        });
+    }
+    all
 }
 
-fn add_times(replica: &Replica, standing: &mut Standing, now_ms: u64) -> Result<(), Refusal> {
-    let Statement { key, backlog, .. } = &standing.statement;
-    if backlog.is_empty() {
-        return Ok(());
+/// Whether any consumer group waits for a message that is deleted, or has half its time behind it.
+fn has_old_backlog(replica: &Replica, topic: &Topic) -> bool {
+    let mut places = Vec::new();
+    for (queue, offset) in (0..).zip(replica.tables().lowest_offsets(topic).unwrap_or_default()) {
+        if offset < topic.min_offset(queue) {
+            return true;
+        }
+        places.extend((offset < topic.next_offset(queue)).then_some((queue, offset)));
     }
-    let Some(topic) = replica.tables().topic(&key.topic.name) else { return Ok(()) };
-    let waiting = Vec::from_iter(backlog.iter().filter_map(|it| Some((it.queue, it.first_waiting?))));
-    let popped = Vec::from_iter(backlog.iter().filter_map(|it| Some((it.queue, it.first_popped?))));
-    let age = |stored_ms: u64| now_ms.saturating_sub(stored_ms);
-    standing.waiting_age_ms = ages::oldest_store_ms(replica, &topic, &waiting)?.map(age);
-    standing.popped_age_ms = ages::oldest_store_ms(replica, &topic, &popped)?.map(age);
-    standing.retention_ms = retention_ms(replica, &topic);
-    Ok(())
+    let Ok(stored_ms) = ages::oldest_store_ms(replica, topic, &places) else { return true };
+    let age_ms = stored_ms.map(|stored_ms| replica.log.time_ms().saturating_sub(stored_ms));
+    expires_in_ms(age_ms, retention_ms(replica, topic)).is_some()
+}
+
+/// Adds the times to accounts in one topic. An account whose messages cannot be read gets none, so
+/// that one damaged record hides no loss.
+fn in_topic(replica: &Replica, topic: &Topic, statements: Vec<Statement>) -> Vec<Standing> {
+    let mut standings = without_times(replica, statements);
+    if standings.iter().any(|standing| !standing.statement.backlog.is_empty()) {
+        let (retention_ms, now_ms) = (retention_ms(replica, topic), replica.log.time_ms());
+        for standing in &mut standings {
+            if let Err(refusal) = standing.add_times(replica, topic, retention_ms, now_ms) {
+                tracing::debug!(%refusal, account = ?standing.statement.key, "the age of a backlog is unknown");
+            }
+        }
+    }
+    standings
+}
+
+fn without_times(replica: &Replica, statements: Vec<Statement>) -> Vec<Standing> {
+    let standing = |statement| Standing { statement, waiting_age_ms: None, popped_age_ms: None, retention_ms: None };
+    statements.into_iter().filter(|statement| inherited::counts(replica, statement)).map(standing).collect()
+}
+
+fn expires_in_ms(age_ms: Option<u64>, retention_ms: Option<u64>) -> Option<u64> {
+    let (age_ms, retention_ms) = age_ms.zip(retention_ms)?;
+    (age_ms >= retention_ms / 2).then(|| retention_ms.saturating_sub(age_ms))
 }
 
 fn retention_ms(replica: &Replica, topic: &Topic) -> Option<u64> {

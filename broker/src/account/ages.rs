@@ -1,7 +1,5 @@
 //! Finds the store time of the oldest among some messages, with few reads of the log.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Topic;
 
@@ -17,8 +15,7 @@ type Place = (u32, u64);
 /// Returns the store time of the oldest message at these places, in ms since 1970.
 pub(super) fn oldest_store_ms(replica: &Replica, topic: &Topic, places: &[Place]) -> Result<Option<u64>, Refusal> {
     let stored_ms = remembered_oldest(replica, topic, places)?;
-    let times = replica.tables().store_times(replica.log.time_ms());
-    Ok(stored_ms.map(|stored_ms| times.counted_ms(stored_ms)))
+    Ok(stored_ms.map(|stored_ms| replica.tables().store_times(replica.log.time_ms()).counted_ms(stored_ms)))
 }
 
 /// Remembers each result, because each scrape asks again for every stopped consumer group.
@@ -26,7 +23,7 @@ fn remembered_oldest(replica: &Replica, topic: &Topic, places: &[Place]) -> Resu
     if places.is_empty() {
         return Ok(None);
     }
-    let question = BuildHasherDefault::<DefaultHasher>::default().hash_one((topic.key(), places));
+    let question = topic.key().hash_of(places);
     if let Some(stored_ms) = replica.log.oldest_times.lock().get(&question) {
         return Ok(Some(*stored_ms));
     }

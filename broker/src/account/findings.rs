@@ -18,7 +18,7 @@ const BLOCKED_AFTER_MS: u64 = 120_000;
 
 /// Returns the findings, at most `max` of each kind. The worst ones come first.
 pub(crate) fn problems(replica: &Replica, max: usize) -> Vec<String> {
-    let mut all = super::of_all(replica);
+    let mut all = super::of_suspects(replica);
     all.retain(|standing| !names::is_system_group(&standing.statement.key.group));
 
     // The place keeps `admin health` from merging the equal counts of several Raft groups.

@@ -3,7 +3,7 @@
 //! Each list keeps its `limits.metric_series_max` worst values. Only the lag has series with the
 //! value 0, so a group that keeps up costs one series for each topic.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use ledgermq_broker::account::{self, Standing};
 use ledgermq_broker::replica::Replica;
@@ -25,6 +25,8 @@ struct List {
     values: fn(&Standing) -> Vec<(&'static str, u64)>,
     /// Whether the lowest values are the worst ones.
     keeps_lowest: bool,
+    /// Whether only an account that [`is_eventful`] has a value.
+    is_rare: bool,
 }
 
 const LISTS: [List; 7] = [
@@ -36,6 +38,7 @@ const LISTS: [List; 7] = [
         label: None,
         values: lag,
         keeps_lowest: false,
+        is_rare: false,
     },
     List {
         metric: "ledgermq_consumer_unfinished_messages",
@@ -45,6 +48,7 @@ const LISTS: [List; 7] = [
         label: Some("state"),
         values: unfinished,
         keeps_lowest: false,
+        is_rare: true,
     },
     List {
         metric: "ledgermq_consumer_oldest_message_seconds",
@@ -54,6 +58,7 @@ const LISTS: [List; 7] = [
         label: Some("kind"),
         values: ages,
         keeps_lowest: false,
+        is_rare: false,
     },
     List {
         metric: "ledgermq_consumer_expiry_seconds",
@@ -63,6 +68,7 @@ const LISTS: [List; 7] = [
         label: None,
         values: expiry,
         keeps_lowest: true,
+        is_rare: true,
     },
     List {
         metric: "ledgermq_consumer_deleted_unread_messages_total",
@@ -72,6 +78,7 @@ const LISTS: [List; 7] = [
         label: Some("cause"),
         values: deleted,
         keeps_lowest: false,
+        is_rare: true,
     },
     List {
         metric: "ledgermq_consumer_unnoted_losses_messages",
@@ -81,6 +88,7 @@ const LISTS: [List; 7] = [
         label: None,
         values: |it| positive([("", it.statement.account.unnoted)]),
         keeps_lowest: false,
+        is_rare: true,
     },
     List {
         metric: "ledgermq_consumer_skipped_messages",
@@ -89,8 +97,16 @@ const LISTS: [List; 7] = [
         label: None,
         values: |it| positive([("", it.statement.account.skipped)]),
         keeps_lowest: false,
+        is_rare: true,
     },
 ];
+
+fn is_eventful(standing: &Standing) -> bool {
+    let account = &standing.statement.account;
+    let is_plain =
+        account.passed + account.waiting + account.uncounted == account.stored && account.delayed_retries == 0;
+    !is_plain || standing.expires_in_ms().is_some()
+}
 
 fn positive(values: impl IntoIterator<Item = (&'static str, u64)>) -> Vec<(&'static str, u64)> {
     values.into_iter().filter(|(_, value)| *value > 0).collect()
@@ -122,26 +138,35 @@ fn deleted(standing: &Standing) -> Vec<(&'static str, u64)> {
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Series {
-    group: Arc<str>,
-    topic: Arc<str>,
+struct Series<Name> {
+    group: Name,
+    topic: Name,
     label: &'static str,
     value: u64,
 }
 
+impl Series<&str> {
+    fn owned(&self) -> Series<String> {
+        Series { group: self.group.to_owned(), topic: self.topic.to_owned(), label: self.label, value: self.value }
+    }
+}
+
 /// The series of one leader, in the order of [`LISTS`].
-pub(super) struct AccountSeries(Vec<Vec<Series>>);
+pub(super) struct AccountSeries(Vec<Vec<Series<String>>>);
 
 impl AccountSeries {
     /// Reads the accounts. Adds each list's name to `omitted`, with the number of its cut series.
     pub(super) fn read(replica: &Replica, max: usize, omitted: &mut Vec<(&'static str, usize)>) -> Self {
         let standings = account::of_all(replica);
+        // Most accounts have only a lag and an age, so the other lists need not visit them.
+        let all = Vec::from_iter(&standings);
+        let eventful = Vec::from_iter(standings.iter().filter(|standing| is_eventful(standing)));
         let cut = |list: &List| {
-            let mut all = series(list, &standings);
-            let worst = |it: &Series| if list.keeps_lowest { u64::MAX - it.value } else { it.value };
-            let cut_off = keep_highest(&mut all, max, |it| (worst(it), it.group.clone(), it.topic.clone(), it.label));
-            omitted.push((list.name, cut_off));
-            all
+            let mut all = series(list, if list.is_rare { &eventful } else { &all });
+            let worst = |it: &Series<&str>| if list.keeps_lowest { u64::MAX - it.value } else { it.value };
+            omitted.push((list.name, keep_highest(&mut all, max, |it| (worst(it), it.group, it.topic, it.label))));
+            all.sort_unstable();
+            all.iter().map(Series::owned).collect()
         };
         AccountSeries(LISTS.iter().map(cut).collect())
     }
@@ -162,18 +187,21 @@ impl AccountSeries {
 }
 
 /// Returns a list's series. A deleted topic and a new one of its name share theirs.
-fn series(list: &List, standings: &[Standing]) -> Vec<Series> {
-    let mut all = Vec::new();
+fn series<'a>(list: &List, standings: &[&'a Standing]) -> Vec<Series<&'a str>> {
+    let (mut open, mut closed) = (Vec::new(), BTreeMap::<_, u64>::new());
     for standing in standings {
-        let (group, topic) = (&standing.statement.key.group, &standing.statement.key.topic.name);
-        let of_value = |(label, value)| Series { group: Arc::clone(group), topic: Arc::clone(topic), label, value };
-        all.extend((list.values)(standing).into_iter().map(of_value));
+        for (label, value) in (list.values)(standing) {
+            let (group, topic) = (&*standing.statement.key.group, &*standing.statement.key.topic.name);
+            if standing.statement.account.is_closed {
+                *closed.entry((group, topic, label)).or_default() += value;
+            } else {
+                open.push(Series { group, topic, label, value });
+            }
+        }
     }
-    all.sort_unstable();
-    all.dedup_by(|later, first| {
-        let is_same = (&later.group, &later.topic, later.label) == (&first.group, &first.topic, first.label);
-        first.value += if is_same { later.value } else { 0 };
-        is_same
-    });
-    all
+    for series in &mut open {
+        series.value += closed.remove(&(series.group, series.topic, series.label)).unwrap_or(0);
+    }
+    open.extend(closed.into_iter().map(|((group, topic, label), value)| Series { group, topic, label, value }));
+    open
 }

@@ -6,7 +6,8 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::{Arc, LazyLock};
 
 use ledgermq_protocol::account::Account;
 use ledgermq_protocol::names;
@@ -15,6 +16,9 @@ use prost::Message;
 use super::{GroupQueue, GroupTopic, QueuePops, Tables, Topic, TopicKey};
 use crate::books::{Book, Deletions};
 use crate::command::{AccountName, InheritedBook};
+
+/// Most accounts have no book, and a scrape reads them all.
+static EMPTY_BOOK: LazyLock<Arc<Book>> = LazyLock::new(Arc::default);
 
 /// The stored parts of all accounts.
 #[derive(Debug, Default)]
@@ -150,6 +154,34 @@ impl Tables {
         groups
     }
 
+    /// Returns the consumer groups that have a settled loss which nobody has noted, a popped message
+    /// or a queue lock. The offsets of a topic do not show those.
+    pub fn groups_with_open_items(&self) -> BTreeSet<Arc<str>> {
+        let mut groups = BTreeSet::from_iter(self.locks.read().iter().map(|(key, _)| Arc::clone(&key.group)));
+        groups.extend(self.pops.read().iter().map(|(key, _)| Arc::clone(&key.group)));
+        let accounts = self.accounts.read();
+        groups.extend(accounts.books.iter().filter(|(_, book)| book.has_unnoted()).map(|(key, _)| key.group.clone()));
+        groups
+    }
+
+    /// Returns the slowest consumer group's offset in each queue of a topic, if the topic has one.
+    pub fn lowest_offsets(&self, topic: &Topic) -> Option<Vec<u64>> {
+        self.offsets.read().lowest(topic.key(), topic.queue_count())
+    }
+
+    /// Returns all open accounts in a topic, also those of the system's groups.
+    pub fn statements_in(&self, topic: &Topic, now_ms: u64) -> Vec<Statement> {
+        let mut groups = self.groups_of_topic(topic.key());
+        let owner = names::topic_group(topic.name()).filter(|owner| self.group(owner).is_some()).map(Arc::from);
+        groups.extend(owner.filter(|owner| groups.binary_search(owner).is_err()));
+        groups.iter().map(|group| self.statement(group, topic, now_ms)).collect()
+    }
+
+    /// Returns the closed accounts of all consumer groups.
+    pub fn closed_statements(&self) -> Vec<Statement> {
+        self.accounts.read().books.iter().filter_map(|(key, book)| Statement::closed(key, book)).collect()
+    }
+
     /// Returns all accounts of a consumer group, first the open ones and then the closed ones.
     /// `now_ms` decides which popped messages are still in flight.
     pub fn statements(&self, group: &Arc<str>, now_ms: u64) -> Vec<Statement> {
@@ -171,13 +203,21 @@ impl Tables {
         let key = GroupTopic { group: Arc::clone(group), topic: topic.key().clone() };
         // Apply holds this lock while it publishes a book and the offsets that belong to it.
         let accounts = self.accounts.read();
-        let mut book = accounts.books.get(&key).cloned().unwrap_or_default();
+        let mut book = accounts.books.get(&key).map_or_else(|| Arc::clone(&EMPTY_BOOK), Arc::clone);
         // The system's groups keep no books, so they have no losses either.
         let deletions = accounts.deletions.get(topic.key()).filter(|_| !names::is_system_group(group));
         let deletions = deletions.map_or_else(Cow::default, |it| Cow::Borrowed(&**it));
         let offsets = self.counted_offsets(&key, topic.queue_count());
+        let has_offset = if has_own_letters(&key) {
+            self.offsets.read().queues(group, topic.key()).next().is_some()
+        } else {
+            offsets.iter().any(Option::is_some)
+        };
         let pops = self.pops.read();
-        let popped = BTreeMap::from_iter(pops.in_topic(group, topic.key()).map(|(key, popped)| (key.queue, popped)));
+        let mut popped = BTreeMap::new();
+        if !pops.is_empty() {
+            popped.extend(pops.in_topic(group, topic.key()).map(|(key, popped)| (key.queue, popped)));
+        }
         let (mut account, mut backlog) = (Account::default(), Vec::new());
         for (queue, offset) in (0..).zip(offsets) {
             let (first, end) = (topic.min_offset(queue), topic.next_offset(queue));
@@ -194,7 +234,6 @@ impl Tables {
         drop(pops);
         account.topic = topic.name().to_string();
         book.fill(&mut account);
-        let has_offset = self.offsets.read().queues(group, topic.key()).next().is_some();
         Statement { is_lag: has_offset || !has_own_letters(&key), key, account, backlog, book, has_offset }
     }
 
@@ -245,6 +284,13 @@ fn count_queue(
     (messages > 0).then_some(QueueBacklog { queue, messages, end: waiting.end, first_waiting, first_popped })
 }
 
+impl TopicKey {
+    /// Returns a hash of some messages of the topic, each named by its queue id and offset.
+    pub fn hash_of(&self, places: &[(u32, u64)]) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::default().hash_one((self, places))
+    }
+}
+
 impl Statement {
     /// Returns the account of a closed book, or `None` if the book is open.
     pub fn closed(key: &GroupTopic, book: &Arc<Book>) -> Option<Statement> {
@@ -268,6 +314,16 @@ impl Statement {
             incarnation: self.key.topic.incarnation,
             book: self.book.handed_over(broker_name, self.account.stored).encode_to_vec().into(),
         }
+    }
+
+    /// Returns each queue's id with the offset of its first waiting message, if it has one.
+    pub fn first_waiting(&self) -> Vec<(u32, u64)> {
+        self.backlog.iter().filter_map(|backlog| Some((backlog.queue, backlog.first_waiting?))).collect()
+    }
+
+    /// Like [`Self::first_waiting`], for the popped messages.
+    pub fn first_popped(&self) -> Vec<(u32, u64)> {
+        self.backlog.iter().filter_map(|backlog| Some((backlog.queue, backlog.first_popped?))).collect()
     }
 
     /// Returns the number of unconsumed messages in one queue.

@@ -72,6 +72,18 @@ impl Offsets {
         (0..queues).map(|queue| Some(CommittedOffset::from_bits(*stored?.get(&queue)?).offset)).collect()
     }
 
+    /// Returns the lowest offset of any group in each of the first `queues` queues of a topic. A
+    /// missing offset counts as 0. Returns `None` if no group has an offset in the topic.
+    pub(crate) fn lowest(&self, topic: &TopicKey, queues: u32) -> Option<Vec<u64>> {
+        let mut lowest = None;
+        for stored in self.groups_of(topic).map(|group| &self.groups[group][topic]) {
+            for (queue, offset) in (0..).zip(lowest.get_or_insert_with(|| vec![u64::MAX; queues as usize])) {
+                *offset = stored.get(&queue).map_or(0, |bits| CommittedOffset::from_bits(*bits).offset).min(*offset);
+            }
+        }
+        lowest
+    }
+
     /// Returns the topics in which a group has offsets.
     pub(crate) fn topics_of(&self, group: &str) -> BTreeSet<TopicKey> {
         self.groups.get(group).into_iter().flat_map(BTreeMap::keys).cloned().collect()
