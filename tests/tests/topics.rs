@@ -370,6 +370,18 @@ fn a_deletion_of_old_messages_is_counted_and_confirmed() {
     scene.expect("admin topic create Clicks --retention 9h --broker broker-b", 1, &["after 3600000 ms"]);
 }
 
+/// The record must have what the preview has announced.
+#[test]
+fn a_purge_records_the_loss_of_a_group_with_offsets_elsewhere() {
+    let scene = Scene::start(&[]);
+    scene.expect("admin topic create T --queues 1", 0, &[]);
+    scene.expect("admin subscription set g", 0, &[]);
+    scene.expect("admin offset set -g g -t T broker-a:0=0 --yes", 0, &[]);
+    assert_eq!(scene.send("broker-b", "T", ""), 0);
+    scene.expect("admin topic purge T --yes", 0, &["1 unread message of topic T for group g"]);
+    assert_eq!(scene.json("admin offset show -g g")["accounts"][0]["deleted_unread"], json!({"purge": 1}));
+}
+
 /// A service that was down for long is just what a prune selects.
 #[test]
 fn a_prune_names_the_groups_that_are_still_owed_messages() {

@@ -12,8 +12,16 @@ use crate::scene::{Scene, must_ask};
 #[derive(Debug, Deserialize)]
 pub(crate) struct Accounts {
     accounts: Vec<Account>,
+    /// The queues of the open accounts.
+    queues: Vec<Queue>,
     /// The Raft groups that have not responded.
     silent: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Queue {
+    topic: String,
+    broker_name: String,
 }
 
 /// One topic's account, summed over the Raft groups.
@@ -48,6 +56,11 @@ impl Accounts {
         let accounts = Accounts::deserialize(&shown).with_context(|| format!("{group} has no accounts: {shown}"))?;
         ensure!(accounts.silent.is_empty(), "{:?} gave no account of {group}", accounts.silent);
         Ok(accounts)
+    }
+
+    /// Whether this Raft group keeps an open account in a topic.
+    pub(crate) fn is_open_in(&self, topic: &str, group: &str) -> bool {
+        self.queues.iter().any(|queue| queue.topic == topic && queue.broker_name == group)
     }
 
     pub(crate) fn of(&self, topic: &str) -> Option<&Account> {

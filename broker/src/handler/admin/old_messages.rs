@@ -16,6 +16,7 @@ use ledgermq_state::stamp::{Refusal, check_level};
 use ledgermq_state::tables::Topic;
 
 use super::items::{self, illegal};
+use super::readers;
 use super::topic::check_not_system;
 use crate::account::connected::ConnectedReaders;
 use crate::account::loss::{self, OtherReaders, messages_before};
@@ -72,6 +73,9 @@ pub async fn purge(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     if let Some((queue, first)) = (0..).zip(&first_offsets).find(|(queue, first)| **first > topic.next_offset(*queue)) {
         return Err(illegal(format!("offset {first} lies beyond the end of queue {queue} of topic {name}")));
     }
+    // The preview has counted the groups that have offsets only in other Raft groups.
+    // A failure to start them here must not stop the purge.
+    let _ = readers::start_all(&replica, &topic).await;
     let booking = booking_for(&replica, &topic, &first_offsets, Cause::Purge).await;
     let messages = trim(&replica, &topic, first_offsets, booking).await?;
     tracing::info!(broker_name = replica.identity().broker_name, topic = name, messages, "an operator purged a topic");

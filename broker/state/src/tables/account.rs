@@ -154,8 +154,8 @@ impl Tables {
         groups
     }
 
-    /// Returns the consumer groups that have a settled loss which nobody has noted, a popped message
-    /// or a queue lock. The offsets of a topic do not show those.
+    /// Returns the consumer groups that have a settled loss which nobody has noted, a popped
+    /// message or a queue lock. The offsets of a topic do not show those.
     pub fn groups_with_open_items(&self) -> BTreeSet<Arc<str>> {
         let mut groups = BTreeSet::from_iter(self.locks.read().iter().map(|(key, _)| Arc::clone(&key.group)));
         groups.extend(self.pops.read().iter().map(|(key, _)| Arc::clone(&key.group)));

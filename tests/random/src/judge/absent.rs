@@ -12,7 +12,7 @@ use crate::model::{ABSENT, Fact};
 use crate::play::changes::PRESENT;
 use crate::reading::Stored;
 use crate::scene::Scene;
-use crate::workload::{ABSENT_GROUP, BACKLOGS, Backlog, QUEUES, SCRATCH};
+use crate::workload::{ABSENT_GROUP, BACKLOGS, Backlog, PAYMENTS, QUEUES, SCRATCH};
 
 /// Compares the accounts with a reading of all topics.
 pub(crate) fn check(scene: &Scene, stored: &[Stored]) -> Result<()> {
@@ -35,7 +35,7 @@ pub(crate) fn check(scene: &Scene, stored: &[Stored]) -> Result<()> {
         let mut checked = check_ranges(backlog, account);
         if !may_be_removed && !has_other_queues {
             let noted = scene.model.lock().noted.get(topic).copied().unwrap_or(0);
-            checked = checked.and_then(|()| check_counts(backlog, account, stored, noted));
+            checked = checked.and_then(|()| check_counts(backlog, &accounts, account, stored, noted));
         }
         checked.with_context(|| format!("{ABSENT_GROUP} has the account {account:?}"))?;
         scene.journal.note(format_args!("{ABSENT_GROUP} has the account {account:?}"));
@@ -48,22 +48,32 @@ fn check_ranges(backlog: &Backlog, account: &Account) -> Result<()> {
     let mut ends = BTreeMap::new();
     for range in &account.missed {
         ensure!(backlog.causes.contains(&range.cause.as_str()), "{range:?} has an impossible cause");
-        let end = ends.insert((&range.broker_name, range.queue), range.end_offset).unwrap_or(0);
-        // The group has no offset in a queue that the topic got later.
+        let earlier_end = ends.insert((&range.broker_name, range.queue), range.end_offset);
+        // The account begins later in an added queue, and in a further Raft group.
         let is_added = range.queue.unsigned_abs() >= QUEUES;
-        ensure!(range.first_offset == end || is_added, "a range of {} does not begin at {end}", range.cause);
+        let is_late = earlier_end.is_none() && !backlog.groups.contains(&range.broker_name.as_str());
+        let end = earlier_end.unwrap_or(0);
+        ensure!(range.first_offset == end || is_added || is_late, "a range of {} does not begin at {end}", range.cause);
     }
     let listed: u64 = account.missed.iter().map(|range| range.end_offset - range.first_offset).sum();
     ensure!(listed == account.deleted() + account.skipped, "the ranges have {listed} messages");
     Ok(())
 }
 
-fn check_counts(backlog: &Backlog, account: &Account, stored: &[Stored], noted: u64) -> Result<()> {
-    let is_owed = |message: &&Stored| message.topic == backlog.topic && backlog.groups.contains(&&*message.group);
+fn check_counts(
+    backlog: &Backlog,
+    accounts: &Accounts,
+    account: &Account,
+    stored: &[Stored],
+    noted: u64,
+) -> Result<()> {
+    let counts_in = |group: &str| backlog.groups.contains(&group) || accounts.is_open_in(backlog.topic, group);
+    let is_owed = |message: &&Stored| message.topic == backlog.topic && counts_in(&message.group);
     let waits = |message: &&Stored| !account.has_missed(queue_number(&message.group, message.queue), message.offset);
     let waiting = if account.is_closed { 0 } else { stored.iter().filter(is_owed).filter(waits).count() as u64 };
     ensure!(account.waiting == waiting, "{waiting} messages wait");
-    ensure!(account.passed == 0 && account.uncounted == 0, "the group has read nothing since the first message");
+    ensure!(account.passed == 0, "the group has read nothing");
+    ensure!(account.uncounted == 0 || backlog.topic != PAYMENTS, "the account began before the first message");
     ensure!(account.unnoted + noted <= account.deleted(), "the operator has noted {noted} losses");
     Ok(())
 }
