@@ -108,7 +108,8 @@ impl Author<'_> {
         let pop = Request::new(Code::POP_MESSAGE, queue("rewinders", "rewound"))
             .with(json!({"maxMsgNums": 1, "invisibleTime": DAY_MS, "pollTime": 0, "initMode": 0}));
         self.call(pop.clone())?;
-        let reset = json!({"topic": "rewound", "group": "rewinders", "queue": {"id": 0, "offset": 1}, "dryRun": false});
+        // From level 4 on, only a reset by time is a replay at the queue's end.
+        let reset = json!({"topic": "rewound", "group": "rewinders", "timeMs": 1_u64 << 42, "dryRun": false});
         self.call(Request::of_body(LEDGER_RESET_OFFSETS, reset))?;
         self.expect(TenDaysLater, "a reset keeps an unacknowledged message", pop, tried_once("unacknowledged"));
         Ok(())
