@@ -1,6 +1,6 @@
 //! When the stored filters of consumer groups were last in use, as the leader has seen it.
 //!
-//! A stored filter is awaited until its consumer group has run for [`ABSENCE_MAX`] without it. The
+//! A stored filter is awaited until its consumer group has run for `ABSENCE_MAX` without it. The
 //! wait begins anew under a new leader, and once after the whole consumer group has been offline.
 //! Further outages only interrupt the wait. Otherwise it would never end for a group of short jobs.
 

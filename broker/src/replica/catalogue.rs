@@ -195,7 +195,7 @@ impl Replica {
         self.noted_as(command, &items, 0)
     }
 
-    /// Like [`Self::noted`], for these items. `for_all_ms` is 0 unless the change is meant for all
+    /// Like `noted`, for these items. `for_all_ms` is 0 unless the change is meant for all
     /// groups.
     pub fn noted_as(&self, command: Command, items: &[Item], for_all_ms: u64) -> Command {
         // An invalid command stays bare, so that its sender learns what is wrong with it.

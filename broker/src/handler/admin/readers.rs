@@ -70,7 +70,7 @@ pub async fn start(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     Ok(success())
 }
 
-/// Does the work of [`start`]. Returns whether all Raft groups of the topic have named their
+/// Does the work of [`start()`]. Returns whether all Raft groups of the topic have named their
 /// consumer groups.
 ///
 /// # Errors

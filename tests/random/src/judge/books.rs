@@ -3,7 +3,7 @@
 //!
 //! A service may have got a message that its account calls lost, because its commit came too late.
 //! So the counts must be equal only in a topic that has lost nothing, and for the
-//! [absent](super::absent) consumer group.
+//! [`absent`] consumer group.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
