@@ -22,6 +22,7 @@ use parking_lot::RwLock;
 /// would ignore the change without a word.
 pub(crate) fn level_of_key(key: &str) -> u32 {
     match key {
+        "auto_create_groups" => 4,
         "delay_levels" | "one_namespace_per_topic" => 3,
         _ => FIRST_LEVEL,
     }
@@ -37,6 +38,8 @@ pub(crate) const PAUSE_ATTRIBUTE: &str = "config.retention_paused_until_ms";
 /// The current values of the settings that can be changed at run time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
+    /// Whether a consumer creates its unknown group. See [`BrokerConfig::auto_create_groups`].
+    pub auto_create_groups: bool,
     /// Whether a send to an unknown topic creates it. See [`BrokerConfig::auto_create_topics`].
     pub auto_create_topics: bool,
     /// Longest delay that a message may request, in ms. See [`BrokerConfig::delay_max_ms`].
@@ -55,6 +58,7 @@ impl Rules {
     fn of(config: &BrokerConfig, paused_until_ms: u64) -> Self {
         let BrokerConfig { auto_create_topics, delay_max_ms, message_max_bytes, one_namespace_per_topic, .. } = *config;
         Self {
+            auto_create_groups: config.auto_create_groups,
             auto_create_topics,
             delay_max_ms,
             message_max_bytes,
@@ -192,6 +196,7 @@ fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<(), String> 
     let number = || value.parse().map_err(|_| format!("{key} is {value:?}: expected a whole number of 0 or higher"));
     let flag = || value.parse().map_err(|_| format!("{key} is {value:?}: expected true or false"));
     match key {
+        "auto_create_groups" => config.auto_create_groups = flag()?,
         "auto_create_topics" => config.auto_create_topics = flag()?,
         "delay_levels" => config.delay_levels = value.to_owned(),
         "delay_max_ms" => config.delay_max_ms = number()?,

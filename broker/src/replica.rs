@@ -22,6 +22,7 @@ pub(crate) mod majority_room;
 mod member_filters;
 pub mod namespaces;
 pub mod node_reports;
+pub mod notes;
 pub mod retirement;
 pub mod room;
 mod send_hints;
@@ -231,6 +232,9 @@ impl Replica {
             let outcome = outcome(waiting).await;
             if let Outcome::Answered(Answer::Sent(sent)) = &outcome {
                 replica.applied.wait_applied(sent.index, CATCH_UP_TIMEOUT).await;
+                // The other Raft groups get the topic through the catalogue, and the send waits for
+                // none.
+                replica.catalogue.call();
                 replica.wait_for_listing().await;
             }
             complete_now(ticket, outcome);

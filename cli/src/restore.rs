@@ -26,6 +26,7 @@ use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, NodeSettings, SeededConfig};
 use ledgermq_commands::admin::backup;
 use ledgermq_commands::terminal::{note, say};
+use ledgermq_commands::times;
 use ledgermq_dledger::GroupId;
 use ledgermq_loader::load_settings;
 use ledgermq_node::restore::EmptyFolder;
@@ -81,9 +82,12 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<()> {
     let settings = load_settings(args.config.as_deref(), true)?;
     let store = settings.shared().store.as_ref();
     let store = Store::open(store.context("the config names no store: copy the [store] table of the old cluster")?)?;
-    let now_ms = moment::now_ms();
-    let time_ms = args.time.as_deref().map(|time| moment::parse(time, now_ms)).transpose()?;
+    let time = args.time.as_deref().map(|time| times::read("--time", time)).transpose()?;
+    let (time_ms, now_ms) = (time.as_ref().map(|time| time.ms), moment::now_ms());
     ensure!(time_ms <= Some(now_ms), "--time is in the future: it is {} now, in UTC", moment::written(now_ms));
+    if let Some(time) = time.filter(|_| !args.dry_run) {
+        times::confirm_if_doubtful(&time)?;
+    }
     let time_ms = time_ms.map(i64::unsigned_abs);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;

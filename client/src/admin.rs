@@ -360,20 +360,22 @@ impl Admin {
     /// Sends an operator's command to a node, without retries: the caller must check whether it
     /// needs repeating.
     async fn order(&self, addr: &str, code: i32, body: &serde_json::Value) -> Result<serde_json::Value, CallError> {
+        let request = RemotingCommand::request(code, 0).with_body(body.to_string().into_bytes());
+        json_of(addr, self.send_order(addr, request).await?)
+    }
+
+    /// Sends a change to one node, without retries. The response may be a refusal.
+    async fn send_order(&self, addr: &str, request: RemotingCommand) -> Result<RemotingCommand, CallError> {
         let _running = self.core.run();
         let mut attempts = self.core.attempts();
-        let deadline = tokio::time::Instant::now() + ORDER_TIMEOUT;
-        let request = RemotingCommand::request(code, 0).with_body(body.to_string().into_bytes());
-        let answer = match self.core.connections.request(addr, request, deadline).await {
-            Ok(answer) => answer,
+        match self.core.connections.request(addr, request, tokio::time::Instant::now() + ORDER_TIMEOUT).await {
+            Ok(answer) => Ok(answer),
             Err(error) => {
                 let unknown = error.outcome_unknown();
                 attempts.failed_with(error.clone().into(), unknown)?;
-                return Err(attempts.give_up(error.into()));
+                Err(attempts.give_up(error.into()))
             }
-        };
-        let (addr, answer) = success(addr.to_owned(), answer, &attempts)?;
-        serde_json::from_slice(&answer.body).map_err(|error| CallError::Malformed { addr, why: error.to_string() })
+        }
     }
 
     async fn ask_node(&self, addr: &str, request: &RemotingCommand) -> Result<serde_json::Value, CallError> {
@@ -383,10 +385,18 @@ impl Admin {
 
     /// Sends a read-only request to one node or name server, without retries.
     async fn ask(&self, addr: &str, request: &RemotingCommand) -> Result<(String, RemotingCommand), CallError> {
+        self.ask_within(addr, request, self.core.config.attempt_timeout).await
+    }
+
+    async fn ask_within(
+        &self,
+        addr: &str,
+        request: &RemotingCommand,
+        timeout: Duration,
+    ) -> Result<(String, RemotingCommand), CallError> {
         let _running = self.core.run();
         let mut attempts = self.core.attempts();
-        let deadline = attempts.attempt_deadline(self.core.config.attempt_timeout);
-        match self.core.connections.request(addr, request.clone(), deadline).await {
+        match self.core.connections.request(addr, request.clone(), attempts.attempt_deadline(timeout)).await {
             Ok(answer) => success(addr.to_owned(), answer, &attempts),
             Err(error) => {
                 // A read-only request changes nothing, so its outcome never counts as unknown.
@@ -526,6 +536,16 @@ fn is_routed(route: &TopicRoute, topic: &NewTopic, names: &[String]) -> bool {
 
 fn read<B: Body>(addr: String, answer: &RemotingCommand) -> Result<B, CallError> {
     B::from_json(&answer.body).map_err(|error| CallError::Malformed { addr, why: error.to_string() })
+}
+
+/// Returns the JSON body of the response to a single attempt.
+fn json_of(addr: &str, answer: RemotingCommand) -> Result<serde_json::Value, CallError> {
+    let addr = addr.to_owned();
+    if answer.code != ResponseCode::SUCCESS {
+        let remark = answer.remark.unwrap_or_default();
+        return Err(CallError::Refused { addr, code: answer.code, remark, outcome_unknown: false });
+    }
+    serde_json::from_slice(&answer.body).map_err(|error| CallError::Malformed { addr, why: error.to_string() })
 }
 
 fn success(addr: String, answer: RemotingCommand, attempts: &Attempts) -> Result<(String, RemotingCommand), CallError> {

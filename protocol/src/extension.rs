@@ -141,8 +141,9 @@ pub mod code {
     /// Compares two Raft groups' copies of the catalogue, and fetches the rows that the sender
     /// lacks. The field [`super::field::CLUSTER_ID`] names the cluster. The bodies are protobuf.
     pub const LEDGER_CATALOGUE_COPY: i32 = 91090;
-    /// Changes settings, a consumer group or a topic in the catalogue. The JSON bodies are `Order`
-    /// and `Outcome` of the crate `catalogue`. The cluster needs data format level 3.
+    /// Changes settings, consumer groups or topics in all Raft groups. The JSON bodies are `Order`
+    /// and `Outcome` of the crate `catalogue`, and [`super::field::PLANNED`] names the version. The
+    /// cluster needs data format level 3.
     pub const LEDGER_CATALOGUE_ORDER: i32 = 91091;
     /// Reads the catalogue's entry of the topic in the field `topic`. The response is a JSON object
     /// with the topic's settings by broker name.
@@ -150,6 +151,16 @@ pub mod code {
     /// A Raft group's report of its own changes to the leader of the ordering group. The JSON body
     /// is `Report` of the crate `catalogue`.
     pub const LEDGER_CATALOGUE_REPORT: i32 = 91093;
+    /// Asks which Raft groups are up, and for the version that an order names. The body is a JSON
+    /// array of topics whose settings are wanted. The response is `Survey` of the crate
+    /// `catalogue`.
+    pub const LEDGER_SURVEY: i32 = 91094;
+    /// Brings an order to one Raft group's leader while the ordering group is down. The request and
+    /// the response are those of [`LEDGER_CATALOGUE_ORDER`].
+    pub const LEDGER_GROUP_ORDER: i32 = 91095;
+    /// Reads a page of a replica's copy of the catalogue, after the key in [`super::field::AFTER`].
+    /// Each line of the response has a key, a tab and a row.
+    pub const LEDGER_CATALOGUE_ROWS: i32 = 91096;
     /// Asks a broker to simulate a fault, for a drill (failure test). The JSON body has `fault`
     /// ("mute", "deaf", "slow-disk", "bad-disk", "full-disk", "clock", or "none" to end all),
     /// `forMs`, `delayMs` (for "slow-disk") and `aheadMs` (for "clock"). Fails with NO_PERMISSION
@@ -260,6 +271,9 @@ pub mod code {
             LEDGER_CATALOGUE_ORDER => Some("LEDGER_CATALOGUE_ORDER"),
             LEDGER_CATALOGUE_TOPIC => Some("LEDGER_CATALOGUE_TOPIC"),
             LEDGER_CATALOGUE_REPORT => Some("LEDGER_CATALOGUE_REPORT"),
+            LEDGER_SURVEY => Some("LEDGER_SURVEY"),
+            LEDGER_GROUP_ORDER => Some("LEDGER_GROUP_ORDER"),
+            LEDGER_CATALOGUE_ROWS => Some("LEDGER_CATALOGUE_ROWS"),
             LEDGER_PLAY_FAULT => Some("LEDGER_PLAY_FAULT"),
             LEDGER_ACL_SYNC => Some("LEDGER_ACL_SYNC"),
             LEDGER_ACL_STATUS => Some("LEDGER_ACL_STATUS"),
@@ -312,6 +326,16 @@ pub mod key {
 pub mod field {
     /// How far a Raft group's store times were set back, in ms. 0 if they were not ahead.
     pub const SET_BACK_MS: &str = "ledgermqSetBackMs";
+    /// In an order: its id and the version on which it was planned, as JSON. That is `Planned` of
+    /// the crate `catalogue`. A node adds the field to a request that has none.
+    pub const PLANNED: &str = "ledgermq_planned";
+    /// Like [`PLANNED`], in a change of users, rights or quotas: the [`crate::acl::TableVersion`].
+    pub const PLANNED_TABLE: &str = "ledgermq_planned_table";
+    /// In UPDATE_AND_CREATE_TOPIC: "true" if a producer creates the topic for its first send. The
+    /// rules of automatic creation then apply.
+    pub const FOR_SEND: &str = "ledgermq_for_send";
+    /// In a refusal: "true" if the order's subject has changed since the order was planned.
+    pub const OUTDATED: &str = "ledgermq_outdated";
     /// Topic of a route watch (a long poll for route changes).
     pub const TOPIC: &str = "topic";
     /// The header field with a route's version: an opaque, non-zero 64-bit number in decimal. A

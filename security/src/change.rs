@@ -153,6 +153,14 @@ impl AccessTable {
         Ok(Some(next))
     }
 
+    /// Returns the next version of this table, with the same content.
+    #[must_use]
+    pub fn unchanged(&self) -> Self {
+        let mut next = self.clone();
+        next.version.number += 1;
+        next
+    }
+
     pub(crate) fn has_enabled_super(&self) -> bool {
         self.users.values().any(User::is_enabled_super)
     }

@@ -270,7 +270,7 @@ pub fn drain(cluster: &Cluster, topic: &str) -> Result<Vec<Event>> {
     drain_of(cluster, &brokers_with(cluster, topic)?, topic)
 }
 
-/// Returns the Raft groups that have `topic`. A send creates its topic in only one of them.
+/// Returns the Raft groups that have `topic`.
 ///
 /// # Errors
 /// When no group has the topic.
@@ -393,7 +393,10 @@ pub fn create_everywhere(cluster: &Cluster, topic: &str) -> Result<()> {
 }
 
 /// Creates `topic` at the leader at `address`.
-pub(crate) fn create_at(address: &str, topic: &str, queues: i32) -> Result<()> {
+///
+/// # Errors
+/// When the leader refuses to create the topic.
+pub fn create_at(address: &str, topic: &str, queues: i32) -> Result<()> {
     let queues = queues.to_string();
     let fields = [
         ("topic", topic),

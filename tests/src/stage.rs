@@ -171,7 +171,7 @@ impl Stage {
         Peer::start(self.library, program, process, self.path(), &options)
     }
 
-    /// Creates `topic` in every Raft group. A first send would create it in only one.
+    /// Creates `topic` in every Raft group. Below level 4, a first send creates it in only one.
     ///
     /// # Errors
     /// When a leader refuses to create the topic.

@@ -69,6 +69,18 @@ fn lost_output_fails_a_command_and_a_closed_pipe_does_not() {
     }
 }
 
+/// A script that asks for JSON must be able to read a failure, and not take it for a result.
+#[test]
+fn an_error_is_also_a_line_of_json() {
+    for line in ["admin cluster -n no-port", "produce -t T x -n no-port", "consume -t T -n no-port"] {
+        let output = program::output(ledgermq(line).arg("--json")).unwrap();
+        assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{line}");
+        let lines = output.stderr.split(|byte| *byte == b'\n');
+        let errors = Vec::from_iter(lines.filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok()));
+        assert!(matches!(&errors[..], [it] if it["error"].is_string() && it["exit_status"] == 1), "{line}: {errors:?}");
+    }
+}
+
 /// A mistyped config key must get a suggestion, in every kind of config.
 #[test]
 fn a_wrong_key_gets_a_suggestion_wherever_it_stands() {
@@ -97,7 +109,7 @@ fn wrong_names_are_called_wrong() {
     let check = |line: &str, status: i32, part: &str| expect(&mut admin(&cluster, line), status, part);
 
     check("config retension_ms=1", 1, "unknown setting retension_ms: did you mean retention_ms?");
-    check("config foo=1", 1, "unknown setting foo. These settings can be changed: auto_create_topics");
+    check("config foo=1", 1, "unknown setting foo. These settings can be changed: auto_create_groups");
     for key in ["flush", "limits.idle_ms", "peer_tls.cert", "vip_channel", "limits.answer_bytes_max"] {
         check(&format!("config {key}=1"), 1, &format!("reads {key} from its broker.toml"));
     }

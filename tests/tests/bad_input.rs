@@ -161,18 +161,21 @@ fn refused_requests() -> Vec<Case> {
     ]
 }
 
-/// Writes the bytes, closes the write half, and returns the first response, if any.
-fn provoke(address: &str, bytes: &[u8]) -> Result<Option<Answer>> {
+/// Writes the bytes, and returns the first response, if any. Closes the write half unless a refusal
+/// is expected, because a node drops the change of a client that has hung up.
+fn provoke(address: &str, case: &Case) -> Result<Option<Answer>> {
     let mut connection = Connection::open(address)?;
     // Ignore a write error: the server may close the connection before all the bad bytes are
     // written.
-    let _ = connection.stream().write_all(bytes);
-    let _ = connection.stream().shutdown(Shutdown::Write);
+    let _ = connection.stream().write_all(&case.bytes);
+    if !matches!(case.reaction, Reaction::Refused(..)) {
+        let _ = connection.stream().shutdown(Shutdown::Write);
+    }
     connection.read()
 }
 
 fn judge(address: &str, case: &Case) -> Result<()> {
-    let answer = provoke(address, &case.bytes)?;
+    let answer = provoke(address, case)?;
     match (&case.reaction, answer) {
         (Reaction::Closed | Reaction::AnyRefusal, None) => Ok(()),
         (Reaction::AnyRefusal, Some(answer)) if answer.code != 0 => Ok(()),

@@ -8,6 +8,7 @@
 mod admin;
 mod admin_answers;
 mod apache_name_servers;
+mod apply;
 mod bad_input;
 mod bench;
 mod birth;

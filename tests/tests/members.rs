@@ -156,6 +156,8 @@ fn await_all_consumed(history: &History, members: &mut [Member]) -> Result<Durat
 #[test]
 fn members_take_over_from_each_other_and_follow_the_leader() {
     let mut cluster = Cluster::start().unwrap();
+    // The load goes to one Raft group, and each member must get some of its queues.
+    load::create_at(cluster.await_leader(None).unwrap().address(), TOPIC, QUEUES).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let load =
         Load::start(cluster.namesrv(), dir.path(), &Plan { topic: TOPIC.into(), producers: 4, size: 256 }).unwrap();

@@ -103,6 +103,9 @@ fn keys_and_metrics_that_the_manual_names_exist() {
     let mut known = keys::names();
     known.extend(scraped.lines().filter(|line| !line.starts_with("# HELP")).flat_map(words).map(str::to_owned));
     known.extend(metrics::literals(&client).map(str::to_owned));
+    // The keys of a file for `admin apply`.
+    let apply = ["keys", "reader"].map(|file| read(&in_repository(&format!("cli/admin/src/apply/{file}.rs"))));
+    known.extend(apply.concat().split('"').filter(|literal| !literal.contains(' ')).map(str::to_owned));
     known.extend(Cause::ALL.map(|cause| cause.name().to_owned()));
     known.extend(birth_plan.lines().filter_map(|line| Some(line.split_once(" = ")?.0.to_owned())));
 

@@ -39,6 +39,14 @@ impl Scene {
         words
     }
 
+    /// Runs a command on a terminal, where a person types `answer`. Returns what the person sees.
+    fn on_terminal(&self, line: &str, answer: &str) -> String {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("echo {answer} | script -qec '\"$PROGRAM\" {line}' /dev/null")]);
+        shell.env("PROGRAM", program::ledgermq().unwrap()).envs(self.0.environment());
+        program::words(&program::output(&mut shell).unwrap())
+    }
+
     fn json(&self, line: &str) -> Value {
         serde_json::from_slice(&program::run(self.command(line).arg("--json")).unwrap().stdout).unwrap()
     }
@@ -114,6 +122,56 @@ fn a_topic_keeps_its_groups_and_its_settings_spread_with_it() {
     assert_eq!(scene.json("admin topic spread --all --yes")["topic"], "Small");
     scene.await_groups("Small", &ALL);
     scene.await_groups("Once", &["broker-c"]);
+}
+
+/// A typo must not create in silence, and `create` must not change in silence. Scripts go on.
+#[test]
+fn a_result_says_what_was_created_or_changed_and_a_person_is_asked() {
+    let scene = Scene::start(&[]);
+    scene.expect("admin topic create T --retention 2h", 0, &["T is created"]);
+    scene.expect("admin consumer-group set g", 0, &["g is created"]);
+    for (line, question) in [
+        ("admin topic create T --type delay", "T exists: change it (type normal -> delay)?"),
+        ("admin topic set Typo --queues 1", "Typo does not exist: create it?"),
+        ("admin subscription set typo --consume false", "typo does not exist: create it?"),
+        ("admin dlq replay --consumer-group g", "dead letters to g again?"),
+        ("admin node remove node-1", "and remove it?"),
+    ] {
+        let seen = scene.on_terminal(line, "n");
+        assert!(seen.contains(question) && seen.contains("nothing was changed"), "{line}: {seen}");
+    }
+    for line in ["admin topic set T --queues 9", "admin topic create T --queues 10 --yes"] {
+        let seen = scene.on_terminal(line, "n");
+        assert!(seen.contains("T is changed: queues") && !seen.contains("[y/N]"), "{line}: {seen}");
+    }
+    scene.expect("admin topic create T --type delay --retention 3h", 0, &["type normal -> delay; retention 2h -> 3h"]);
+    scene.expect("admin subscription set g --consume false", 0, &["g is changed: consume true -> false"]);
+    scene.expect("admin config auto_create_topics=false --broker broker-a", 0, &["auto_create_topics true -> false"]);
+    scene.expect("admin quota set Topic:T --send-messages 5", 0, &["the quota of Topic:T is created"]);
+    scene.expect("admin quota set Topic:T --send-messages 7", 0, &["send-messages 5 -> 7"]);
+    scene.expect("admin quota remove Topic:T", 0, &["send-messages 7 -> none"]);
+    scene.await_groups("T", &ALL);
+    scene.expect("admin topic show T", 0, &["retention.ms=10800000 (3h)"]);
+    assert_eq!(scene.json("admin topic list --no-system"), json!(["T"]));
+}
+
+/// Seconds in the place of milliseconds mean 1970, and a reset to that time repeats all messages.
+#[test]
+fn every_time_is_shown_as_it_was_read() {
+    let scene = Scene::start(&[]);
+    scene.expect("admin topic create T --queues 1", 0, &[]);
+    scene.await_groups("T", &ALL);
+    scene.expect("produce -t T one", 0, &[]);
+    scene.expect("consume -t T -g g", 0, &["one"]);
+    for line in [
+        "admin offset reset -g g -t T --dry-run --time",
+        "admin topic purge T --dry-run --before",
+        "admin message print -t T --time",
+        "admin message find key -t T --from",
+        "consume -t T --time",
+    ] {
+        scene.expect(&format!("{line} 1700000000"), 0, &["is read as 1970-01-20", "did you mean 1700000000000?"]);
+    }
 }
 
 /// More queues let a key's new messages overtake its unread ones. An operator must learn that
@@ -341,7 +399,8 @@ fn a_deletion_of_old_messages_is_counted_and_confirmed() {
     scene.expect("admin topic create Read --queues 1 --broker broker-a", 0, &[]);
     assert_eq!(scene.send("broker-a", "Read", ""), 0);
     scene.expect("consume --topic Read --group g --max 1", 0, &[]);
-    // A send creates the topic in broker-b, where the consumer group then has no offset.
+    // RocketMQ's request adds the topic to broker-b, where the consumer group then has no offset.
+    ledgermq_tests::load::create_at(&scene.0.await_leading("broker-b").unwrap(), "Read", 1).unwrap();
     assert_eq!([scene.send("broker-a", "Read", ""), scene.send("broker-b", "Read", "")], [0, 0]);
     scene.await_groups("Read", &ALL[..2]);
     scene.expect(

@@ -85,6 +85,11 @@ pub struct BrokerConfig {
     /// If false, such a send is refused. Can be changed at run time. Default true.
     #[serde(default = "yes")]
     pub auto_create_topics: bool,
+    /// Whether a consumer's unknown group is created (RocketMQ's `autoCreateSubscriptionGroup`). If
+    /// false, such a consumer gets no message, so a misspelt name cannot read a topic twice. Can be
+    /// changed at run time. Default true.
+    #[serde(default = "default_auto_create_groups", skip_serializing_if = "Clone::clone")]
+    pub auto_create_groups: bool,
     /// Free space in bytes to keep on the disk that holds `data_dir`. With less free space, the
     /// node hands its leaderships to members that have enough. Sends are refused unless a majority
     /// of the members has enough. Default 0, which means two log segments per group plus 256 MiB;
@@ -333,6 +338,10 @@ fn default_delay_levels() -> String {
 
 fn is_default_delay_levels(levels: &str) -> bool {
     levels == DEFAULT_DELAY_LEVELS
+}
+
+fn default_auto_create_groups() -> bool {
+    true
 }
 
 fn default_delay_max_ms() -> u64 {

@@ -2,14 +2,20 @@
 //! orders into new versions of the layout. The crate `placement` makes every decision. See
 //! docs/internals/placement.md.
 
+mod orders;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ledgermq_broker::replica::Replica;
+use ledgermq_broker::replica::catalogue::StoredRows;
+use ledgermq_catalogue::{Planned, Verdict};
 use ledgermq_net::beat;
 use ledgermq_placement::{
-    LAYOUT_KEY, LAYOUT_LEVEL, Layout, OrderingGroup, Overview, Reports, Request, check_step, decide, first_layout, plan,
+    GroupState, LAYOUT_KEY, LAYOUT_LEVEL, Layout, OrderingGroup, Overview, Reports, Request, check_step, decide,
+    first_layout, plan,
 };
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
@@ -18,6 +24,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::spawn_blocking;
 
+use self::orders::Marks;
 use crate::ordering::Keeper;
 
 /// Interval between two plans.
@@ -42,6 +49,12 @@ impl StoredLayout {
     /// Returns the checksum by which a node and the balancer tell that they have the same layout.
     pub fn checksum(&self) -> u64 {
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &self.0)
+    }
+
+    /// Returns the state of each Raft group. An unreadable layout has none.
+    pub(crate) fn group_states(&self) -> BTreeMap<String, GroupState> {
+        let groups = self.decode().ok().flatten().unwrap_or_default().groups;
+        groups.into_iter().map(|(name, group)| (name, group.state)).collect()
     }
 
     /// Returns the layout, or `None` if there is none yet.
@@ -97,7 +110,7 @@ async fn plan_once(keeper: &Keeper, replica: Arc<Replica>) -> Result<(), Refusal
         Ok::<_, Refusal>(after.filter(|after| before.as_ref() != Some(after)).map(|after| (stored, before, after)))
     });
     let Some((stored, before, after)) = change.await.expect("a plan does not panic")? else { return Ok(()) };
-    if replace(keeper, &replica, &stored, &after).await? {
+    if replace(keeper, &replica, &stored, &after, None).await? {
         log_changes(&before.unwrap_or_default(), &after);
     }
     Ok(())
@@ -112,31 +125,53 @@ fn first(replica: &Replica, reports: &Reports) -> Option<Layout> {
     (is_due && leaders.count() > 0).then(|| first_layout(reports, is_new_cluster))
 }
 
-/// Commits `layout`, unless the stored one is no longer `before`. Returns whether it did.
-async fn replace(keeper: &Keeper, replica: &Replica, before: &StoredLayout, layout: &Layout) -> Result<bool, Refusal> {
+/// Commits `layout`, unless the stored one is no longer `before`. Returns whether it did. An
+/// operator's order has `marks`, which must still be fresh then.
+async fn replace(
+    keeper: &Keeper,
+    replica: &Replica,
+    before: &StoredLayout,
+    layout: &Layout,
+    marks: Option<&Marks<'_>>,
+) -> Result<bool, Refusal> {
     check_step(&before.decode()?.unwrap_or_default(), layout)
         .map_err(|broken| Refusal::new(ResponseCode::SYSTEM_ERROR, broken.to_string()))?;
     let value = Bytes::from(serde_json::to_vec(layout).expect("a layout serializes to JSON"));
     let mut is_current = false;
     let edit = |tables: &Tables| {
-        is_current = StoredLayout::of(tables) == *before;
-        Ok(Vec::from_iter(is_current.then(|| (LAYOUT_KEY.into(), Some(value)))))
+        let is_fresh = marks.is_none_or(|marks| marks.admit(&StoredRows(tables)) == Verdict::Fresh);
+        is_current = is_fresh && StoredLayout::of(tables) == *before;
+        // The marks come first, so that they share the layout's entry of the log.
+        let rows = marks.into_iter().flat_map(Marks::rows).chain([(LAYOUT_KEY.into(), Some(value))]);
+        Ok(rows.filter(|_| is_current).collect())
     };
     keeper.edit_catalogue(replica, edit).await?;
     Ok(is_current)
 }
 
-/// Carries out an operator's request at the balancer's `replica`.
+/// Carries out an operator's request at the balancer's `replica`. Returns `None` if the order's
+/// subject has changed since its plan.
 ///
 /// # Errors
 /// The order is impossible, the cluster has no layout yet, or the replica has ceased to lead.
-pub(crate) async fn serve(keeper: &Keeper, replica: &Replica, request: &Request) -> Result<Overview, Refusal> {
+pub(crate) async fn serve(
+    keeper: &Keeper,
+    replica: &Replica,
+    request: &Request,
+    planned: Option<&Planned>,
+) -> Result<Option<Overview>, Refusal> {
     let ordering_group = replica.identity().broker_name.clone();
     let again = |why: &str| Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, format!("{why}: try again"));
     for _ in 0..ORDER_ATTEMPTS {
         let (stored, before, reports) = inputs(replica)?;
         let before = before.ok_or_else(|| again("the balancer still waits for the nodes' first reports"))?;
-        let Some(order) = &request.order else { return Ok(Overview { ordering_group, layout: before, reports }) };
+        let Some(order) = &request.order else { return Ok(Some(Overview { ordering_group, layout: before, reports })) };
+        let marks = planned.map(|planned| Marks::of(order, &before, planned));
+        match marks.as_ref().map_or(Verdict::Fresh, |marks| marks.admit(&StoredRows(replica.tables()))) {
+            Verdict::Fresh => orders::check_names(replica, order, &before)?,
+            Verdict::Repeated => return Ok(Some(Overview { ordering_group, layout: before, reports })),
+            Verdict::Outdated => return Ok(None),
+        }
         let own = OrderingGroup { name: &ordering_group, level: replica.tables().level() };
         let mut ids = StdRng::seed_from_u64(seed_of(request));
         let layout = decide(&before, &reports, own, order, &mut || ids.random()).map_err(|refusal| {
@@ -144,11 +179,11 @@ pub(crate) async fn serve(keeper: &Keeper, replica: &Replica, request: &Request)
             let code = if is_brief { ResponseCode::SERVICE_NOT_AVAILABLE } else { ResponseCode::ILLEGAL_OPERATION };
             Refusal::new(code, refusal.to_string())
         })?;
-        if request.is_dry_run || replace(keeper, replica, &stored, &layout).await? {
+        if request.is_dry_run || replace(keeper, replica, &stored, &layout, marks.as_ref()).await? {
             if !request.is_dry_run {
                 log_changes(&before, &layout);
             }
-            return Ok(Overview { ordering_group, layout, reports });
+            return Ok(Some(Overview { ordering_group, layout, reports }));
         }
     }
     Err(again("the layout keeps changing"))

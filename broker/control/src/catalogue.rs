@@ -2,9 +2,9 @@
 
 mod deletion;
 mod gate;
-mod handover;
 mod leader;
-mod plan;
+mod steps;
+mod view;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,4 +4,7 @@
 pub mod accounts;
 pub mod acl;
 pub mod catalogue;
+pub mod order;
 pub mod placement;
+mod planned;
+pub mod survey;

@@ -6,11 +6,13 @@
 //! | `route`, `peers` | find the ordering group's leader, and the other nodes |
 //! | `users` | changes and copies the access table |
 //! | `catalogue`, `poll` | change and copy the catalogue's rows |
+//! | `stalls` | notices that the process has stood still |
 
 mod catalogue;
 mod peers;
 mod poll;
 mod route;
+mod stalls;
 mod users;
 
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::replica::Replica;
 use ledgermq_security::{AclConfig, Guard};
 
+pub(crate) use self::catalogue::Awaited;
 pub use self::catalogue::{Comparison, Copier};
 pub use self::peers::Peers;
 pub use self::poll::Answer as CatalogueAnswer;
@@ -38,12 +41,23 @@ pub struct Keeper {
     /// in force. Otherwise two changes would get the same version.
     turn: tokio::sync::Mutex<()>,
     hearsay: parking_lot::Mutex<poll::Hearsay>,
+    stalls: parking_lot::Mutex<stalls::Stalls>,
+    /// The latest changes of the access table that this node has made.
+    journal: parking_lot::Mutex<users::journal::Journal>,
 }
 
 impl Keeper {
     /// Creates the keeper for the replicas of a node.
     pub fn new(exchange: Arc<Exchange>, replicas: LiveList<Replica>, config: AclConfig) -> Arc<Self> {
-        Arc::new(Self { exchange, replicas, config, turn: tokio::sync::Mutex::default(), hearsay: Default::default() })
+        Arc::new(Self {
+            exchange,
+            replicas,
+            config,
+            turn: Default::default(),
+            hearsay: Default::default(),
+            stalls: Default::default(),
+            journal: Default::default(),
+        })
     }
 
     pub(crate) fn guard(&self) -> &Arc<Guard> {

@@ -311,6 +311,8 @@ async fn serve(parts: &HostParts, opened: Vec<Opened>, timers: &mut JoinSet<()>)
     timers.spawn(Arc::clone(&servers.keeper).follow_nodes());
     timers.spawn(Arc::clone(&servers.throttle).run());
     timers.spawn(servers.timers.clone().run());
+    let keeper = Arc::clone(&servers.keeper);
+    timers.spawn(async move { keeper.watch_for_stalls().await });
     timers.spawn(ledgermq_broker_control::balancer::run(Arc::clone(&servers.keeper)));
     parts.hosted.lock().await.extend(opened.into_iter().map(|opened| Hosted::start(opened, servers)));
 }

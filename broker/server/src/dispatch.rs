@@ -14,6 +14,7 @@ use ledgermq_broker::live_list::LiveList;
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::namespaces::NAMESPACE_FIELD;
 use ledgermq_broker_control::ordering::Keeper;
+use ledgermq_protocol::extension::code;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -57,6 +58,13 @@ impl Dispatch {
     pub fn handle_identified(&self, request: RemotingCommand, responder: Responder) {
         let (local, row) = (&self.local, requests::row(request.code));
         if let Err(refusal) = admit(&local.replica, row, &request, &responder) {
+            return responder.refuse(refusal);
+        }
+        // A drill must be able to end its fault at once.
+        if row.is_change()
+            && request.code != code::LEDGER_PLAY_FAULT
+            && let Err(refusal) = responder.check_client_waits().and_then(|()| local.keeper().check_awake())
+        {
             return responder.refuse(refusal);
         }
         if row.rank == Rank::Client {
@@ -174,7 +182,12 @@ fn route(local: &Arc<LocalHandlers>, row: &'static Row, mut request: RemotingCom
     if elsewhere {
         detach_body(&mut request);
         let (forwarder, local) = (&local.forwarder, Arc::clone(local));
-        let request = LeaderRequest { command: request, is_pull: row.is_pull, is_repeatable: row.is_repeatable };
+        let request = LeaderRequest {
+            command: request,
+            is_pull: row.is_pull,
+            is_repeatable: row.is_repeatable,
+            is_change: row.is_change(),
+        };
         return forwarder.hold(request, responder, move |request, responder| {
             serve(&local, row, request, responder);
             // Wake the Raft loop here. The connection's reader normally does so after reading a
@@ -195,6 +208,10 @@ impl Service for Dispatch {
 
     fn rank(request_code: i32) -> Rank {
         requests::row(request_code).rank
+    }
+
+    fn is_change(request_code: i32) -> bool {
+        requests::row(request_code).is_change()
     }
 
     fn may_be_member(&self, connection: &Connection) -> bool {

@@ -74,6 +74,7 @@ pub(crate) struct LeaderRequest {
     pub(crate) command: RemotingCommand,
     pub(crate) is_pull: bool,
     pub(crate) is_repeatable: bool,
+    pub(crate) is_change: bool,
 }
 
 /// Forwards the requests of one broker group to its leader.
@@ -160,7 +161,7 @@ impl Forwarder {
     }
 
     async fn run(&self, request: LeaderRequest, responder: Responder, here: impl FnOnce(RemotingCommand, Responder)) {
-        let LeaderRequest { command: request, is_pull, is_repeatable } = request;
+        let LeaderRequest { command: request, is_pull, is_repeatable, is_change } = request;
         let forwarded = responder.forwarded();
         let wait = forwarded.map_or(WAIT_MAX, |mark| Duration::from_millis(mark.wait_ms).min(WAIT_MAX));
         let deadline = Instant::now() + wait;
@@ -171,6 +172,7 @@ impl Forwarder {
                 // A pop whose client has left during the wait is dropped, because it would take
                 // messages for nobody.
                 _ if request.code == RequestCode::POP_MESSAGE && responder.connection().is_closed() => return,
+                _ if is_change && responder.check_client_waits().is_err() => return,
                 Leader::Here => return here(request, responder),
                 Leader::Nowhere(role) => match refusal {
                     Some(refusal) => return responder.relay(refusal),

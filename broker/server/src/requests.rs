@@ -19,7 +19,7 @@ use ledgermq_broker::handler::raft::{
 };
 use ledgermq_broker::handler::send::{recall, reply, transaction};
 use ledgermq_broker::handler::{pop, send};
-use ledgermq_broker_control::handler::{acl, catalogue, placement};
+use ledgermq_broker_control::handler::{acl, catalogue, order, placement, survey};
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::request_code::RequestCode as Code;
@@ -67,6 +67,8 @@ pub(super) struct Row {
     pub(super) is_private: bool,
     /// The request is an operator's change, so the audit trail records it.
     pub(super) is_audited: bool,
+    /// The request can be an operator's change, and its handler writes the audit trail.
+    pub(super) audits_itself: bool,
     /// Whether a member may forward the request again when the leader's response is lost.
     pub(super) is_repeatable: bool,
     /// Whether the request stores messages, and so is rejected when the disk is full.
@@ -83,6 +85,13 @@ pub(super) struct Row {
     pub(super) handler: Handler,
 }
 
+impl Row {
+    /// Whether the request can change the cluster for an operator.
+    pub(super) fn is_change(&self) -> bool {
+        self.is_audited || self.audits_itself
+    }
+}
+
 /// The table row for a request code that the protocol does not define. Other rows take their
 /// defaults from it.
 const UNKNOWN: Row = Row {
@@ -91,6 +100,7 @@ const UNKNOWN: Row = Row {
     rank: Rank::Operator,
     is_private: false,
     is_audited: false,
+    audits_itself: false,
     is_repeatable: false,
     stores_messages: false,
     is_send: false,
@@ -377,7 +387,7 @@ requests! {
         code::LEDGER_RESET_TIME => Leader, ClusterUpdate, Operator, [is_private, is_audited, is_repeatable],
             task!(reset_time::reset_time);
         code::LEDGER_NODE_REPORT => AnyReplica, Node, Peer, [is_private], task!(placement::node_report, keeper);
-        code::LEDGER_PLACEMENT => AnyReplica, Named(rights::placement), Operator, [is_private],
+        code::LEDGER_PLACEMENT => AnyReplica, Named(rights::placement), Operator, [is_private, audits_itself],
             task!(placement::placement, replica, keeper);
         code::LEDGER_MAY_LEAD => AnyMember, Node, Peer, [], at_once!(may_lead::may_lead);
         code::LEDGER_WHICH_GROUP => AnyReplica, Node, Peer, [], at_once!(which_group::which_group);
@@ -386,14 +396,13 @@ requests! {
             AnyMember, Node, Peer, [names_broker], LocalHandlers::to_gateway;
         code::LEDGER_PLAY_FAULT => AnyReplica, ClusterUpdate, Operator, [is_private, is_audited], at_once!(faults::play);
 
-        // Requests about users, access rights and quotas. Their handlers record changes in the
-        // audit trail themselves.
+        // Requests about users, access rights and quotas.
         Code::AUTH_CREATE_USER | Code::AUTH_UPDATE_USER | Code::AUTH_DELETE_USER
         | Code::AUTH_CREATE_ACL | Code::AUTH_UPDATE_ACL | Code::AUTH_DELETE_ACL
         | Code::UPDATE_AND_CREATE_ACL_CONFIG | Code::DELETE_ACL_CONFIG | Code::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG
-        | code::LEDGER_QUOTA_SET => AnyReplica, ClusterUpdate, Operator, [], task!(acl::change, keeper);
+        | code::LEDGER_QUOTA_SET => AnyReplica, ClusterUpdate, Operator, [audits_itself], task!(acl::change, keeper);
         code::LEDGER_ACL_SET_MODE | code::LEDGER_ACL_MOVE | code::LEDGER_ACL_RESEAL | code::LEDGER_ACL_IMPORT =>
-            AnyReplica, Super, Operator, [], task!(acl::change, keeper);
+            AnyReplica, Super, Operator, [audits_itself], task!(acl::change, keeper);
         Code::AUTH_GET_USER | Code::AUTH_LIST_USER | Code::AUTH_GET_ACL | Code::AUTH_LIST_ACL
         | Code::GET_BROKER_CLUSTER_ACL_INFO | code::LEDGER_ACL_STATUS | code::LEDGER_ACL_TEST
         | code::LEDGER_ACL_OBSERVED | code::LEDGER_QUOTA_LIST =>
@@ -414,7 +423,11 @@ requests! {
             task!(ledgermq_broker_control::handler::accounts::inherit, keeper);
         code::LEDGER_CATALOGUE_REPORT => AnyMember, Node, Peer, [is_private], task!(catalogue::report, keeper);
         code::LEDGER_CATALOGUE_ORDER => AnyMember, Named(rights::catalogue_order), Operator, [is_audited],
-            task!(catalogue::order, keeper, replica);
+            task!(order::order, keeper, replica);
+        code::LEDGER_GROUP_ORDER => AnyMember, Node, Peer, [is_private, audits_itself],
+            task!(order::in_group, keeper, replica);
+        code::LEDGER_SURVEY => AnyMember, Named(rights::survey), Operator, [], task!(survey::survey, keeper, replica);
+        code::LEDGER_CATALOGUE_ROWS => AnyMember, ClusterGet, Operator, [], at_once!(catalogue::rows);
         code::LEDGER_CATALOGUE_TOPIC => AnyMember, Named(rights::get_topic), Operator, [],
             task!(catalogue::topic, keeper);
     }

@@ -378,14 +378,20 @@ pub(super) fn delete_groups(request: &RemotingCommand, needs: &mut Needs<'_>) ->
 
 /// An order needs the right of the RocketMQ request that makes the same change in one Raft group.
 pub(super) fn catalogue_order(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    match catalogue::parse(request)? {
-        Order::Settings { .. } => needs.cluster(&[Update]),
-        Order::PutConsumerGroup { group, .. } => needs.group(&group, &[Create]),
-        Order::DeleteConsumerGroup { group } => needs.group(&group, &[Delete]),
-        Order::PutTopic { topic, groups, .. } => needs.put_topic(&topic, groups.values().any(names_retention)),
-        Order::WithdrawTopic { topic, copy, .. } => needs.put_topic(&topic, copy.iter().any(names_retention)),
-        Order::DeleteTopic { topic, .. } => needs.topic(&topic, &[Delete]),
-    }
+    catalogue::parse::<Order>(request)?.parts().iter().try_for_each(|order| match order {
+        // The handler refuses a list inside a list.
+        Order::Settings { .. } | Order::SettingsIn { .. } | Order::Several(_) => needs.cluster(&[Update]),
+        Order::PutConsumerGroup { group, .. } => needs.group(group, &[Create]),
+        Order::DeleteConsumerGroup { group } => needs.group(group, &[Delete]),
+        Order::PutTopic { topic, groups, .. } => needs.put_topic(topic, groups.values().any(names_retention)),
+        Order::WithdrawTopic { topic, copy, .. } => needs.put_topic(topic, copy.iter().any(names_retention)),
+        Order::DeleteTopic { topic, .. } => needs.topic(topic, &[Delete]),
+    })
+}
+
+/// Any user may learn which Raft groups are up, as from a name server.
+pub(super) fn survey(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
+    catalogue::parse::<Vec<String>>(request)?.iter().try_for_each(|topic| needs.topic(topic, &[Get, List]))
 }
 
 // The access rights that requests for statistics and message lookups need.

@@ -11,6 +11,7 @@ use crate::connection::ticket::failed;
 use crate::reading::from_disk;
 use crate::replica::Replica;
 use crate::replica::log::outcome;
+use crate::replica::notes::Origin;
 
 /// The response to a request, or its refusal. The table of requests sends either to the client.
 pub type Handled = Result<RemotingCommand, Refusal>;
@@ -32,7 +33,7 @@ pub(super) fn committed(replica: &Replica, outcome: Outcome<Answer>) -> Result<u
 /// Proposes a command, and returns its Raft index once it is applied on this replica. The
 /// catalogue learns of a change to one of its items.
 pub async fn carry_out(replica: &Replica, command: Command) -> Result<u64, Refusal> {
-    let command = replica.noted(command);
+    let command = replica.noted(command, Origin::default());
     let is_noted = matches!(command, Command::NotedChange(_));
     let index = committed(replica, replica.log.call(command).await)?;
     replica.applied.reach(index).await;
@@ -55,7 +56,7 @@ pub async fn carry_out_all(replica: &Replica, commands: Vec<Command>) -> Handled
         let proposed: Vec<_> = commands
             .by_ref()
             .take(COMMANDS_AT_A_TIME)
-            .map(|command| replica.log.propose(replica.noted(command)))
+            .map(|command| replica.log.propose(replica.noted(command, Origin::default())))
             .collect();
         if proposed.is_empty() {
             replica.applied.reach(last).await;
@@ -76,7 +77,7 @@ pub async fn answer_from_disk(handler: impl FnOnce() -> Handled + Send + 'static
 
 /// Waits until a quorum has confirmed that this replica leads, and all that was committed before is
 /// applied. This is a read barrier (Raft's ReadIndex).
-pub(super) async fn confirm_leader(replica: &Replica) -> Result<(), Refusal> {
+pub async fn confirm_leader(replica: &Replica) -> Result<(), Refusal> {
     let identity = replica.identity();
     replica.log.read_barrier().await.map_err(|error| match error {
         ReadError::NotLeader { leader, term } => identity.not_leader(leader, term),

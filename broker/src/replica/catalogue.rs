@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ledgermq_catalogue::{Item, JOINED, RetentionNote, Rows, UNREPORTED_MAX};
+use ledgermq_catalogue::{Item, JOINED, RetentionNote, Rows, UNREPORTED_MAX, Version};
 use ledgermq_protocol::names;
 use ledgermq_protocol::retention::RETENTION_MS;
-use ledgermq_state::command::{CATALOGUE_LEVEL, Command, ItemNote, NotedChange, PutTopic};
+use ledgermq_state::command::{CATALOGUE_LEVEL, CatalogueHead, ItemNote};
 use ledgermq_state::system_topics;
 use ledgermq_state::tables::Tables;
 use parking_lot::Mutex;
@@ -66,6 +66,19 @@ impl Rows for StoredRows<'_> {
     fn keys_under(&self, prefix: &str) -> Vec<String> {
         self.0.with_catalogue(|catalogue| catalogue.keys_under(prefix).map(ToString::to_string).collect())
     }
+
+    fn version(&self) -> Version {
+        self.0.catalogue_head().as_deref().map(version_of).unwrap_or_default()
+    }
+
+    fn number_of(&self, key: &str) -> u64 {
+        self.0.with_catalogue(|catalogue| catalogue.number_of(key))
+    }
+}
+
+/// Returns the version of the copy with this head.
+pub fn version_of(head: &CatalogueHead) -> Version {
+    Version { epoch: head.epoch, born_ms: head.born_ms, number: head.number }
 }
 
 impl CatalogueProgress {
@@ -169,68 +182,6 @@ impl Replica {
     /// Whether the catalogue keeps the settings of a topic.
     pub fn is_catalogued(&self, topic: &str) -> bool {
         !self.is_system_topic(topic) && !names::is_group_topic(topic)
-    }
-
-    /// Marks an operator's command as this group's own change, which the catalogue must take over
-    /// and must not undo. Any other command is returned as it is.
-    pub(crate) fn noted(&self, command: Command) -> Command {
-        let topic = |name: &String| Vec::from_iter(self.is_catalogued(name).then(|| Item::Topic(name.clone())));
-        let mode = |topic: &str, group: &str| Item::Mode { topic: topic.to_owned(), group: group.to_owned() };
-        let items = match &command {
-            Command::PutTopic(put) if put.replace => topic(&put.topic),
-            Command::DeleteTopic(delete) => topic(&delete.topic),
-            Command::PutSubscriptionGroup(put) if put.replace => vec![Item::ConsumerGroup(put.group.clone())],
-            Command::DeleteSubscriptionGroup(delete) => {
-                let modes = self.tables().topics_with_mode(&delete.group).into_iter().filter(|_| delete.clean_offsets);
-                let modes = modes.map(|topic| mode(&topic, &delete.group));
-                [Item::ConsumerGroup(delete.group.clone())]
-                    .into_iter()
-                    .chain(modes)
-                    .take(NotedChange::ITEMS_MAX)
-                    .collect()
-            }
-            Command::SetRequestMode(set) if self.is_catalogued(&set.topic) => vec![mode(&set.topic, &set.group)],
-            _ => Vec::new(),
-        };
-        self.noted_as(command, &items, 0)
-    }
-
-    /// Like `noted`, for these items. `for_all_ms` is 0 unless the change is meant for all
-    /// groups.
-    pub fn noted_as(&self, command: Command, items: &[Item], for_all_ms: u64) -> Command {
-        // An invalid command stays bare, so that its sender learns what is wrong with it.
-        if items.is_empty() || self.tables().level() < CATALOGUE_LEVEL || command.check().is_err() {
-            return command;
-        }
-        let after_order = |item| StoredRows(self.tables()).entry(item).last_order_ms().saturating_add(1);
-        let asked_ms = items.iter().map(after_order).fold(self.log.time_ms(), u64::max);
-        let mut keys = Vec::from_iter(items.iter().map(Item::key));
-        if let (Command::PutTopic(put), [Item::Topic(topic)]) = (&command, items)
-            && self.changes_retention(put)
-        {
-            keys.push(RetentionNote::Own { topic }.key());
-        }
-        let note = Some(ItemNote { for_all_ms, asked_ms, ..ItemNote::default() });
-        Command::NotedChange(NotedChange { command: command.encode(), items: keys, note, ..NotedChange::default() })
-    }
-
-    /// Like [`Self::noted`], for a topic's change that is meant for all groups. `sets_retention`
-    /// says that the operator has chosen the retention in `put`.
-    pub(crate) fn noted_for_all(&self, put: PutTopic, sets_retention: bool) -> Command {
-        let value = put.settings.attributes.get(RETENTION_MS).map(String::as_str);
-        let retention_key = sets_retention.then(|| RetentionNote::ForAll { topic: &put.topic, value }.key());
-        let item = Item::Topic(put.topic.clone());
-        let mut command = self.noted_as(Command::PutTopic(put), &[item], self.log.time_ms());
-        if let Command::NotedChange(noted) = &mut command {
-            noted.items.extend(retention_key);
-        }
-        command
-    }
-
-    /// Whether a command creates a topic, or gives it another retention.
-    fn changes_retention(&self, put: &PutTopic) -> bool {
-        let wanted = put.settings.attributes.get(RETENTION_MS);
-        self.tables().topic(&put.topic).is_none_or(|topic| topic.settings().attributes.get(RETENTION_MS) != wanted)
     }
 
     /// Returns the retentions for all groups that the catalogue may still lack, by their items'

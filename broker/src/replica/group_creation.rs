@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ledgermq_dledger::Outcome;
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::names;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::command::{Command, GroupSettings, PutSubscriptionGroup, PutTopic, TopicSettings};
 use ledgermq_state::stamp::{Answer, Refusal, check_room_for_group};
 
@@ -19,19 +20,35 @@ impl Replica {
     /// [`Self::ensure_group`] does.
     ///
     /// # Errors
-    /// Fails if a new group would exceed the limits on groups or their topics. Such a group could
-    /// never commit offsets, so it must get no messages.
+    /// Fails for an unwanted group, and if a new group would exceed the limits on groups or their
+    /// topics. Such a group could never commit offsets, so it must get no messages.
     pub(crate) fn admit_group(self: &Arc<Self>, group: &str) -> Result<(), Refusal> {
         let tables = self.tables();
         // Count the consumer groups before checking whether this one exists. In the other order,
         // the group could be created in between as the last one allowed, and would then be refused
         // although it exists.
         let (groups, group_topics) = (tables.group_count(), tables.group_topic_count());
+        if self.is_unwanted_group(group) {
+            let remark = format!(
+                "subscription group {group} does not exist, and auto_create_groups is false: correct its name, or \
+                 create it with `ledgermq admin subscription set`"
+            );
+            let refusal = Refusal::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark);
+            self.warn_of(&refusal);
+            return Err(refusal);
+        }
         if tables.group(group).is_none() {
             check_room_for_group(group, groups, group_topics).inspect_err(|refusal| self.warn_of(refusal))?;
         }
         self.ensure_group(group);
         Ok(())
+    }
+
+    /// Whether a consumer group is unknown, and `auto_create_groups` forbids its creation.
+    pub(crate) fn is_unwanted_group(&self, group: &str) -> bool {
+        !self.config().rules().auto_create_groups
+            && self.tables().group(group).is_none()
+            && !names::is_system_group(group)
     }
 
     fn warn_of(&self, refusal: &Refusal) {
@@ -48,6 +65,9 @@ impl Replica {
         let settings = self.tables().group(group);
         let has_topic = self.tables().topic(&retry_topic).is_some();
         if (settings.is_some() && has_topic) || !self.serves() || names::check_group(group).is_err() {
+            return;
+        }
+        if self.is_unwanted_group(group) {
             return;
         }
         {
@@ -91,6 +111,9 @@ impl Replica {
     /// Creates a subscription group as [`Self::ensure_group`] does, and waits briefly until it
     /// exists.
     pub(crate) async fn wait_for_group(self: &Arc<Self>, group: &str) {
+        if self.is_unwanted_group(group) {
+            return;
+        }
         self.ensure_group(group);
         let mut applied = self.applied.index.clone();
         let there = applied.wait_for(|_| self.tables().group(group).is_some());

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ledgermq_catalogue::{Item, Rows};
 use ledgermq_net::log_gate::LogGate;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -19,6 +20,7 @@ use ledgermq_state::stamp::Refusal;
 use parking_lot::Mutex;
 
 use super::Replica;
+use super::catalogue::StoredRows;
 
 /// The header field in which a Remoting request names its namespace.
 pub const NAMESPACE_FIELD: &str = "ns";
@@ -165,7 +167,12 @@ impl Replica {
             None => {
                 // Follow the topic's other Raft groups, so that one namespace gets all its queues.
                 let others = self.neighbours.now();
-                let owner = others.iter().filter(|it| it.is_in_service()).find_map(|it| it.owner_of(topic));
+                let copies = StoredRows(self.tables()).entry(&Item::Topic(topic.to_owned())).topics();
+                let elsewhere = copies.iter().filter(|(group, _)| **group != self.identity().broker_name);
+                let recorded = elsewhere.filter_map(|(_, copy)| copy.attributes.get(OWNER).cloned());
+                // A claim reaches this node's other replicas before it reaches the catalogue.
+                let unreported = others.iter().filter(|it| it.is_in_service()).filter_map(|it| it.owner_of(topic));
+                let owner = unreported.chain(recorded).next();
                 let owner = owner.unwrap_or_else(|| first.to_owned());
                 self.claim(topic, &owner);
                 owner
@@ -209,7 +216,7 @@ impl Replica {
             if let Some(mut settings) = settings.filter(|settings| !settings.attributes.contains_key(OWNER)) {
                 settings.attributes.insert(OWNER.to_owned(), owner);
                 let put = Command::PutTopic(PutTopic { topic: topic.clone(), settings, replace: true });
-                replica.log.call(replica.noted(put)).await;
+                replica.log.call(replica.noted(put, Default::default())).await;
                 // The topic's next change reads the applied state, and would drop the owner.
                 replica.catch_up().await;
             }

@@ -1,6 +1,9 @@
 //! Lookups in applied state that help to prepare a send, such as choosing a queue. Their results
 //! are only hints: the final checks happen later, in log order.
 
+use ledgermq_catalogue::{Home, Item, home};
+
+use super::catalogue::StoredRows;
 use super::{Replica, wall_clock_ms};
 
 impl Replica {
@@ -18,10 +21,19 @@ impl Replica {
         self.neighbours.find(knows).is_some()
     }
 
-    /// Returns the only broker group in which a topic with deduplication may exist, if a replica on
-    /// this node knows it.
-    pub(crate) fn home_elsewhere(&self, topic: &str) -> Option<String> {
-        self.neighbours_having(topic).into_iter().find(|(_, alone)| *alone).map(|(name, _)| name)
+    /// Returns where a topic lives that this group lacks.
+    pub(crate) fn home_of(&self, topic: &str) -> Home {
+        let note = self.note_on(&Item::Topic(topic.to_owned()));
+        let recorded = home(&StoredRows(self.tables()), &self.identity().broker_name, topic, note.as_ref());
+        // No catalogue knows a topic below level 3, or one that was made without the ordering
+        // group. A second copy would break its deduplication, so the node's other replicas count
+        // too.
+        match self.neighbours_having(topic).into_iter().find(|(_, is_alone)| *is_alone) {
+            Some((group, _)) if recorded == Home::Nowhere => {
+                Home::Elsewhere { groups: vec![group], deduplicates: true, is_automatic: false }
+            }
+            _ => recorded,
+        }
     }
 
     /// Returns the broker groups on this node that have the topic. Each comes with whether the

@@ -48,8 +48,8 @@ pub use access::{ACCESS_LEVEL, QUOTA_LEVEL, SetAccess};
 pub(crate) use account::BOOKING_LEN_MAX;
 pub use account::{ACCOUNT_LEVEL, AccountName, Booked, Booking, InheritBooks, InheritedBook};
 pub use catalogue::{
-    CATALOGUE_LEVEL, CatalogueHead, ItemNote, NotedChange, NumberedRow, ROW_KEY_LEN_MAX, ROW_VALUE_LEN_MAX,
-    SetCatalogue,
+    BORDER_PREFIX, CATALOGUE_LEVEL, CatalogueHead, ItemNote, LEASED, NotedChange, NumberedRow, ORDER_LEVEL,
+    ROW_KEY_LEN_MAX, ROW_VALUE_LEN_MAX, SetCatalogue,
 };
 pub use dedup::{DEDUP, DEDUP_ID_BYTES, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DedupLimits};
 pub use error::CommandError;

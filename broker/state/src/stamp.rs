@@ -6,6 +6,7 @@
 //! one-way offset commits --> OffsetBuffer -- every 200 ms, one command --> handler side proposes it
 //! ```
 
+mod border;
 mod budget;
 mod dedup;
 mod item;
@@ -34,6 +35,8 @@ pub use stamper::{BrokerStamper, LOCKS_MAX, OFFSETS_MAX, RECORDS_PER_ITEM_MAX};
 pub use timers::{Purpose, TimerItem, TimerMove};
 
 pub use budget::check_room_for_group;
+pub use dedup::DEDUP_BYTES_MAX;
+pub use send::noted_as_created;
 pub use stamped_time::StampedTime;
 pub use stamper::{check_level, incarnation_of};
 pub use timers::{already_ended, too_late};

@@ -14,6 +14,7 @@ mod catalogue;
 mod dedup;
 mod group_use;
 mod history;
+mod lease;
 mod link;
 mod locks;
 mod member_filters;
@@ -42,6 +43,7 @@ pub use account::{AccountEffect, Accounts, QueueBacklog, Statement};
 pub use catalogue::{Catalogue, CatalogueChange, CatalogueRow, RowVersion, TOMBSTONES_MAX};
 pub use dedup::{CopyId, DedupWindow, FirstCopy};
 pub use history::History;
+pub use lease::Lease;
 pub use locks::{GroupQueue, QueueLock};
 pub use offsets::{CommittedOffset, GroupOffset};
 pub use pops::HandedOutMessage;
@@ -89,6 +91,8 @@ pub struct Tables {
     catalogue: RwLock<Catalogue>,
     catalogue_head: watch::Sender<Option<Arc<CatalogueHead>>>,
     notes: RwLock<BTreeMap<Arc<str>, ItemNote>>,
+    /// The leader's lease from the ordering group. The task that follows the catalogue writes it.
+    pub lease: Lease,
     link: RwLock<Option<Arc<LinkRow>>>,
     /// Follows from `link`, and spares each pull that lock.
     is_mirror: AtomicBool,

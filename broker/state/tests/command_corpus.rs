@@ -64,7 +64,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::NotedChange(NotedChange {
                 command: Command::PutTopic(put.clone()).encode(),
                 items: vec!["topic/orders".into()],
-                note: Some(ItemNote { asked_index: 7, for_all_ms: 300, deletion: 3, asked_ms: 0 }),
+                note: Some(ItemNote { asked_index: 7, for_all_ms: 300, deletion: 3, ..ItemNote::default() }),
                 planned_index: Some(6),
                 spares_messages: false,
             }),

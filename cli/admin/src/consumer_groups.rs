@@ -9,21 +9,22 @@ use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
 use crate::catalogue::{self, Order, Outcome};
 use crate::census;
 use crate::cluster::Cluster;
+use crate::concurrent;
 use crate::error::{Error, Result};
 use crate::existence::{self, Names};
 use crate::losses::{Loss, Preview};
 
 /// Returns the settings of the group `only`, or of all groups, sorted by group. Each entry has the
 /// broker names that store those settings. A group has several entries if its copies differ.
-/// The broker names in `down` are not asked.
+/// The broker names that are down or in `down` are not asked.
 pub async fn list(
     cluster: &Cluster,
     only: Option<&str>,
     down: &[String],
 ) -> Result<Vec<(Vec<String>, SubscriptionGroupConfig)>> {
     let mut groups: BTreeMap<String, Vec<(String, SubscriptionGroupConfig)>> = BTreeMap::new();
-    for broker_name in cluster.broker_names().await?.into_iter().filter(|name| !down.contains(name)) {
-        for (group, config) in cluster.admin.subscription_groups(&broker_name).await? {
+    for broker_name in catalogue::survey(cluster, &[]).await?.up.iter().filter(|name| !down.contains(name)) {
+        for (group, config) in cluster.admin.subscription_groups(broker_name).await? {
             if only.is_none_or(|only| only == group) {
                 groups.entry(group).or_default().push((broker_name.clone(), config));
             }
@@ -38,23 +39,7 @@ pub async fn list(
 /// Creates a group or changes its settings, on all broker names. Returns those that have the
 /// change, and those that take it when they return.
 pub async fn save(cluster: &Cluster, group: &str, change: &Change) -> Result<Outcome> {
-    let order = Order::PutConsumerGroup { group: group.to_owned(), change: change.clone() };
-    let mut outcome = catalogue::order(cluster, &order).await?;
-    let mut known = BTreeMap::new();
-    for broker_name in cluster.broker_names().await?.into_iter().filter(|name| !outcome.covers(name)) {
-        let config = cluster.admin.subscription_groups(&broker_name).await?.remove(group);
-        known.insert(broker_name, config);
-    }
-    // A broker name that lacks the group starts from the others' settings, such as its order.
-    let elsewhere = known.values().flatten().next().cloned().unwrap_or_else(|| SubscriptionGroupConfig::new(group));
-    for (broker_name, config) in known {
-        let mut config = config.unwrap_or_else(|| elsewhere.clone());
-        change.apply(&mut config);
-        cluster.admin.put_subscription_group(&broker_name, &config).await?;
-        outcome.done.push(broker_name);
-    }
-    outcome.done.sort();
-    Ok(outcome)
+    catalogue::order(cluster, &Order::PutConsumerGroup { group: group.to_owned(), change: change.clone() }).await
 }
 
 /// A planned deletion of consumer groups with their offsets.
@@ -70,6 +55,12 @@ impl Deletion {
     /// groups' pending retries and dead letters.
     pub async fn plan(cluster: &Cluster, groups: &[String], with_messages: bool) -> Result<Deletion> {
         Ok(Deletion { groups: existence::consumer_groups(cluster, groups, with_messages).await?, with_messages })
+    }
+
+    /// Returns the Raft groups that keep the consumer groups, because they are down together with
+    /// the ordering group.
+    pub fn missed(&self) -> Vec<String> {
+        self.groups.survey.missed()
     }
 
     /// Returns the messages that the groups have not consumed.
@@ -101,21 +92,24 @@ impl Deletion {
     /// Deletes the groups that exist, and passes each to `on_deleted`. Then fails if any did not
     /// exist.
     pub async fn execute(&self, cluster: &Cluster, mut on_deleted: impl FnMut(&str)) -> Result<()> {
-        for group in &self.groups.known {
-            let outcome = catalogue::order(cluster, &Order::DeleteConsumerGroup { group: group.clone() }).await?;
-            for broker_name in cluster.broker_names().await?.iter().filter(|name| !outcome.covers(name)) {
-                cluster.admin.delete_subscription_group(broker_name, group).await?;
+        let deletion = |group: &String| Order::DeleteConsumerGroup { group: group.clone() };
+        let (deletions, mut deleted) = (Vec::from_iter(self.groups.known.iter().map(deletion)), Vec::new());
+        let note = |deletion: &Order, _: &Outcome| {
+            if let Order::DeleteConsumerGroup { group } = deletion {
+                deleted.push(group.clone());
             }
-            for topic in [names::retry_topic(group), names::dlq_topic(group)].into_iter().filter(|_| self.with_messages)
-            {
-                let outcome =
-                    catalogue::order(cluster, &Order::DeleteTopic { topic: topic.clone(), groups: Vec::new() }).await?;
-                if !cluster.broker_names().await?.iter().all(|name| outcome.covers(name)) {
-                    cluster.admin.delete_topic(&topic).await?;
-                }
-            }
-            on_deleted(group);
+        };
+        let result = catalogue::delete(cluster, &self.groups.survey, &deletions, note).await;
+        if self.with_messages && !deleted.is_empty() {
+            let topics = Vec::from_iter(deleted.iter().flat_map(|it| [names::retry_topic(it), names::dlq_topic(it)]));
+            let deletion = |topic: &String| Order::DeleteTopic { topic: topic.clone(), groups: Vec::new() };
+            let (survey, deletions) =
+                (catalogue::survey(cluster, &[]).await?, Vec::from_iter(topics.iter().map(deletion)));
+            catalogue::delete(cluster, &survey, &deletions, |_, _| {}).await?;
+            concurrent::all(topics.iter().map(|topic| cluster.admin.delete_topic_route(topic))).await;
         }
+        deleted.iter().for_each(|group| on_deleted(group));
+        result?;
         self.groups.check()
     }
 }

@@ -4,6 +4,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 
 use ledgermq_bootstrap::config::LIVE_KEYS;
+use ledgermq_catalogue::Item;
 use ledgermq_client::{CallError, ConfigError, PullError, SendError, UnpackError};
 use ledgermq_protocol::acl::Mode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -81,6 +82,8 @@ pub enum Error {
     HoldingsUnknown(String),
     #[error("{0}")]
     NotFounded(String),
+    #[error("other orders on the same node, group or setting keep coming first: run the command again")]
+    OrderOvertaken,
     #[error("another operator has taken back the order for {0}")]
     OrderTakenBack(String),
     #[error(
@@ -103,6 +106,22 @@ pub enum Error {
     LevelUnconfirmed(Box<Error>),
     #[error("the format level of all groups was raised, but their status cannot be shown")]
     LevelRaised(#[source] Box<Error>),
+
+    // Orders.
+    #[error("{0} was not changed, because somebody else has changed it meanwhile: run the command again")]
+    ChangedMeanwhile(Item),
+    #[error(
+        "{group} refuses the change{}: {remark}",
+        if done.is_empty() { String::new() } else { format!(", which stays in {}", done.join(", ")) }
+    )]
+    RefusedBy { group: String, remark: String, done: Vec<String> },
+    #[error(
+        "neither {0} nor the ordering group is within reach, so the change cannot reach {0}: see `ledgermq admin \
+         health`, and run the command again when one of them is back"
+    )]
+    Missed(String),
+    #[error("the cluster has no catalogue yet: upgrade all nodes, then run `ledgermq admin upgrade finish`")]
+    NoCatalogue,
 
     // Settings and metrics.
     #[error("unknown setting {key}. These settings can be changed: {}", LIVE_KEYS.join(", "))]

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ledgermq_client::CallError;
 use ledgermq_protocol::names;
 
-use crate::catalogue;
+use crate::catalogue::{self, Survey};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
@@ -18,18 +18,25 @@ pub struct Names {
     unknown: Vec<String>,
     /// What the names stand for, as shown in error messages: "topic" or "consumer group".
     noun: &'static str,
+    /// The cluster at the moment of the lookup.
+    pub(crate) survey: Survey,
 }
 
 impl Names {
     /// Splits `names` into existing and unknown ones. If a leader did not respond, all names count
     /// as existing, and the command itself reports the outcome.
-    fn new(noun: &'static str, names: &[String], unknown: Result<BTreeSet<&String>, CallError>) -> Result<Names> {
+    fn new(
+        noun: &'static str,
+        survey: Survey,
+        names: &[String],
+        unknown: Result<BTreeSet<&String>, CallError>,
+    ) -> Result<Names> {
         let unknown = match unknown {
             Err(CallError::GaveUp { .. }) => BTreeSet::new(),
             other => other?,
         };
         let (unknown, known) = names.iter().cloned().partition(|name| unknown.contains(name));
-        Ok(Names { known, unknown, noun })
+        Ok(Names { known, unknown, noun, survey })
     }
 
     /// Fails unless all names exist.
@@ -44,26 +51,28 @@ impl Names {
 
 /// Looks up which of the topics exist.
 pub async fn topics(cluster: &Cluster, topics: &[String]) -> Result<Names> {
-    let broker_names = cluster.broker_names().await?;
+    let survey = catalogue::survey(cluster, topics).await?;
+    let broker_names = Vec::from_iter(survey.up.iter().cloned());
     let unknown = async {
         let mut unknown = BTreeSet::new();
         for topic in topics {
             // The catalogue also knows the topics of a Raft group that is down.
-            let is_recorded =
-                catalogue::topic(cluster, topic).await.is_ok_and(|it| it.is_some_and(|it| !it.is_empty()));
+            let is_recorded = survey.copies_of(topic).is_some_and(|copies| !copies.is_empty());
             if !is_recorded && !has_topic(cluster, &broker_names, topic).await? {
                 unknown.insert(topic);
             }
         }
         Ok(unknown)
     };
-    Names::new("topic", topics, unknown.await)
+    let unknown = unknown.await;
+    Names::new("topic", survey, topics, unknown)
 }
 
 /// Looks up which of the consumer groups exist. A group exists while it has settings or offsets.
 /// With `with_messages`, it also counts as existing if only its retry or dead-letter topic is left.
 pub async fn consumer_groups(cluster: &Cluster, groups: &[String], with_messages: bool) -> Result<Names> {
-    let broker_names = cluster.broker_names().await?;
+    let survey = catalogue::survey(cluster, &[]).await?;
+    let broker_names = Vec::from_iter(survey.up.iter().cloned());
     let unknown = async {
         let mut unknown: BTreeSet<&String> = groups.iter().collect();
         for broker_name in &broker_names {
@@ -77,7 +86,7 @@ pub async fn consumer_groups(cluster: &Cluster, groups: &[String], with_messages
         }
         Ok(unknown)
     };
-    Names::new("consumer group", groups, unknown.await)
+    Names::new("consumer group", survey, groups, unknown.await)
 }
 
 async fn has_remains(

@@ -13,6 +13,7 @@
 //! A module imports only from its own line and the lines below (`tests/tests/layers.rs` checks it).
 //!
 //! ```text
+//! apply                           one file that describes the cluster
 //! rights, dead_letters, reset     ACL entries; messages that were given up; moves a group's offsets
 //! journey                         what each consumer group has done with one message
 //! account                         what has become of a consumer group's messages
@@ -27,11 +28,11 @@
 //! links                           the copies of RocketMQ's broker names
 //! delayed, census                 lists the delayed messages; sums up topics and consumer groups
 //! settings                        shows and changes the settings of Raft groups
-//! catalogue                       reads and changes the record of the whole cluster
 //! upgrade, history                raises the data format level; past Raft terms
 //! members, transactions           changes members and leaders; decides half messages
 //! replicas, member_name           the status of all replicas; a member by its id or address
 //! placement                       nodes, Raft groups and the moves of replicas
+//! catalogue                       surveys the cluster, and gives orders
 //! as_node, invitation             requests with a node's keys; what a new replica must know
 //! cluster, nodes                  the clients of one cluster; finds a group's leader
 //! checkup                         which members are up, and which one leads
@@ -43,6 +44,7 @@
 #![forbid(unsafe_code)]
 
 pub mod account;
+pub mod apply;
 pub mod as_node;
 pub mod backup;
 pub mod catalogue;

@@ -1,5 +1,6 @@
 //! Parses and formats times for operators. Times are always shown in UTC, as in the brokers' logs.
 
+use std::fmt;
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,9 +10,123 @@ use crate::error::{Error, Result};
 
 const DAY_S: i64 = 86_400;
 
+/// The start of the year 2000. No broker has stored a message before it.
+const PLAUSIBLE_MS_MIN: i64 = 946_684_800_000;
+
+/// A time from another machine's clock may be this far ahead without a warning.
+const CLOCK_SLACK_MS: i64 = 5_000;
+
+/// No time zone is further ahead of UTC.
+const ZONE_AHEAD_MS_MAX: i64 = 14 * 3_600_000;
+
 /// Description of the formats that `--time` and similar options accept.
 const FORMS: &str = "ms since 1970, a time ago (90s, 10m, 2h, 3d), a time in UTC (2026-12-18 or \
     2026-12-18T16:00:00), or a time with its UTC offset (2026-12-18T18:00:00+02:00)";
+
+/// A time that an operator has written, as it was understood. Tools show it before they act.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reading {
+    /// The time in ms since 1970.
+    pub ms: i64,
+    /// Why the operator has probably meant another time.
+    pub doubt: Option<Doubt>,
+    /// What the operator has probably meant to write. Only a doubtful time has this.
+    pub spelling: Option<Spelling>,
+}
+
+/// Why a time is probably a mistake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Doubt {
+    /// The time is before the year 2000.
+    Early,
+    /// The time has not come yet.
+    Future,
+}
+
+/// The probable spelling of a doubtful time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Spelling {
+    /// The digits were no milliseconds. This text says what they probably stand for.
+    OfDigits(String),
+    /// The time was probably local. The text has an example offset, because the zone is unknown.
+    WithOffset(String),
+}
+
+impl Reading {
+    /// Reads a time that should be in the past. The time is that of [`parse`].
+    pub fn of_past(text: &str, now_ms: i64) -> Result<Reading> {
+        Reading::new(text, now_ms, now_ms.saturating_add(CLOCK_SLACK_MS))
+    }
+
+    /// Reads a due time, which may be in the future.
+    pub fn of_due(text: &str, now_ms: i64) -> Result<Reading> {
+        const TEN_YEARS_MS: i64 = 3_650 * DAY_S * 1_000;
+        Reading::new(text, now_ms, now_ms.saturating_add(TEN_YEARS_MS))
+    }
+
+    fn new(text: &str, now_ms: i64, plausible_ms_max: i64) -> Result<Reading> {
+        let ms = parse(text, now_ms)?;
+        // Scripts write 0 for "from the start".
+        if text == "0" || (PLAUSIBLE_MS_MIN..=plausible_ms_max).contains(&ms) {
+            return Ok(Reading { ms, doubt: None, spelling: None });
+        }
+        let doubt = if ms < PLAUSIBLE_MS_MIN { Doubt::Early } else { Doubt::Future };
+        let is_plausible = |meant: &String| {
+            parse(meant, now_ms).is_ok_and(|ms| (PLAUSIBLE_MS_MIN..=plausible_ms_max + ZONE_AHEAD_MS_MAX).contains(&ms))
+        };
+        let may_be_local = doubt == Doubt::Future && ms - now_ms <= ZONE_AHEAD_MS_MAX;
+        let spelling = if number::<i64>(text).is_some() {
+            meant_by_digits(text).filter(is_plausible).map(Spelling::OfDigits)
+        } else if may_be_local && split_offset(text).is_none() {
+            Some(Spelling::WithOffset(format!("{}+08:00", written(ms).replace(' ', "T"))))
+        } else {
+            None
+        };
+        Ok(Reading { ms, doubt: Some(doubt), spelling })
+    }
+
+    /// Returns the date and the time of day, with the zone.
+    pub fn in_utc(&self) -> String {
+        // `written` takes 0 for a time that is not set.
+        format!("{} UTC", written(self.ms.max(1)))
+    }
+
+    /// Returns the doubt with the probable spelling, as one text.
+    pub fn warning(&self) -> Option<String> {
+        let doubt = match self.doubt? {
+            Doubt::Early => format!("{} is before any message", self.in_utc()),
+            Doubt::Future => format!("{} is in the future", self.in_utc()),
+        };
+        Some(match &self.spelling {
+            Some(Spelling::OfDigits(meant)) => format!("{doubt}. Digits are ms since 1970: did you mean {meant}?"),
+            Some(Spelling::WithOffset(example)) => format!("{doubt}. A local time needs its offset, as in {example}"),
+            None => doubt,
+        })
+    }
+}
+
+impl fmt::Display for Reading {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({} ms)", self.in_utc(), self.ms)
+    }
+}
+
+/// Guesses by their count what ASCII digits stand for, if they are no milliseconds.
+fn meant_by_digits(digits: &str) -> Option<String> {
+    let date = || format!("{}-{}-{}", &digits[..4], &digits[4..6], &digits[6..8]);
+    match digits.len() {
+        // A time ago without its unit.
+        1..=4 => Some(format!("{digits}m")),
+        8 => Some(date()),
+        // Seconds, as of `date +%s`.
+        10 => Some(format!("{digits}000")),
+        12 => Some(format!("{}T{}:{}", date(), &digits[8..10], &digits[10..])),
+        14 => Some(format!("{}T{}:{}:{}", date(), &digits[8..10], &digits[10..12], &digits[12..])),
+        // Microseconds and nanoseconds.
+        16 | 19 => Some(digits[..13].to_owned()),
+        _ => None,
+    }
+}
 
 /// Returns this machine's time in ms since 1970.
 pub fn now_ms() -> i64 {
@@ -120,6 +235,34 @@ mod tests {
         ] {
             assert_eq!(parse(text, NOW).unwrap(), ms, "{text}");
         }
+    }
+
+    /// A reset to a misread time skips or repeats a whole backlog.
+    #[test]
+    fn a_doubtful_time_gets_its_probable_spelling() {
+        const NOW: i64 = 1_700_000_000_000;
+        let warning = |text| Reading::of_past(text, NOW).unwrap().warning();
+        for (text, doubt, end) in [
+            ("1699999999", "1970-01-20 16:13:19 UTC is before", "mean 1699999999000?"),
+            ("20231102", "1970", "mean 2023-11-02?"),
+            ("202311021530", "1976", "mean 2023-11-02T15:30?"),
+            ("20231102153007", "future", "mean 2023-11-02T15:30:07?"),
+            ("1699999999000123", "future", "mean 1699999999000?"),
+            ("30", "1970", "mean 30m?"),
+            ("2023-11-15 05:13", "future", "as in 2023-11-15T05:13:00+08:00"),
+            ("2023-11-15 05:13+01:00", "future", "future"),
+            ("2032-11-14", "future", "future"),
+            ("99999999", "1970", "any message"),
+            ("9223372036854775807", "future", "future"),
+        ] {
+            let warning = warning(text).expect(text);
+            assert!(warning.contains(doubt) && warning.ends_with(end), "{text}: {warning}");
+        }
+        for text in ["0", "0s", "2h", "1700000001000", "2023-11-15 05:13+08:00"] {
+            assert_eq!(warning(text), None, "{text}");
+        }
+        assert_eq!(Reading::of_due("2024-01-01", NOW).unwrap().doubt, None);
+        assert_eq!(Reading::of_past("0", NOW).unwrap().to_string(), "1970-01-01 00:00:00 UTC (0 ms)");
     }
 
     #[test]

@@ -8,19 +8,21 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-use ledgermq_client::{CallError, Cause};
+use ledgermq_client::CallError;
 use ledgermq_net::wait::Wait;
 pub use ledgermq_placement::{
     Balancing, Finding, FindingKind, GroupState, Layout, Order, Overview, Reason, Refusal, Settings, Transfer,
     find_node, findings, forecast,
 };
 use ledgermq_placement::{LAYOUT_LEVEL, Request, next_group_names};
+use ledgermq_protocol::extension::code;
 use ledgermq_protocol::raft_status::RaftStatus;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use serde_json::Value;
 
 pub use self::follow::{Goal, Pending, follow};
 pub use self::rows::{GroupRow, NodeRow, NodeState, groups, nodes};
+use crate::catalogue::{self, Survey};
 use crate::checkup::{Checkup, Group};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -130,38 +132,62 @@ fn body(request: &Request) -> Value {
     serde_json::to_value(request).expect("a request has only text keys")
 }
 
-/// Sends the request to one listed member after the other, until a balancer answers.
+/// Sends the request until a balancer answers. An order that another one has overtaken is planned
+/// again, because the balancer checks it against the newest layout.
 async fn ask(cluster: &Cluster, request: &Request) -> Result<Overview> {
+    for _ in 0..catalogue::PLANS_MAX {
+        // A node supplies the version of an order that names none.
+        let survey = if changes(request) { catalogue::survey(cluster, &[]).await.ok() } else { None };
+        if let Some(overview) = ask_members(cluster, request, survey.filter(Survey::checks_orders)).await? {
+            return Ok(overview);
+        }
+        tokio::time::sleep(catalogue::PAUSE).await;
+    }
+    Err(Error::OrderOvertaken)
+}
+
+fn changes(request: &Request) -> bool {
+    request.order.is_some() && !request.is_dry_run
+}
+
+/// Asks one listed member after the other. Returns `None` if a later order has come first.
+async fn ask_members(cluster: &Cluster, request: &Request, survey: Option<Survey>) -> Result<Option<Overview>> {
     let mut for_balancer = Wait::up_to(BALANCER_TIMEOUT, "a balancer");
     let mut for_broker = Wait::up_to(2 * BALANCER_TIMEOUT, "a listed broker");
-    let body = body(request);
-    let changes = request.order.is_some() && !request.is_dry_run;
+    let (body, planned) = (body(request), survey.as_ref().and_then(Survey::new_plan).map(|it| catalogue::json(&it)));
+    let (awake, mut doubt) = (survey.and_then(|survey| survey.node), None::<CallError>);
     loop {
         let mut listed: Vec<_> = cluster.brokers().await?.into_values().flat_map(|it| it.broker_addrs).collect();
         // Leaders have the lowest broker id, and are the most likely to run.
-        listed.sort();
+        listed.sort_by_key(|(id, address)| (Some(address) != awake.as_ref(), *id, address.clone()));
         for (_, address) in listed {
-            let answer = match changes {
-                true => cluster.admin.change_placement(&address, &body).await,
-                false => cluster.admin.placement(&address, &body).await,
+            let answer = match &planned {
+                Some(planned) => cluster.admin.planned_order(&address, code::LEDGER_PLACEMENT, &body, planned).await,
+                None if changes(request) => cluster.admin.change_placement(&address, &body).await.map(Some),
+                None => cluster.admin.placement(&address, &body).await.map(Some),
             };
             let malformed = |why: serde_json::Error| CallError::Malformed { addr: address, why: why.to_string() };
             match answer {
-                Ok(overview) => return Ok(serde_json::from_value(overview).map_err(malformed)?),
+                Ok(Some(overview)) => return Ok(Some(serde_json::from_value(overview).map_err(malformed)?)),
+                Ok(None) => return doubt.map_or(Ok(None), |doubt| Err(doubt.into())),
                 Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
                     return Err(Error::TooOldToPlace);
                 }
-                Err(error) if error.is_denied() || error.outcome_unknown() => return Err(error.into()),
-                Err(error) if !may_pass(&error) => return Err(Error::of_order(error)),
-                Err(error) => for_balancer.pause().await.map_err(|_| Error::NoBalancer(error))?,
+                // Only an order with a plan may be repeated.
+                Err(error) if error.is_denied() || (error.outcome_unknown() && planned.is_none()) => {
+                    return Err(error.into());
+                }
+                Err(error) if !catalogue::may_pass(&error) => return Err(Error::of_order(error)),
+                Err(error) => {
+                    let has_time = for_balancer.pause().await.is_ok();
+                    match (has_time, error.outcome_unknown()) {
+                        (true, true) => doubt = Some(error),
+                        (true, false) => {}
+                        (false, _) => return Err(Error::NoBalancer(doubt.unwrap_or(error))),
+                    }
+                }
             }
         }
         for_broker.pause().await.map_err(|_| Error::NoBroker)?;
     }
-}
-
-/// Whether another node, or a later attempt, may get an answer.
-fn may_pass(error: &CallError) -> bool {
-    matches!(error, CallError::GaveUp { cause: Cause::Request(_), .. })
-        || matches!(error.code(), Some(ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::SYSTEM_BUSY))
 }

@@ -8,14 +8,11 @@ use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::retention::{Forecast, ForecastQuery};
 use ledgermq_protocol::settings_text::Settings;
 
-use crate::catalogue::{self, Order};
+pub use crate::catalogue::OWN;
+use crate::catalogue::{self, Order, Outcome, Survey};
 use crate::cluster::Cluster;
 use crate::concurrent;
 use crate::error::{Error, Result};
-
-/// Marks the `broker.toml` keys among the settings that a broker reports. The other reported keys
-/// are RocketMQ's names for the same settings.
-pub const OWN: &str = "ledgermq.";
 
 /// Prefix of the keys that control how long messages are kept.
 const RETENTION: &str = "retention_";
@@ -23,10 +20,10 @@ const RETENTION: &str = "retention_";
 /// Maximum wait for a forecast. A group that is down must not hold up the cure of a full disk.
 const FORECAST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the effective settings of the Raft group `only`, or of all Raft groups.
+/// Returns the effective settings of the Raft group `only`, or of all Raft groups that are up.
 pub async fn list(cluster: &Cluster, only: Option<&str>) -> Result<BTreeMap<String, Settings>> {
-    let mut settings = BTreeMap::new();
-    for group in chosen_groups(cluster, only).await? {
+    let (survey, mut settings) = (catalogue::survey(cluster, &[]).await?, BTreeMap::new());
+    for group in chosen_groups(&survey, only)?.into_iter().filter(|group| only.is_some() || survey.up.contains(group)) {
         settings.insert(group.clone(), of_group(cluster, &group).await?);
     }
     Ok(settings)
@@ -38,6 +35,7 @@ pub struct Change {
     /// The Raft groups that will change.
     pub groups: Vec<String>,
     is_for_all: bool,
+    survey: Survey,
     values: Settings,
 }
 
@@ -45,15 +43,17 @@ impl Change {
     /// Plans a change of the Raft group `only`, or of all Raft groups. Numbers have no unit. An
     /// empty value restores the value from `broker.toml`.
     pub async fn plan(cluster: &Cluster, only: Option<&str>, values: Settings) -> Result<Change> {
-        let groups = chosen_groups(cluster, only).await?;
+        let survey = catalogue::survey(cluster, &[]).await?;
+        let groups = chosen_groups(&survey, only)?;
         // A broker of a later release can know keys that this program does not.
         if values.keys().any(|key| !LIVE_KEYS.contains(&key.as_str())) {
-            let known: Vec<String> = of_group(cluster, &groups[0]).await?.into_keys().collect();
+            let known: Vec<String> =
+                of_group(cluster, survey.up.first().unwrap_or(&groups[0])).await?.into_keys().collect();
             if let Some(key) = values.keys().find(|key| !is_config_key(key, known.iter().map(String::as_str))) {
                 return Err(Error::UnknownSetting { key: key.clone(), known });
             }
         }
-        Ok(Change { groups, is_for_all: only.is_none(), values })
+        Ok(Change { groups, is_for_all: only.is_none(), survey, values })
     }
 
     /// Whether the change can delete messages, and therefore needs a confirmation.
@@ -65,6 +65,9 @@ impl Change {
     pub async fn forecasts(&self, cluster: &Cluster) -> BTreeMap<String, Option<WithLosses<Forecast>>> {
         let query = &ForecastQuery { values: self.values.clone().into_iter().collect() };
         let ask = |group: String| async move {
+            if self.survey.down.contains(&group) {
+                return (group, None);
+            }
             let asking =
                 tokio::time::timeout(FORECAST_TIMEOUT, cluster.admin.retention_forecast_with_losses(&group, query));
             let forecast = asking.await.ok().and_then(Result::ok);
@@ -73,16 +76,20 @@ impl Change {
         concurrent::all(self.groups.iter().cloned().map(ask)).await.into_iter().collect()
     }
 
-    /// Changes the catalogue unless one Raft group was chosen, and then each group that is up.
-    /// Returns what those groups report for the keys, and the groups that are down.
+    /// Makes the change. Returns what the groups that are up report for the keys, and the groups
+    /// that are down.
     pub async fn execute(self, cluster: &Cluster) -> Result<(BTreeMap<String, Settings>, Vec<String>)> {
-        let order = Order::Settings { values: self.values.clone().into_iter().collect() };
-        let down = if self.is_for_all { catalogue::order(cluster, &order).await?.down } else { Vec::new() };
-        let request = self.values.iter().map(|(key, value)| (format!("{OWN}{key}"), value.clone())).collect();
+        let values = self.values.clone().into_iter().collect();
+        let order = match self.is_for_all {
+            true => Order::Settings { values },
+            false => Order::SettingsIn { group: self.groups[0].clone(), values },
+        };
+        let Outcome { done, down, missed, .. } = catalogue::order(cluster, &order).await?;
+        if let Some(group) = missed.into_iter().find(|_| !self.is_for_all) {
+            return Err(Error::Missed(group));
+        }
         let mut changed = BTreeMap::new();
-        // A group that has the values gets the request too, which ends the pause after a restore.
-        for group in self.groups.into_iter().filter(|group| !down.contains(group)) {
-            cluster.admin.change_settings(&group, &request).await?;
+        for group in done {
             let mut settings = of_group(cluster, &group).await?;
             settings.retain(|key, _| self.values.contains_key(key));
             changed.insert(group, settings);
@@ -97,8 +104,8 @@ pub(crate) async fn of_group(cluster: &Cluster, group: &str) -> Result<Settings>
 }
 
 /// Returns at least one group.
-async fn chosen_groups(cluster: &Cluster, only: Option<&str>) -> Result<Vec<String>> {
-    let groups = cluster.broker_names().await?;
+fn chosen_groups(survey: &Survey, only: Option<&str>) -> Result<Vec<String>> {
+    let groups = Vec::from_iter(survey.up.union(&survey.down).cloned());
     match only {
         None => Ok(groups),
         Some(only) if groups.iter().any(|group| group == only) => Ok(vec![only.to_owned()]),

@@ -25,7 +25,9 @@ pub use self::leave::Leave;
 pub use self::purge::Purge;
 pub use self::retention::Retention;
 pub use self::withdrawal::Withdrawal;
+use crate::catalogue::{self, Order, Outcome};
 use crate::cluster::Cluster;
+use crate::concurrent;
 use crate::error::Result;
 use crate::existence::{self, Names};
 use crate::losses::{Loss, Preview};
@@ -43,11 +45,11 @@ pub async fn list(cluster: &Cluster) -> Result<Vec<String>> {
 /// Returns the Raft groups that are out of reach together with the ordering group. They may still
 /// run beyond a partition.
 pub async fn missed_groups(cluster: &Cluster) -> Result<Vec<String>> {
-    Ok(copies::Groups::read(cluster).await?.missed)
+    Ok(catalogue::survey(cluster, &[]).await?.missed())
 }
 
 /// Like [`list`], without the topics that brokers and consumer groups have for themselves.
-async fn list_of_users(cluster: &Cluster) -> Result<Vec<String>> {
+pub async fn list_of_users(cluster: &Cluster) -> Result<Vec<String>> {
     let listed = cluster.brokers().await?;
     let is_own = |name: &str| {
         let names_broker = |it: &BrokerData| {
@@ -152,22 +154,25 @@ impl Deletion {
     /// Deletes the topics that exist, and passes each to `on_deleted`. Then fails if any did not
     /// exist.
     pub async fn execute(&self, cluster: &Cluster, mut on_deleted: impl FnMut(&str, &Unreached)) -> Result<()> {
-        let missed = missed_groups(cluster).await?;
-        for name in &self.topics.known {
-            on_deleted(
-                name,
-                &Unreached {
-                    down: copies::delete_all(cluster, name).await?,
-                    missed: missed.clone(),
-                    silent: Vec::new(),
-                },
-            );
-        }
+        let deletion = |name: &String| Order::DeleteTopic { topic: name.clone(), groups: Vec::new() };
+        let (deletions, mut deleted) = (Vec::from_iter(self.topics.known.iter().map(deletion)), Vec::new());
+        let note = |deletion: &Order, Outcome { down, missed, .. }: &Outcome| {
+            if let Order::DeleteTopic { topic, .. } = deletion {
+                deleted.push((
+                    topic.clone(),
+                    Unreached { down: down.clone(), missed: missed.clone(), silent: Vec::new() },
+                ));
+            }
+        };
+        let result = catalogue::delete(cluster, &self.topics.survey, &deletions, note).await;
+        concurrent::all(deleted.iter().map(|(name, _)| cluster.admin.delete_topic_route(name))).await;
+        deleted.iter().for_each(|(name, unreached)| on_deleted(name, unreached));
+        result?;
         self.topics.check()
     }
 }
 
 async fn loss_of(cluster: &Cluster, topic: &str) -> Result<Vec<Loss>> {
-    let brokers = Vec::from_iter(copies::read(cluster, topic, &[]).await?.into_keys());
+    let brokers = Vec::from_iter(copies::read(cluster, topic, &[]).await?.1.into_keys());
     Ok(vec![readers::Readers::ask(cluster, topic, &brokers, true).await.loss(topic, |_| true)])
 }

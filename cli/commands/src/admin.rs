@@ -7,6 +7,7 @@
 mod account;
 mod acl;
 pub mod alias;
+pub mod apply;
 pub mod backup;
 mod balance;
 mod client;
@@ -14,6 +15,7 @@ mod cluster;
 mod config;
 mod dead_letters;
 mod delayed;
+mod effect;
 mod groups;
 mod health;
 mod history;
@@ -44,6 +46,7 @@ mod stable;
 mod stats;
 mod subscription;
 mod topic;
+mod topic_values;
 mod trace;
 mod transaction;
 mod upgrade;
@@ -61,6 +64,7 @@ use self::health::HealthArgs;
 pub use self::recover::Salvage;
 use self::session::Session;
 use crate::identity::{IdentityArgs, client_config};
+use crate::json_error;
 use crate::terminal::{note, widen_tables};
 
 /// Exit status when it is unknown whether a change or a send took effect.
@@ -145,7 +149,12 @@ enum AdminCommand {
     Stats,
     /// Show or change broker settings. A change takes effect at once and survives restarts
     Config(config::ConfigArgs),
-    /// List, show, create, spread and delete topics
+    /// Print the settings, topics, consumer groups, users, rights and quotas as a file for `apply`.
+    /// The file has no password
+    Export,
+    /// Make the cluster match a file. Shows the difference and asks. Safe to repeat
+    Apply(apply::ApplyArgs),
+    /// List, show, create, change, spread and delete topics
     Topic {
         #[command(subcommand)]
         command: topic::TopicCommand,
@@ -217,7 +226,8 @@ enum AdminCommand {
         #[command(subcommand)]
         command: Option<stable::StableCommand>,
     },
-    /// List, add and retire Raft groups. For consumer groups see `subscription`
+    /// List, add and retire Raft groups. For consumer groups see `consumer-group`
+    #[command(visible_alias = "raft-group")]
     Group {
         #[command(subcommand)]
         command: GroupCommand,
@@ -261,6 +271,8 @@ impl AdminCommand {
             Self::Group { command } => matches!(command, GroupCommand::Placed(groups::GroupsCommand::List)),
             Self::Health(of) => of.node.is_none(),
             Self::Config(of) => of.is_read_only(),
+            Self::Export => true,
+            Self::Apply(of) => of.dry_run,
             Self::Topic { command } => command.is_read_only(),
             Self::Message { command } => command.is_read_only(),
             Self::Dlq { command } => command.is_read_only(),
@@ -339,13 +351,17 @@ enum RaftCommand {
 
 /// Runs the subcommand.
 pub fn run(args: AdminArgs, salvage: &dyn Salvage) -> Result<ExitCode> {
-    let (is_read_only, namesrv) = (args.command.is_read_only(), args.common.namesrv.clone());
+    let (is_read_only, namesrv, json) = (args.command.is_read_only(), args.common.namesrv.clone(), args.common.json);
     match carry_out(args, salvage) {
         Err(error) if !is_read_only && is_in_doubt(&error) => {
             note(format_args!("error: {error:#}"));
+            if json {
+                json_error::print(&error, IN_DOUBT);
+            }
             Ok(ExitCode::from(IN_DOUBT))
         }
-        done => done.map(|()| ExitCode::SUCCESS).map_err(|error| wording::reworded(error, &namesrv)),
+        Err(error) => json_error::reported(Err(wording::reworded(error, &namesrv)), json),
+        Ok(()) => Ok(ExitCode::SUCCESS),
     }
 }
 
@@ -404,6 +420,8 @@ async fn answer(session: &Session, command: AdminCommand) -> Result<()> {
         AdminCommand::Namesrv => namesrv::show(session).await,
         AdminCommand::Stats => stats::show(session).await,
         AdminCommand::Config(of) => config::run(session, of).await,
+        AdminCommand::Export => apply::export(session).await,
+        AdminCommand::Apply(of) => Box::pin(apply::run(session, &of)).await,
         AdminCommand::Topic { command } => topic::run(session, command).await,
         AdminCommand::Message { command } => message::run(session, command).await,
         AdminCommand::Dlq { command } => dead_letters::run(session, command).await,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
-use ledgermq_admin::moment;
+use ledgermq_admin::moment::{self, Reading};
 use ledgermq_client::{
     AckConsumer, CallError, Client, Filter, MessageQueue, PullConsumer, PullConsumerConfig, PullError, PushConsumer,
     PushConsumerConfig, StartAt, TopicStream,
@@ -20,6 +20,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use self::output::{Output, ReaderGone};
 use crate::identity::{IdentityArgs, client_config};
 use crate::interrupt::Interrupt;
+use crate::{json_error, times};
 
 /// Interval between offset commits when reading for a group without `--follow`.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,7 +71,8 @@ pub struct ConsumeArgs {
     filter_sql: Option<String>,
     /// Read as this consumer group: start at the group's offsets, and commit the offset of each
     /// printed message
-    #[arg(short, long, conflicts_with_all = ["from", "time", "offset", "queue", "broker"])]
+    #[arg(short, long, visible_alias = "consumer-group")]
+    #[arg(conflicts_with_all = ["from", "time", "offset", "queue", "broker"])]
     group: Option<String>,
     /// Where in each queue to start reading when --group is not given
     #[arg(long, value_enum, default_value_t = Place::First, conflicts_with_all = ["time", "offset"])]
@@ -78,8 +80,8 @@ pub struct ConsumeArgs {
     /// Start with the messages stored at or after this time: ms since 1970, a time ago (90s, 10m,
     /// 2h, 3d), UTC (2026-12-18T16:00:00), or a time with its UTC offset
     /// (2026-12-18T18:00:00+02:00)
-    #[arg(long, value_parser = time_ms, conflicts_with = "offset")]
-    time: Option<i64>,
+    #[arg(long, value_parser = time, conflicts_with = "offset")]
+    time: Option<Reading>,
     /// Start at this offset in the queue given with --queue
     #[arg(long, requires = "queue", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Option<i64>,
@@ -116,8 +118,8 @@ enum Place {
     Now,
 }
 
-fn time_ms(text: &str) -> Result<i64> {
-    Ok(moment::parse(text, moment::now_ms())?)
+fn time(text: &str) -> Result<Reading> {
+    Ok(Reading::of_past(text, moment::now_ms())?)
 }
 
 impl ConsumeArgs {
@@ -129,8 +131,8 @@ impl ConsumeArgs {
     }
 
     fn start_at(&self) -> StartAt {
-        match (self.time, self.from) {
-            (Some(time_ms), _) => StartAt::Time(time_ms),
+        match (&self.time, self.from) {
+            (Some(time), _) => StartAt::Time(time.ms),
             (None, Place::First) => StartAt::Begin,
             (None, Place::Now) => StartAt::End,
         }
@@ -146,6 +148,14 @@ type Uncommitted = BTreeMap<MessageQueue, i64>;
 
 /// Runs the subcommand.
 pub fn run(args: ConsumeArgs) -> Result<()> {
+    if let Some(time) = &args.time {
+        times::show("--time", time);
+    }
+    let json = args.json;
+    json_error::reported(consume(args), json)
+}
+
+fn consume(args: ConsumeArgs) -> Result<()> {
     args.identity.adopt(None)?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;

@@ -234,7 +234,7 @@ pub(crate) fn foreign_config(namesrvs: &[String], credentials: Option<&Path>) ->
 }
 
 /// Returns the name of the user that signs this process's requests.
-fn user() -> Option<&'static str> {
+pub(crate) fn user() -> Option<&'static str> {
     IDENTITY.get()?.settings.user.as_deref()
 }
 

@@ -17,6 +17,7 @@ use ledgermq_dledger::inspect::{self, Comparison, Verification};
 use ledgermq_dledger::log::{meta, segment};
 use serde_json::json;
 
+use crate::json_error;
 use crate::terminal::{is_output_lost, say, table};
 
 /// Number of payload bytes shown per log frame.
@@ -69,6 +70,13 @@ enum InspectCommand {
 
 /// Runs the subcommand.
 pub fn run(args: InspectArgs) -> Result<ExitCode> {
+    let (InspectCommand::Verify { json, .. }
+    | InspectCommand::Compare { json, .. }
+    | InspectCommand::Dump { json, .. }) = args.command;
+    json_error::reported(inspect(args), json)
+}
+
+fn inspect(args: InspectArgs) -> Result<ExitCode> {
     let fs: Arc<dyn Fs> = Arc::new(OsFs);
     match &args.command {
         InspectCommand::Verify { dirs, .. } | InspectCommand::Compare { dirs, .. } => {

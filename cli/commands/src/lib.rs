@@ -13,6 +13,7 @@
 //! secrets, probe            writes a cluster's secrets; asks a server's HTTP port
 //! identity, interrupt       the user's credentials; a clean end on a signal
 //! completions               scripts for shells
+//! times, json_error         shows a time as it was read; a failure as JSON
 //! terminal, signals         tables and questions; SIGINT and SIGTERM
 //! ```
 
@@ -25,8 +26,10 @@ pub mod consume;
 pub mod identity;
 pub mod inspect;
 pub mod interrupt;
+mod json_error;
 pub mod probe;
 pub mod produce;
 pub mod secrets;
 pub mod signals;
 pub mod terminal;
+pub mod times;

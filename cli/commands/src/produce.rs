@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use crate::admin::IN_DOUBT;
 use crate::identity::{IdentityArgs, client_config};
 use crate::interrupt::Interrupt;
+use crate::json_error;
 use crate::terminal::{note, say};
 
 /// Maximum number of receipts waiting to be printed.
@@ -117,6 +118,11 @@ fn delay(text: &str) -> Result<Duration, &'static str> {
 
 /// Runs the subcommand.
 pub fn run(args: ProduceArgs) -> Result<ExitCode> {
+    let json = args.json;
+    json_error::reported(produce(args), json)
+}
+
+fn produce(args: ProduceArgs) -> Result<ExitCode> {
     args.identity.adopt(None)?;
     // Use a single-threaded runtime, so that the sends start in input order. Messages without an
     // ordering key then also mostly reach their queue in that order.
@@ -142,7 +148,11 @@ pub fn run(args: ProduceArgs) -> Result<ExitCode> {
     runtime.block_on(printing).context("cannot print the send results")?;
     let Some(failure) = tally.failure(noun) else { return Ok(ExitCode::SUCCESS) };
     note(format_args!("error: {failure}"));
-    Ok(if tally.is_in_doubt() { ExitCode::from(IN_DOUBT) } else { ExitCode::FAILURE })
+    let exit_status = if tally.is_in_doubt() { IN_DOUBT } else { json_error::FAILED };
+    if json {
+        json_error::print(&failure, exit_status);
+    }
+    Ok(ExitCode::from(exit_status))
 }
 
 fn print(receipt: &SendReceipt, json: bool) {

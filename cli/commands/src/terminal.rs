@@ -117,6 +117,12 @@ pub(crate) fn confirm(what: impl Display, yes: bool) -> Result<()> {
     Ok(())
 }
 
+/// Like [`confirm`], but asks only a person. Scripts were written before such a question, and must
+/// neither fail nor hang at it.
+pub(crate) fn confirm_if_attended(what: impl Display) -> Result<()> {
+    confirm(what, !is_attended())
+}
+
 /// Whether a person can see a question and answer it.
 pub(crate) fn is_attended() -> bool {
     std::io::stdin().is_terminal() && std::io::stdout().is_terminal() && std::io::stderr().is_terminal()

@@ -36,6 +36,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use configs::{CreateOptions, Protection};
 use ledgermq_bootstrap::config::vip;
+use ledgermq_commands::admin::apply::Description;
 use ledgermq_commands::identity;
 use ledgermq_commands::secrets::Secrets;
 use ledgermq_commands::terminal::say;
@@ -80,6 +81,10 @@ pub struct DevArgs {
     /// new cluster)
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    /// Apply this file of topics, consumer groups, settings and users at each start, as
+    /// `ledgermq admin apply --yes` does
+    #[arg(long, value_name = "FILE")]
+    apply: Option<PathBuf>,
     /// Keep backups and history in this folder, or in s3://BUCKET/PREFIX. Give a bucket's endpoint
     /// and key with --set, as in store.endpoint=URL (only for a new cluster)
     #[arg(long, value_name = "URL")]
@@ -248,6 +253,7 @@ pub(crate) async fn restart_namesrv(dir: &Path, n: u64) -> Result<u32> {
 }
 
 async fn run_cluster(args: DevArgs) -> Result<()> {
+    let to_apply = args.apply.as_deref().map(Description::read).transpose()?;
     std::fs::create_dir_all(&args.dir).with_context(|| format!("cannot create {}", args.dir.display()))?;
     let dir =
         std::fs::canonicalize(&args.dir).with_context(|| format!("cannot use the folder {}", args.dir.display()))?;
@@ -324,7 +330,7 @@ async fn run_cluster(args: DevArgs) -> Result<()> {
     let plant = args.plant;
     #[cfg(not(feature = "planted-bugs"))]
     let plant = None;
-    supervisor::Supervisor::start(dir, plan, plant, !args.no_restart)?.run().await
+    supervisor::Supervisor::start(dir, plan, plant, !args.no_restart)?.run(to_apply).await
 }
 
 /// Locks the folder, so that only one supervisor uses it. The kernel releases the lock when the

@@ -21,7 +21,8 @@ pub struct Carried {
 }
 
 /// RocketMQ's name, LedgerMQ's key, and for a number the factor from the one unit to the other.
-const KEYS: [(&str, &str, Option<u64>); 9] = [
+const KEYS: [(&str, &str, Option<u64>); 10] = [
+    ("autoCreateSubscriptionGroup", "auto_create_groups", None),
     ("autoCreateTopicEnable", "auto_create_topics", None),
     ("cleanFileForciblyEnable", "retention_forced", None),
     ("fileReservedTime", "retention_ms", Some(3_600_000)),

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ledgermq_protocol::acl::{
     AclInfo, AclList, AclStatus, EntryInfo, Import, Mode, MoveOrdering, Observed, PolicyInfo, Quota, QuotaList,
-    SUBJECT_PREFIX, SetMode, TestAnswer, TestRequest, UserInfo, UserList,
+    SUBJECT_PREFIX, SetMode, TableVersion, TestAnswer, TestRequest, UserInfo, UserList,
 };
-use ledgermq_protocol::extension::code;
+use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::acl::{AclSubject, DeleteAcl, UserName};
@@ -26,6 +26,9 @@ use crate::retry::Attempts;
 /// Minimum timeout of one attempt to change users or rights. The broker answers only after it has
 /// committed the change and passed it to the other Raft groups.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Number of versions of the table that a change names, if other changes keep coming first.
+const PLANS_MAX: usize = 32;
 
 impl Admin {
     /// Returns all users, sorted by name. Only a Super user gets their passwords.
@@ -238,12 +241,37 @@ impl Admin {
         self.call_any_broker(request, self.core.attempts(), self.core.config.attempt_timeout, true).await
     }
 
-    /// Sends a change of users or rights to any broker. Retries are harmless, because a change that
-    /// is already in effect succeeds again.
+    /// Sends a change of users or rights to any broker. The change names the table's version, so an
+    /// attempt that a frozen broker keeps cannot undo a later change.
     async fn change_table(&self, request: RemotingCommand) -> Result<(), CallError> {
+        let mut outdated = None;
+        for _ in 0..PLANS_MAX {
+            // A broker that repeats an outdated version lags behind.
+            let newer = self.table_version().await.filter(|version| Some(version) != outdated.as_ref());
+            let Some(version) = newer else { break };
+            let answer =
+                self.send_change(&request.clone().with_ext(field::PLANNED_TABLE, &version.to_string())).await?;
+            if answer.1.code == ResponseCode::SUCCESS {
+                return Ok(());
+            }
+            outdated = Some(version);
+        }
+        // The broker supplies a version.
+        let (addr, answer) = self.send_change(&request).await?;
+        success(addr, answer, &self.core.attempts()).map(drop)
+    }
+
+    async fn table_version(&self) -> Option<TableVersion> {
+        let (addr, answer) = self.query_any_broker(&RemotingCommand::request(code::LEDGER_ACL_STATUS, 0)).await.ok()?;
+        read::<AclStatus>(addr, &answer).ok()?.version
+    }
+
+    /// Returns a success, or the refusal of a change that is outdated and has certainly had no
+    /// effect. Retries are harmless, because a change that is already in effect succeeds again.
+    async fn send_change(&self, request: &RemotingCommand) -> Result<(String, RemotingCommand), CallError> {
         let config = &self.core.config;
         let attempts = Attempts::new(config.deadline + CHANGE_TIMEOUT, config.attempts_max);
-        self.call_any_broker(&request, attempts, config.attempt_timeout.max(CHANGE_TIMEOUT), false).await.map(drop)
+        self.call_any_broker(request, attempts, config.attempt_timeout.max(CHANGE_TIMEOUT), false).await
     }
 
     /// Sends the request to the broker names in turn, until one gives a final answer.
@@ -261,6 +289,9 @@ impl Admin {
             let ask = Ask { broker_name, topic: None, timeout, is_read };
             let failed = match self.core.attempt(&ask, request.clone(), &attempts).await {
                 Ok((addr, answer)) if answer.code == ResponseCode::SYSTEM_BUSY => refused(addr, answer),
+                Ok((addr, answer)) if answer.ext.get(field::OUTDATED).is_some() && !attempts.outcome_unknown() => {
+                    return Ok((addr, answer));
+                }
                 Ok((addr, answer)) => return success(addr, answer, &attempts),
                 Err(failed) => failed,
             };

@@ -1,8 +1,10 @@
 //! LedgerMQ's own requests to one node, with the types that the node uses too.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use ledgermq_protocol::extension::code;
+use bytes::Bytes;
+use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::fault::FaultRequest;
 use ledgermq_protocol::half_messages::DecisionRequest;
 use ledgermq_protocol::membership::{MembershipChange, NewMembership, Transfer};
@@ -13,8 +15,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::Admin;
+use super::{Admin, json_of};
 use crate::error::CallError;
+
+/// Minimum timeout of a survey. The node waits for the Raft groups that are electing a leader.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Admin {
     /// Like [`Self::raft_status`], but typed. Fields that the node's release lacks have defaults.
@@ -82,6 +87,49 @@ impl Admin {
     /// As [`Self::change_members`].
     pub async fn change_catalogue(&self, addr: &str, order: &Value) -> Result<Value, CallError> {
         self.order(addr, code::LEDGER_CATALOGUE_ORDER, order).await
+    }
+
+    /// Asks the node at `addr` which Raft groups are up, for the version that an order names, and
+    /// for the settings of `topics`. The result is the JSON body of LEDGER_SURVEY. LedgerMQ only.
+    ///
+    /// # Errors
+    /// As [`Self::raft_status`].
+    pub async fn survey(&self, addr: &str, topics: &[String]) -> Result<Value, CallError> {
+        let request =
+            RemotingCommand::request(code::LEDGER_SURVEY, 0).with_body(json(&topics).to_string().into_bytes());
+        let timeout = self.core.config.attempt_timeout.max(SURVEY_TIMEOUT);
+        json_of(addr, self.ask_within(addr, &request, timeout).await?.1)
+    }
+
+    /// Sends an order that names its id and its version in `planned`. `code` is
+    /// LEDGER_CATALOGUE_ORDER or LEDGER_PLACEMENT. Returns `None` if the whole order has lost
+    /// against a later one.
+    ///
+    /// # Errors
+    /// As [`Self::change_members`].
+    pub async fn planned_order(
+        &self,
+        addr: &str,
+        code: i32,
+        order: &Value,
+        planned: &Value,
+    ) -> Result<Option<Value>, CallError> {
+        let mut request = RemotingCommand::request(code, 0).with_body(order.to_string().into_bytes());
+        let too_long = |why: String| CallError::Malformed { addr: addr.to_owned(), why };
+        request.ext.try_insert(field::PLANNED, &planned.to_string()).map_err(|limit| too_long(limit.to_string()))?;
+        let answer = self.send_order(addr, request).await?;
+        answer.ext.get(field::OUTDATED).is_none().then(|| json_of(addr, answer)).transpose()
+    }
+
+    /// Reads a page of the catalogue at `addr`, from the key after `after` on. Each line has a key,
+    /// a tab and a row. Also returns the last key, if further pages follow. LedgerMQ only.
+    ///
+    /// # Errors
+    /// As [`Self::raft_status`].
+    pub async fn catalogue_rows(&self, addr: &str, after: &str) -> Result<(Bytes, Option<String>), CallError> {
+        let request = RemotingCommand::request(code::LEDGER_CATALOGUE_ROWS, 0).with_ext(field::AFTER, after);
+        let (_, answer) = self.ask(addr, &request).await?;
+        Ok((answer.body, answer.ext.get(field::AFTER).map(str::to_owned)))
     }
 
     /// Asks the node at `addr` for a topic's settings in each broker name that the cluster's

@@ -73,7 +73,7 @@ impl Admin {
         self.put_flagged_topic(broker_name, config, &[field::FOR_ALL_GROUPS, field::RETENTION_FOR_ALL]).await
     }
 
-    async fn put_flagged_topic(
+    pub(crate) async fn put_flagged_topic(
         &self,
         broker_name: &str,
         config: &TopicConfig,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledgermq_protocol::extension::field;
 use ledgermq_protocol::names::AUTO_CREATE_TOPIC;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::route::{PERM_READ, PERM_WRITE};
@@ -149,6 +150,6 @@ async fn create_if_missing(admin: Admin, broker_name: String, config: TopicConfi
         // Fail on any error except "not supported": Apache RocketMQ 4 cannot report a topic's
         // config, so the topic is created there without this check.
         Err(error) if error.code() != Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Err(error),
-        _ => admin.put_topic(&broker_name, &config).await,
+        _ => admin.put_flagged_topic(&broker_name, &config, &[field::FOR_SEND]).await,
     }
 }

@@ -274,11 +274,15 @@ async fn a_broker_that_hangs_stays_the_cause() {
 #[tokio::test]
 async fn an_unconfirmed_change_of_users_is_in_doubt_and_says_why() {
     let unavailable = Mutex::new(Some(answer(ResponseCode::SERVICE_NOT_AVAILABLE).with_remark("no leader orders")));
-    let broker = Fake::start(move |_| unavailable.lock().take().map_or(Reply::Silence, Reply::Answer)).await;
+    let broker = Fake::start(move |request| match request.code {
+        ledgermq_protocol::extension::code::LEDGER_ACL_STATUS => Reply::Answer(answer(ResponseCode::NO_PERMISSION)),
+        _ => unavailable.lock().take().map_or(Reply::Silence, Reply::Answer),
+    })
+    .await;
     let namesrv = namesrv(&Routes::new(&broker.addr, &[], true)).await;
     let admin = Client::new(config(&[&namesrv]).with_attempt_timeout(SOON)).unwrap().admin();
     let deadline_passes = async {
-        broker.until(2).await;
+        broker.until(3).await;
         tokio::time::advance(SOON).await;
     };
     let error = tokio::join!(admin.delete_user("orders"), deadline_passes).0.unwrap_err();

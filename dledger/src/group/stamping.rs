@@ -21,8 +21,8 @@ use crate::seam::{Outcome, Proposal, Stamper, Verdict};
 use crate::types::{FRAME_HEADER_LEN, FrameKind};
 
 /// Maximum number of times that a proposal may be deferred, because another command must precede it
-/// or the current frame must be closed first.
-const DEFERRALS_MAX: usize = 2;
+/// or the current frame must be closed first. A large command can need several preceding ones.
+const DEFERRALS_MAX: usize = 8;
 
 /// Number of entries at which one iteration of the raft loop stops taking proposals, however small
 /// they are. It is about half of `FRAMES_MAX`, because one message to a peer may hold these entries

@@ -126,6 +126,11 @@ impl Stream {
 }
 
 impl ReadHalf {
+    /// Returns the TCP socket.
+    pub fn socket(&self) -> &TcpStream {
+        self.socket.as_ref()
+    }
+
     /// Waits for bytes, appends them to `buffer`, and returns their number. Returns 0 at the end of
     /// the stream. Cancelling it loses nothing.
     ///

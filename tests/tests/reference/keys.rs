@@ -85,6 +85,7 @@ fn all() -> Vec<Table> {
         Table::of::<BrokerConfig>("Broker: top-level keys", node)
             .with_default("vip_channel", vip_channel)
             .with_default("delay_levels", ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS)
+            .with_default("auto_create_groups", true)
             .with_default("one_namespace_per_topic", false),
         Table::of::<Limits>("Broker: `[limits]`", json!({}))
             .with_default("answer_bytes_max", Limits::default().answer_bytes_max)

@@ -118,7 +118,7 @@ fn unwritten_default(key: &str) -> Option<Value> {
         "limits.metric_series_max" => Value::try_from(Limits::default().metric_series_max).ok()?,
         "peer_tls.allow_plain" => false.into(),
         "proxy_protocol_from" => Value::Array(Vec::new()),
-        "vip_channel" => true.into(),
+        "vip_channel" | "auto_create_groups" => true.into(),
         "delay_levels" => ledgermq_protocol::delay_levels::DEFAULT_DELAY_LEVELS.into(),
         "one_namespace_per_topic" => false.into(),
         _ => return None,

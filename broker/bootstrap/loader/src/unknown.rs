@@ -4,7 +4,8 @@ use crate::shape::{Field, Shape, join};
 use crate::spelling::{letters, nearest};
 
 /// Keys of RocketMQ's `broker.conf`, each with the key that has its role here.
-const ROCKETMQ_KEYS: [(&str, &str); 12] = [
+const ROCKETMQ_KEYS: [(&str, &str); 13] = [
+    ("autoCreateSubscriptionGroup", "auto_create_groups"),
     ("autoCreateTopicEnable", "auto_create_topics"),
     ("brokerClusterName", "cluster"),
     ("brokerIP1", "advertise"),

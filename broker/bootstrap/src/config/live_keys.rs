@@ -1,7 +1,8 @@
 //! Which keys of `broker.toml` an operator can change while a node runs.
 
 /// The `broker.toml` keys that can be changed at run time.
-pub const LIVE_KEYS: [&str; 8] = [
+pub const LIVE_KEYS: [&str; 9] = [
+    "auto_create_groups",
     "auto_create_topics",
     "delay_levels",
     "delay_max_ms",

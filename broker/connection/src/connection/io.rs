@@ -29,6 +29,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_security::TrustedProxies;
 use ledgermq_security::tls::{Acceptor, ReadHalf, Stream};
 use ledgermq_state::stamp::Refusal;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -84,6 +85,12 @@ pub trait Service: Send + Sync + 'static {
     /// code. A node at its connection limit uses it to choose which connections beyond the limit to
     /// keep.
     fn rank(request_code: i32) -> Rank;
+
+    /// Whether requests with this code are operators' changes. Before such a request is handled,
+    /// [`Connection::has_ended`] says whether its sender has hung up behind it.
+    fn is_change(_request_code: i32) -> bool {
+        false
+    }
 
     /// Whether the peer of a connection may get a cluster member's priority when the node is at its
     /// connection limit. Any other peer must sign in before it may use the response budget.
@@ -219,6 +226,12 @@ async fn handshake(
     }
 }
 
+/// Whether the peer has closed its side, even if its last bytes are still unread.
+fn has_hung_up(socket: &TcpStream) -> bool {
+    let mut watched = [PollFd::new(socket, PollFlags::RDHUP)];
+    poll(&mut watched, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+}
+
 /// Returns the reason why a connection has closed, and logs an unusual one.
 pub fn logged_reason(connection: &Connection) -> CloseReason {
     let reason = connection.close_reason().unwrap_or(CloseReason::Peer);
@@ -334,6 +347,9 @@ impl Reader<'_> {
                 if !self.connection.has_room() {
                     service.taken_in();
                     self.wait_for_client(head.body_len()).await;
+                }
+                if S::is_change(command.code) && has_hung_up(self.socket.socket()) {
+                    self.connection.end();
                 }
                 let responder = Responder::new(Arc::clone(&self.connection), &command, claim);
                 let rank = || match responder.forwarded().map_or(S::rank(command.code), |_| Rank::Peer) {

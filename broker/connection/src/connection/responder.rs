@@ -140,6 +140,18 @@ impl Responder {
         self.oneway
     }
 
+    /// Refuses a change whose client has hung up. That client may have made later changes since,
+    /// which this one would undo. A one-way sender may well have left.
+    ///
+    /// # Errors
+    /// SERVICE_NOT_AVAILABLE.
+    pub fn check_client_waits(&self) -> Result<(), Refusal> {
+        if self.oneway || !self.connection.has_ended() {
+            return Ok(());
+        }
+        Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, "the change is dropped, because its client has hung up"))
+    }
+
     /// Returns the language and version number of the client library.
     pub fn library(&self) -> (Language, i32) {
         (self.language, self.version)

@@ -9,6 +9,7 @@ use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::retention::RetentionOrder;
+use crate::version::OrderMark;
 
 /// The value of an item in one Raft group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,7 +53,7 @@ pub struct Entry {
     /// The last choice of a topic's retention for each group, also for a group without a copy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) retention_orders: BTreeMap<String, RetentionOrder>,
-    /// When an operator last changed a retention setting in each group alone, in ms since 1970.
+    /// When an operator last changed a setting in each group alone, in ms since 1970.
     /// Release 0.3.0 records no such time.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) own_orders_ms: BTreeMap<String, u64>,
@@ -60,6 +61,24 @@ pub struct Entry {
     /// `None` stands for the default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) earlier: BTreeMap<String, BTreeSet<Option<String>>>,
+    /// The last order on the item. Release 0.3.0 records none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) order: Option<OrderMark>,
+    /// What has lost in each Raft group since that order.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) losers: BTreeMap<String, Loser>,
+}
+
+/// The loser of two changes of one item that did not know each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Loser {
+    /// The Raft group's own change has given way to an order.
+    Change,
+    /// An order has given way to the Raft group's own change.
+    Order,
+    /// The Raft group has kept a deleted topic, or its old messages.
+    Deletion,
 }
 
 /// A setting of a topic that a group can miss the change of.
@@ -107,6 +126,23 @@ pub(crate) fn kind(topic: &TopicConfig) -> (Option<&String>, i32, bool) {
     (kind, topic.perm, topic.order)
 }
 
+/// Whether a copy of a topic stores each message once. Such a topic lives in one Raft group.
+pub(crate) fn deduplicates(copy: &TopicConfig) -> bool {
+    copy.attributes.get("dedup").is_some_and(|value| value == "true")
+}
+
+/// Whether consumers of the `wanted` topic would not read some queue of a group's `own` copy.
+pub(crate) fn hides_queues(wanted: &TopicConfig, own: &TopicConfig) -> bool {
+    wanted.read_queue_nums < own.read_queue_nums
+}
+
+/// Returns the `wanted` topic with all read queues of a group's `own` copy. They may hold messages,
+/// so no order hides them (C7).
+pub fn keeping_readable(wanted: &TopicConfig, own: Option<&TopicConfig>) -> TopicConfig {
+    let own_queues = own.map_or(0, |own| own.read_queue_nums);
+    TopicConfig { read_queue_nums: wanted.read_queue_nums.max(own_queues), ..wanted.clone() }
+}
+
 impl Entry {
     /// Reads a row. A row that cannot be read counts as empty, which changes nothing in any group.
     pub fn decode(row: &[u8]) -> Self {
@@ -123,12 +159,30 @@ impl Entry {
         self.variant_of(group).map_or(&self.common, |variant| &variant.value).as_ref()
     }
 
-    /// Returns when an order last set the item or a topic's retention, in ms since 1970, or 0.
-    pub fn last_order_ms(&self) -> u64 {
-        self.retention_orders.values().map(|order| order.ordered_ms).fold(self.last_order_ms, u64::max)
+    /// Returns the cluster's value. A topic has none.
+    pub fn common(&self) -> Option<&Value> {
+        self.common.as_ref()
     }
 
-    /// Returns the time, in ms since 1970, of a deletion that a Raft group must carry out first.
+    /// Returns the latest stamp of any change that the entry knows, or 0.
+    pub(crate) fn last_stamp_ms(&self) -> u64 {
+        let of_retentions = self.retention_orders.values().map(|order| order.ordered_ms);
+        let others = self.own_orders_ms.values().copied().chain(self.order.map(|order| order.stamp_ms));
+        of_retentions.chain(others).fold(self.last_order_ms.max(self.ordered_ms), u64::max)
+    }
+
+    /// Returns the id of the item's last order.
+    pub fn order_id(&self) -> Option<u64> {
+        self.order.map(|order| order.id)
+    }
+
+    /// Returns what has lost in a Raft group since the item's last order.
+    pub fn loser_in(&self, group: &str) -> Option<Loser> {
+        self.losers.get(group).copied()
+    }
+
+    /// Returns the id of a deletion that a Raft group must carry out first. That is its time, in ms
+    /// since 1970.
     pub fn deletion_in(&self, group: &str) -> Option<u64> {
         self.deletions.get(group).copied()
     }
@@ -139,7 +193,7 @@ impl Entry {
     }
 
     /// Returns a topic's settings in one Raft group.
-    pub(crate) fn topic_in(&self, group: &str) -> Option<&TopicConfig> {
+    pub fn topic_in(&self, group: &str) -> Option<&TopicConfig> {
         match self.value_in(group) {
             Some(Value::Topic(copy)) => Some(copy),
             _ => None,
@@ -294,6 +348,13 @@ impl Entry {
         self.variants.retain(|variant| !variant.groups.is_empty());
     }
 
+    /// Records the value that an operator has left in a group. It ends what waited for that group.
+    pub(crate) fn set_own(&mut self, group: &str, value: Option<Value>, is_asked: bool) {
+        self.deletions.remove(group);
+        self.earlier.remove(group);
+        self.set(group, value, is_asked);
+    }
+
     /// Sets the cluster's value. The groups without a difference take it.
     pub(crate) fn set_common(&mut self, value: Option<Value>) {
         self.variants.retain(|variant| variant.value != value);
@@ -310,13 +371,13 @@ impl Entry {
 
     /// Makes a value the cluster's once all `groups` have it. Until an operator has chosen one, the
     /// most frequent value is the cluster's. No group's own value changes.
-    pub(crate) fn agree(&mut self, groups: &BTreeSet<String>, now_ms: u64) {
+    pub(crate) fn agree(&mut self, groups: &BTreeSet<String>, stamp_ms: u64) {
         let values: Vec<_> = groups.iter().map(|group| self.value_in(group).cloned()).collect();
         let is_asked = self.variants.iter().any(|variant| variant.is_asked);
         let Some(first) = values.first() else { return };
         if values.iter().all(|value| value == first) {
             self.set_common(first.clone());
-            self.ordered_ms = if is_asked { now_ms } else { self.ordered_ms };
+            self.ordered_ms = if is_asked { stamp_ms } else { self.ordered_ms };
         } else if self.ordered_ms == 0 && !is_asked {
             // A consumer group's settings are better than none, however few Raft groups have them.
             let weight = |value: &&Option<Value>| {

@@ -1,18 +1,29 @@
-//! An operator's change for the whole cluster, and its outcome.
+//! An operator's change of settings, consumer groups or topics.
 
 use std::collections::BTreeMap;
 
-use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
+use ledgermq_protocol::retention::RETENTION_MS;
+use ledgermq_protocol::subscription_group::{GroupRetryPolicy, SubscriptionGroupConfig};
 use ledgermq_protocol::topic::TopicConfig;
 use serde::{Deserialize, Serialize};
 
-/// The body of LEDGER_CATALOGUE_ORDER. Repeating an order is harmless.
+use crate::entry::{Entry, Value, keeping_readable};
+use crate::item::Item;
+
+/// The body of LEDGER_CATALOGUE_ORDER.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Order {
     /// Changes live settings in all Raft groups.
     Settings {
         /// The new values, by their keys in `broker.toml`. An empty value restores the file's.
+        values: BTreeMap<String, String>,
+    },
+    /// Changes live settings in one Raft group. Release 0.3.0 refuses it.
+    SettingsIn {
+        /// The broker name.
+        group: String,
+        /// As for all groups.
         values: BTreeMap<String, String>,
     },
     /// Creates or changes a consumer group in all Raft groups.
@@ -37,9 +48,13 @@ pub enum Order {
         /// is meant. An empty list means all, also those that are not known to have the topic.
         #[serde(default, rename = "retentionFor", skip_serializing_if = "Option::is_none")]
         retention_for: Option<Vec<String>>,
+        /// Whether the operator has chosen the groups. Otherwise a group that misses the order
+        /// differs unasked.
+        #[serde(default, rename = "namesGroups", skip_serializing_if = "std::ops::Not::not")]
+        names_groups: bool,
     },
     /// Takes back a topic's creation or change that a Raft group has refused. It deletes nothing:
-    /// a group that has the topic reports it again.
+    /// a group that has the topic reports it again. Only the tools of release 0.3.0 send it.
     WithdrawTopic {
         /// The topic.
         topic: String,
@@ -55,10 +70,98 @@ pub enum Order {
         /// The broker names that lose the topic. An empty list means all.
         groups: Vec<String>,
     },
+    /// Orders of the other kinds, which share one plan. Release 0.3.0 refuses it.
+    Several(Vec<Order>),
+}
+
+impl Order {
+    /// Returns the orders that this one consists of.
+    pub fn parts(&self) -> &[Order] {
+        if let Order::Several(orders) = self { orders } else { std::slice::from_ref(self) }
+    }
+
+    /// Returns the items that the order changes.
+    pub fn items(&self) -> Vec<Item> {
+        match self {
+            Order::Settings { values } | Order::SettingsIn { values, .. } => {
+                values.keys().cloned().map(Item::Setting).collect()
+            }
+            Order::PutConsumerGroup { group, .. } | Order::DeleteConsumerGroup { group } => {
+                vec![Item::ConsumerGroup(group.clone())]
+            }
+            Order::PutTopic { topic, .. } | Order::WithdrawTopic { topic, .. } | Order::DeleteTopic { topic, .. } => {
+                vec![Item::Topic(topic.clone())]
+            }
+            Order::Several(orders) => orders.iter().flat_map(Order::items).collect(),
+        }
+    }
+
+    /// Whether the order changes anything in a Raft group.
+    pub fn concerns(&self, name: &str) -> bool {
+        match self {
+            Order::Settings { .. } | Order::PutConsumerGroup { .. } | Order::DeleteConsumerGroup { .. } => true,
+            Order::SettingsIn { group, .. } | Order::WithdrawTopic { group, .. } => group == name,
+            Order::PutTopic { groups, .. } => groups.contains_key(name),
+            Order::DeleteTopic { groups, .. } => groups.is_empty() || groups.iter().any(|group| group == name),
+            Order::Several(orders) => orders.iter().any(|order| order.concerns(name)),
+        }
+    }
+
+    /// Whether the order deletes a topic or a consumer group.
+    pub fn deletes(&self) -> bool {
+        self.parts().iter().any(|order| matches!(order, Order::DeleteTopic { .. } | Order::DeleteConsumerGroup { .. }))
+    }
+
+    /// Whether one Raft group's report brings the order to all others, if the catalogue has missed
+    /// it. A deletion must first wait out the leases, and a topic has no value for the cluster.
+    pub fn travels_by_report(&self) -> bool {
+        self.parts().iter().all(|order| matches!(order, Order::Settings { .. } | Order::PutConsumerGroup { .. }))
+    }
+
+    /// Whether the order chooses a Raft group's `retention_ms`, which ends the pause after a
+    /// restore.
+    pub fn sets_retention_in(&self, group: &str) -> bool {
+        let retention = Item::Setting("retention_ms".to_owned());
+        self.parts().iter().any(|order| order.concerns(group) && order.items().contains(&retention))
+    }
+}
+
+impl Entry {
+    /// Whether a Raft group has the result of the entry's last `order`, or will get it. That fails
+    /// for a group that the order has missed while the ordering group was down. `is_heard` says
+    /// that the group has reported all its changes.
+    pub fn is_bound_for(&self, order: &Order, group: &str, is_heard: bool) -> bool {
+        match order {
+            _ if !order.concerns(group) => false,
+            Order::PutTopic { groups, .. } => {
+                let own = self.topic_in(group);
+                groups.get(group).map(|wanted| keeping_readable(wanted, own)).as_ref() == own
+            }
+            Order::DeleteTopic { .. } | Order::DeleteConsumerGroup { .. } => {
+                self.deletion_in(group).is_some() || (is_heard && self.value_in(group).is_none())
+            }
+            Order::SettingsIn { values, .. } => {
+                let text = if let Some(Value::Setting(text)) = self.value_in(group) { text.as_str() } else { "" };
+                values.values().any(|value| value == text)
+            }
+            _ => true,
+        }
+    }
+}
+
+/// Returns the settings that turn a Raft group's `own` copy of a topic into `wanted`. RocketMQ's
+/// request keeps an attribute unless it names the removal.
+pub fn with_removals(wanted: &TopicConfig, own: Option<&TopicConfig>) -> TopicConfig {
+    let has_retention = |copy: &TopicConfig| copy.attributes.contains_key(RETENTION_MS);
+    let mut request = wanted.clone();
+    if own.is_some_and(has_retention) && !has_retention(wanted) {
+        request.attributes.insert(format!("-{RETENTION_MS}"), String::new());
+    }
+    request
 }
 
 /// Changes to the settings of a consumer group. What is not set stays as it is.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerGroupChange {
     /// Number of retries before a message becomes a dead letter.
@@ -71,6 +174,15 @@ pub struct ConsumerGroupChange {
     pub broadcast: Option<bool>,
     /// Whether the group consumes each queue in order.
     pub ordered: Option<bool>,
+    /// Time for which a consumer may work on a message. Release 0.3.0 ignores this and the rest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_minutes: Option<i32>,
+    /// The delays between retries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_policy: Option<GroupRetryPolicy>,
+    /// Attributes to set.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub attributes: BTreeMap<String, String>,
 }
 
 impl ConsumerGroupChange {
@@ -81,22 +193,10 @@ impl ConsumerGroupChange {
         config.consume_enable = self.consume.unwrap_or(config.consume_enable);
         config.consume_broadcast_enable = self.broadcast.unwrap_or(config.consume_broadcast_enable);
         config.consume_message_orderly = self.ordered.unwrap_or(config.consume_message_orderly);
-    }
-}
-
-/// What has become of an order. Both lists are empty if it has not reached the catalogue.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Outcome {
-    /// The Raft groups that have carried the order out.
-    pub done: Vec<String>,
-    /// The Raft groups without a leader. They carry the order out when they return.
-    pub down: Vec<String>,
-}
-
-impl Outcome {
-    /// Whether nothing is left to do for a Raft group. Any other group needs RocketMQ's request.
-    pub fn covers(&self, group: &str) -> bool {
-        self.done.iter().chain(&self.down).any(|name| name == group)
+        config.consume_timeout_minute = self.timeout_minutes.unwrap_or(config.consume_timeout_minute);
+        if let Some(policy) = &self.retry_policy {
+            config.group_retry_policy = policy.clone();
+        }
+        config.attributes.extend(self.attributes.clone());
     }
 }

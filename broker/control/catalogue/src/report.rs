@@ -8,6 +8,7 @@ use crate::entry::Value;
 use crate::former::Former;
 use crate::item::Item;
 use crate::retention::RetentionReport;
+use crate::version::OrderMark;
 
 /// The body of LEDGER_CATALOGUE_REPORT. A repeated or late report changes nothing.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +30,12 @@ pub struct Report {
     /// decides. Release 0.3.0 ignores them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<Item>,
+    /// The topics among the changes that a send has created. Level 4 has the first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub created: Vec<Item>,
+    /// The topics that the group has kept in spite of a deletion.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<Item>,
 }
 
 /// What has happened to one item in a Raft group.
@@ -36,23 +43,41 @@ pub struct Report {
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Change {
     /// An operator has set or deleted the item.
-    Asked {
-        /// The item's value now.
-        value: Option<Value>,
-        /// The Raft index of the change.
-        index: u64,
-        /// When the change was made, if it was meant for all groups, in ms since 1970. Else 0.
-        for_all_ms: u64,
-        /// When the change was made, in ms since 1970.
-        asked_ms: u64,
-        /// The changes of a topic's retention. Release 0.3.0 does not report them.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        retention: Option<RetentionReport>,
-    },
+    Asked(Asked),
     /// The item has this value since before the upgrade, or was created automatically.
     Found(Option<Value>),
-    /// The group has carried out the deletion that was ordered at this time.
+    /// The group has carried out the deletion with this id.
     Deleted(u64),
+}
+
+/// An operator's change in one Raft group.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Asked {
+    /// The item's value now.
+    pub value: Option<Value>,
+    /// The Raft index of the change.
+    pub index: u64,
+    /// The change's stamp if it was meant for all groups, or else 0.
+    pub for_all_ms: u64,
+    /// The change's stamp.
+    pub asked_ms: u64,
+    /// The changes of a topic's retention. Release 0.3.0 does not report them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RetentionReport>,
+    /// The id of the order that has made the change. Level 3 reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order_id: Option<u64>,
+    /// The number of the newest catalogue that the change has known. Level 3 reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub known_number: Option<u64>,
+}
+
+impl Asked {
+    /// Whether this order has made the change.
+    pub(crate) fn is_from(&self, order: Option<OrderMark>) -> bool {
+        order.is_some_and(|order| Some(order.id) == self.order_id)
+    }
 }
 
 /// What the catalogue has heard from one Raft group.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ledgermq_bootstrap::config::{
-    BrokerConfig, GroupIdentity, HostPort, MemberConfig, NodeIdentity, SeededConfig, canonical,
+    BrokerConfig, GroupIdentity, HostPort, JoinWord, MemberConfig, NodeIdentity, SeededConfig, canonical,
 };
 use ledgermq_bootstrap::{Blueprint, DataFolder, FolderError};
 use ledgermq_dledger::log::meta::LEVEL;
@@ -102,6 +102,7 @@ fn describe(config: &BrokerConfig, seeded: Option<&SeededConfig>) -> NodeReport 
         name: seeded.map_or_else(|| format!("node-{}", config.node_id), |seeded| seeded.name.clone()),
         zone: seeded.and_then(|seeded| seeded.zone.clone()),
         is_seed: seeded.is_some_and(|seeded| seeded.seeds.contains(&canonical(&address))),
+        asks_to_join: seeded.is_some_and(|seeded| seeded.join == Some(JoinWord::Add)),
         runs_namesrv: config.namesrv.iter().any(|namesrv| host_of(namesrv) == host_of(&address)),
         ..NodeReport::default()
     }

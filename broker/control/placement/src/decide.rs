@@ -40,10 +40,7 @@ pub fn decide(
     let mut layout = observe(layout, reports);
     match order {
         Order::RemoveNode(node) => remove_node(&mut layout, reports, node)?,
-        Order::KeepNode(node) => {
-            let address = find_node(&layout, node)?;
-            layout.nodes.entry(address).and_modify(|node| node.is_leaving = false);
-        }
+        Order::KeepNode(node) => keep_node(&mut layout, node)?,
         Order::Resume => {
             layout.balancing = Balancing::On;
             layout.groups.values_mut().for_each(|group| group.refusals.clear());
@@ -95,6 +92,17 @@ pub fn find_node(layout: &Layout, node: &str) -> Result<NodeAddress, Refusal> {
         1 => Ok(addresses.remove(0)),
         _ => Err(Refusal::AmbiguousNode { name: node.to_owned(), addresses }),
     }
+}
+
+/// Takes back the removal of a node, also of one that has fallen silent since.
+fn keep_node(layout: &mut Layout, node: &str) -> Result<(), Refusal> {
+    let was_silent = layout.removed.extract_if(.., |it| it.name == node || it.address == node).count() > 0;
+    match find_node(layout, node) {
+        Ok(address) => _ = layout.nodes.entry(address).and_modify(|node| node.is_leaving = false),
+        Err(Refusal::UnknownNode(_)) if was_silent => {}
+        Err(refusal) => return Err(refusal),
+    }
+    Ok(())
 }
 
 fn staying_nodes(layout: &Layout) -> usize {

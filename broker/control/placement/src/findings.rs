@@ -1,6 +1,6 @@
 //! Compares the reports with the layout, and says what is wrong and why it stays so.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
 
@@ -47,6 +47,8 @@ pub enum FindingKind {
     TooManyVoters,
     /// A node cannot take its share of the replicas.
     Uneven,
+    /// Several nodes have one name.
+    SharedName,
     /// Some nodes have no zone, or there are only two zones.
     WeakZones,
     /// Balancing is paused.
@@ -55,7 +57,7 @@ pub enum FindingKind {
 
 impl FindingKind {
     /// All kinds.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::VanishedGroup,
         Self::StuckFounding,
         Self::ManySilent,
@@ -69,6 +71,7 @@ impl FindingKind {
         Self::FullNode,
         Self::TooManyVoters,
         Self::Uneven,
+        Self::SharedName,
         Self::WeakZones,
         Self::Paused,
     ];
@@ -89,6 +92,7 @@ impl FindingKind {
             Self::FullNode => "full_node",
             Self::TooManyVoters => "too_many_voters",
             Self::Uneven => "uneven",
+            Self::SharedName => "shared_name",
             Self::WeakZones => "weak_zones",
             Self::Paused => "paused",
         }
@@ -167,6 +171,14 @@ impl Survey<'_> {
                 "node {name} has been silent for {seconds} s: start it, or run `ledgermq admin node remove {name}`"
             );
             self.add(FindingKind::SilentNode, text);
+        }
+        let mut addresses = BTreeMap::<&str, Vec<&str>>::new();
+        for (address, node) in layout.nodes.iter().filter(|(address, _)| reports.fresh(address).is_some()) {
+            addresses.entry(&node.name).or_default().push(address);
+        }
+        for (name, addresses) in addresses.into_iter().filter(|(_, addresses)| addresses.len() > 1) {
+            let text = format!("the nodes at {} are all named {name}: give each its own `name`", addresses.join(", "));
+            self.add(FindingKind::SharedName, text);
         }
     }
 

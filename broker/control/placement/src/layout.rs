@@ -48,6 +48,10 @@ pub struct Layout {
     /// Each group's place among the stable addresses, while those are off.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_positions: BTreeMap<String, u16>,
+    /// The removed nodes that have fallen silent, the oldest first. Such a node gets no replica
+    /// when it starts again. Release 0.3.0 drops the list.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<RemovedNode>,
 }
 
 impl Layout {
@@ -111,6 +115,18 @@ pub struct Node {
     pub is_leaving: bool,
     /// How a load balancer reaches the node, as last reported.
     pub entrance: Option<Entrance>,
+}
+
+/// A node that an operator has removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RemovedNode {
+    /// The id of the node's data folder. An emptied folder makes a new node.
+    pub folder: Uuid,
+    /// The name in the node's config.
+    pub name: String,
+    /// The node's last Raft address.
+    pub address: NodeAddress,
 }
 
 /// A Raft group.

@@ -2,9 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::layout::{Balancing, Group, GroupState, Layout, Member, Node, restored_id, voter_ids};
+use uuid::Uuid;
+
+use crate::layout::{Balancing, Group, GroupState, Layout, Member, Node, RemovedNode, restored_id, voter_ids};
 use crate::report::{GroupView, Reports};
 use crate::stable::{place_groups, turn_off};
+
+/// Number of removed nodes that the layout remembers.
+const REMOVED_MAX: usize = 256;
 
 /// Returns `layout` with the nodes, groups and members of `reports`.
 pub(crate) fn observe(layout: &Layout, reports: &Reports) -> Layout {
@@ -46,6 +51,10 @@ fn record_nodes(layout: &mut Layout, reports: &Reports) {
             Some(known) if known.folder.is_some() || known.is_leaving => known.is_leaving,
             _ => layout.nodes.values().any(|it| it.is_leaving && it.folder.is_some() && it.folder == report.folder),
         };
+        let was_removed = layout.removed.extract_if(.., |it| Some(it.folder) == report.folder).count() > 0;
+        // The chart starts a pod on its old volume after a scale-up, and no operator is there to
+        // ask.
+        let is_leaving = is_leaving || (was_removed && !report.asks_to_join);
         let name = if report.name.is_empty() { address } else { &report.name };
         let node = Node {
             name: name.clone(),
@@ -92,6 +101,7 @@ fn leave_old_site(layout: &mut Layout, reports: &Reports) {
     // A node that is still named as a member is recorded again.
     layout.nodes.retain(|address, _| reports.fresh(address).is_some());
     layout.nodes.values_mut().for_each(|node| node.is_leaving = false);
+    layout.removed.clear();
 }
 
 fn sorted_members(view: &GroupView) -> Vec<Member> {
@@ -177,7 +187,14 @@ fn forget_nodes(layout: &mut Layout, reports: &Reports) {
     };
     let gone: BTreeSet<String> =
         layout.nodes.iter().filter(|(address, node)| is_gone(address, node)).map(|(it, _)| it.clone()).collect();
-    layout.nodes.retain(|address, _| !gone.contains(address));
+    for (address, node) in gone.iter().filter_map(|address| layout.nodes.remove_entry(address)) {
+        // A node at another address carries the removal on by itself.
+        let is_away = |folder: &Uuid| reports.all_fresh().all(|(_, it)| it.folder != Some(*folder));
+        if let Some(folder) = node.folder.filter(|folder| node.is_leaving && is_away(folder)) {
+            layout.removed.push(RemovedNode { folder, name: node.name, address });
+        }
+    }
+    layout.removed.drain(..layout.removed.len().saturating_sub(REMOVED_MAX));
     for group in layout.groups.values_mut() {
         group.refusals.retain(|address, _| !gone.contains(address));
     }

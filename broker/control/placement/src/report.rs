@@ -118,6 +118,9 @@ pub struct NodeReport {
     pub runs_namesrv: bool,
     /// Whether the node is among the seeds in its config.
     pub is_seed: bool,
+    /// Whether the node's config has `join = "add"`, which also takes an earlier removal back.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub asks_to_join: bool,
     /// Size of the file system that holds the data folder.
     pub disk_bytes: u64,
     /// Bytes that the node can still use before it must delete early or refuse sends.

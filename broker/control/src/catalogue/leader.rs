@@ -5,24 +5,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ledgermq_broker::handler::admin::items;
+use ledgermq_broker::handler::admin::{broker_config, items};
 use ledgermq_broker::replica::Replica;
 use ledgermq_broker::replica::catalogue::StoredRows;
-use ledgermq_catalogue::{Draft, Item, JOINED, Report, Rows};
+use ledgermq_catalogue::{Agenda, Draft, Handover, Item, JOINED, LEASE, Loser, Plan, Report, Rows};
 use ledgermq_dledger::Outcome;
 use ledgermq_placement::LAYOUT_KEY;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_state::command::{CatalogueHead, Command, ItemNote, NotedChange, ROW_KEY_LEN_MAX};
+use ledgermq_state::command::{
+    BORDER_PREFIX, CatalogueHead, Command, ItemNote, LEASED, NotedChange, ORDER_LEVEL, ROW_KEY_LEN_MAX,
+};
 use ledgermq_state::stamp::Answer;
 use ledgermq_state::tables::RowVersion;
 use tokio::time::Instant;
 
 use super::gate::Gate;
-use super::handover;
-use super::plan::{Agenda, Plan};
+use super::steps::Commands;
+use super::view::{Seen, View, add_changed};
 use crate::handler::catalogue;
 use crate::ordering::{Comparison, Copier, Keeper};
 
@@ -55,6 +57,7 @@ pub(super) struct Leader<'a> {
     gate: &'a Gate<'a>,
     copier: Copier,
     agenda: Agenda,
+    seen: Option<Seen>,
     began: Instant,
     /// When the group last had the ordering group's catalogue.
     last_current: Instant,
@@ -88,6 +91,7 @@ impl<'a> Leader<'a> {
             gate,
             copier,
             agenda,
+            seen: None,
             began,
             last_current: began,
             is_handing_over: false,
@@ -146,7 +150,12 @@ impl<'a> Leader<'a> {
     async fn compare(&mut self) -> Comparison {
         let replica = self.replica;
         let save = async {
-            write_notes(replica, &handover::notes_for(replica).await, Some(ItemNote::default()), u64::MAX).await
+            let read = Arc::clone(replica);
+            let saved = tokio::task::spawn_blocking(move || Handover::notes_for(&View::of(&read)));
+            let saved = saved.await.expect("reading the rows does not panic");
+            // The old history's leases say nothing about the deletions of the new one.
+            write_notes(replica, &saved, Some(ItemNote::default()), u64::MAX).await
+                && write_notes(replica, &[LEASED.to_owned()], None, u64::MAX).await
         };
         self.keeper.compare_catalogue(replica, &mut self.copier, save).await
     }
@@ -160,14 +169,14 @@ impl<'a> Leader<'a> {
         let Some(head) = self.replica.tables().catalogue_head().filter(|head| head.is_whole) else {
             return Followed::default();
         };
-        let (replica, mut agenda, planned) =
-            (Arc::clone(self.replica), std::mem::take(&mut self.agenda), Arc::clone(&head));
-        // A leader's first plan reads every row.
-        let planning = tokio::task::spawn_blocking(move || (agenda.plan(&replica, &planned), agenda));
-        let Ok((plan, agenda)) = planning.await else { return Followed::default() };
-        self.agenda = agenda;
-        let Plan { index, settings, steps, settled, mut refused, report, file_report, handover } = plan;
+        let index = self.replica.tables().applied_index();
+        let Some((plan, commands)) = self.plan(&head, index).await else { return Followed::default() };
+        let Plan { settings, settled, owes_deletion, report, file_report, handover, .. } = plan;
+        let Commands { old_messages, changes: steps, mut refused } = commands;
         let replica = self.replica;
+        if !owes_deletion {
+            self.renew_lease(index).await;
+        }
         self.is_handing_over = !handover.items.is_empty();
         if self.is_handing_over {
             // The steps may shorten a retention that the handover will restore.
@@ -175,6 +184,12 @@ impl<'a> Leader<'a> {
             self.gate.doubt();
         }
         let mut has_changed = self.put_settings(&settings, index, &mut refused).await;
+        for (item, old) in old_messages {
+            match old.delete(replica).await {
+                Ok(()) => has_changed = true,
+                Err(refusal) => _ = refused.insert(item.key(), refusal.remark),
+            }
+        }
         for steps in steps.chunks(STEPS_AT_A_TIME) {
             has_changed |= self.propose(steps, &mut refused).await;
         }
@@ -186,6 +201,39 @@ impl<'a> Leader<'a> {
             *replica.catalogue.followed.lock() = (head.epoch, head.number);
         }
         Followed { has_changed, report, handover: handover.report, file_report }
+    }
+
+    /// Plans on a blocking thread, because a leader's first plan reads every row.
+    async fn plan(&mut self, head: &Arc<CatalogueHead>, index: u64) -> Option<(Plan, Commands)> {
+        let (replica, head) = (Arc::clone(self.replica), Arc::clone(head));
+        let (mut agenda, mut seen) = (std::mem::take(&mut self.agenda), self.seen.take());
+        let planning = tokio::task::spawn_blocking(move || {
+            add_changed(&mut agenda, &mut seen, &replica, &head);
+            let mut plan = agenda.plan(&View::of(&replica), index);
+            let commands = Commands::of(&replica, std::mem::take(&mut plan.steps), index);
+            (plan, commands, agenda, seen)
+        });
+        let (plan, commands, agenda, seen) = planning.await.ok()?;
+        (self.agenda, self.seen) = (agenda, seen);
+        Some((plan, commands))
+    }
+
+    /// Takes a lease if the ordering leader has confirmed the copy, in which no deletion waits. All
+    /// uses so far are then older than any later deletion, and need no border.
+    async fn renew_lease(&self, index: u64) {
+        let (replica, tables) = (self.replica, self.replica.tables());
+        let Some(since) = self.copier.confirmed_since.filter(|_| tables.level() >= ORDER_LEVEL) else { return };
+        tables.lease.extend((since + LEASE).into_std());
+        let (is_leased, borders) = tables.with_notes(|notes| {
+            // The border of an operator's deletion stays until the catalogue has heard of that.
+            let is_reported = |item: &str| notes.get(item).is_none_or(|note| note.asked_index == 0);
+            let borders = notes.keys().filter(|key| key.strip_prefix(BORDER_PREFIX).is_some_and(is_reported));
+            (notes.contains_key(LEASED), Vec::from_iter(borders.map(ToString::to_string)))
+        });
+        // The next plan tries again.
+        if write_notes(replica, &borders, None, index).await && !is_leased {
+            write_notes(replica, &[LEASED.to_owned()], Some(ItemNote::default()), index).await;
+        }
     }
 
     /// Deletes the notes of saved retentions that the copy with this `head` has. Returns whether it
@@ -204,9 +252,15 @@ impl<'a> Leader<'a> {
         index: u64,
         refused: &mut BTreeMap<String, String>,
     ) -> bool {
+        // A key that needs a higher format level must not hold up the others.
+        let mut settings = settings.clone();
+        settings.retain(|key, _| {
+            let refusal = broker_config::check_level_of(self.replica, key).err();
+            refusal.map(|it| refused.insert(Item::Setting(key.clone()).key(), it.remark)).is_none()
+        });
         let Some(first) = settings.keys().next() else { return false };
         let _change = self.replica.topic_locks.lock(&[names::AUTO_CREATE_TOPIC]).await;
-        match items::put_settings(self.replica, settings) {
+        match items::put_settings(self.replica, &settings) {
             Ok(put) => {
                 let step = NotedChange { command: put.encode(), planned_index: Some(index), ..NotedChange::default() };
                 self.propose(&[(Item::Setting(first.clone()), step)], refused).await
@@ -339,9 +393,11 @@ impl<'a> Leader<'a> {
             problems
                 .extend(Item::of_key(key).map(|item| format!("has not converged to the catalogue in {item}: {why}")));
         }
+        problems.extend(self.agenda.losers.iter().take(PROBLEMS_MAX).map(|(item, loser)| lost(item, *loser)));
         // The groups of an upgraded cluster differ until all of them have reported.
         let is_imported = |group: &String| rows.group_row(group).is_some_and(|row| row.is_imported);
-        let differences = &self.agenda.differences;
+        let mut differences = self.agenda.differences.clone();
+        differences.retain(|item| !self.agenda.losers.contains_key(item));
         if !differences.is_empty() && self.keeper.known_groups().iter().all(is_imported) {
             problems.extend(differences.iter().take(PROBLEMS_MAX).map(difference));
             let more = differences.len().saturating_sub(PROBLEMS_MAX);
@@ -365,16 +421,35 @@ async fn write_notes(replica: &Replica, keys: &[String], note: Option<ItemNote>,
     true
 }
 
-fn difference(item: &Item) -> String {
-    let mend = match item {
-        Item::Setting(key) => format!("`admin config {key}=VALUE`, or keep it by adding --group"),
-        Item::ConsumerGroup(group) => {
-            format!("`admin subscription set {group}`, or keep it with `mqadmin updateSubGroup -b`")
-        }
+/// Returns the command that gives an item its value in all groups, and the way to keep a
+/// difference.
+fn commands_for(item: &Item) -> (String, &'static str) {
+    match item {
+        Item::Setting(key) => (format!("`admin config {key}=VALUE`"), "by adding --group"),
+        Item::ConsumerGroup(group) => (format!("`admin subscription set {group}`"), "with `mqadmin updateSubGroup -b`"),
         Item::Topic(topic) => {
-            format!("`admin topic create {topic}` and its options, or keep it with `mqadmin updateTopic -b`")
+            (format!("`admin topic create {topic}` and its options"), "with `mqadmin updateTopic -b`")
         }
-        Item::Mode { .. } => "`mqadmin setConsumeMode -c`, or keep it by using -b".to_owned(),
-    };
-    format!("differs from other Raft groups in {item}, and nobody has asked for that: end the difference with {mend}")
+        Item::Mode { .. } => ("`mqadmin setConsumeMode -c`".to_owned(), "by using -b"),
+    }
+}
+
+fn difference(item: &Item) -> String {
+    let (command, keeping) = commands_for(item);
+    format!(
+        "differs from other Raft groups in {item}, and nobody has asked for that: end the difference with {command}, or \
+         keep it {keeping}"
+    )
+}
+
+fn lost(item: &Item, loser: Loser) -> String {
+    let (command, _) = commands_for(item);
+    match loser {
+        Loser::Change => format!("has lost its own change of {item} to a later order: choose the value with {command}"),
+        Loser::Order => format!("has kept its own change of {item} against an order: choose the value with {command}"),
+        Loser::Deletion => format!(
+            "has kept {item} in spite of its deletion, because it may have been used since: delete it again, or \
+             confirm it with {command}"
+        ),
+    }
 }

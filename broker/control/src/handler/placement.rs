@@ -7,6 +7,8 @@ use ledgermq_broker::connection::responder::Responder;
 use ledgermq_broker::handler::answer::{Handled, success};
 use ledgermq_broker::handler::raft::status::answer;
 use ledgermq_broker::replica::Replica;
+use ledgermq_broker::replica::catalogue::version_of;
+use ledgermq_catalogue::{Basis, Planned};
 use ledgermq_placement::{LAYOUT_LEVEL, NodeReport, Overview, Request};
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -15,6 +17,7 @@ use ledgermq_state::stamp::{Refusal, check_level};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use super::planned;
 use crate::balancer::{self, StoredLayout};
 use crate::ordering::Keeper;
 
@@ -69,14 +72,24 @@ pub async fn placement(
     if own.is_in_service() {
         check_level(own.tables(), LAYOUT_LEVEL)?;
     }
+    let planned = match planned::read(&request)? {
+        None if asked.order.is_some() && !asked.is_dry_run => supplied_plan(keeper, asked).await,
+        named => named,
+    };
+    let request = planned.as_ref().map_or(Ok(request.clone()), |planned| planned::add(&request, planned))?;
+    let planned = planned.as_ref();
     let serve = |replica: Arc<Replica>| async move {
-        let served = balancer::serve(keeper, &replica, asked).await;
+        let served = balancer::serve(keeper, &replica, asked, planned).await;
         if let Some(order) = asked.order.as_ref().filter(|_| !asked.is_dry_run) {
-            let code = served.as_ref().map_or_else(|refusal| refusal.code, |_| ResponseCode::SUCCESS);
+            let code = match &served {
+                Ok(Some(_)) => ResponseCode::SUCCESS,
+                Ok(None) => ResponseCode::ILLEGAL_OPERATION,
+                Err(refusal) => refusal.code,
+            };
             let (by, order) = (responder.caller(), format!("{:.300}", format!("{order:?}")));
             replica.guard.audit().requested(by, responder.client().ip(), code::LEDGER_PLACEMENT, &order, Some(code));
         }
-        served.map(|overview| answer(&overview))
+        Ok(served?.map_or_else(|| planned::outdated("that node, group or setting"), |overview| answer(&overview)))
     };
     let serving = keeper.at_ordering_leader(&request, responder, serve);
     let takes_copy = asked.accepts_copy && asked.order.is_none() && responder.forwarded().is_none();
@@ -90,4 +103,11 @@ pub async fn placement(
         return Ok(answer(&Overview { ordering_group: keeper.ordering_group(), layout, ..Overview::default() }));
     }
     served
+}
+
+/// Returns the plan of an order that names none. The tools of release 0.3.0 name only an id.
+async fn supplied_plan(keeper: &Keeper, asked: &Request) -> Option<Planned> {
+    let version = version_of(&*keeper.current_head().await?);
+    let id = if asked.id == 0 { planned::new_id() } else { asked.id };
+    Some(Planned { id, basis: Basis { version, ..Basis::default() }, ..Planned::default() })
 }

@@ -1,7 +1,7 @@
 //! Founds, edits and copies the catalogue (docs/internals/catalogue.md). The leader of the ordering
 //! group numbers all changes, and every other leader copies them into its own log.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use bytes::Bytes;
 use ledgermq_broker::replica::Replica;
 use ledgermq_dledger::Outcome;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use ledgermq_state::command::{CatalogueHead, Command, SetCatalogue};
+use ledgermq_state::command::{CatalogueHead, Command, ORDER_LEVEL, SetCatalogue};
 use ledgermq_state::stamp::{Answer, Refusal};
 use ledgermq_state::tables::Tables;
 use tokio::time::{Instant, timeout};
 
 use super::Keeper;
-use super::poll::{self, Answers, PAGE_BYTES_MAX, Question};
+use super::poll::{self, Answers, PAGE_BYTES_MAX, Question, Source};
 use super::users::follow::SMALLEST_NAME_WAIT;
 
 /// Timeout for fetching one page.
@@ -45,10 +45,22 @@ pub struct Copier {
     pub has_contact: bool,
     /// Whether the leader of the ordering group has answered then, or is this leader.
     pub reaches_owner: bool,
+    /// When the last comparison began, if the ordering leader has confirmed that the copy is
+    /// current.
+    pub confirmed_since: Option<Instant>,
     /// Whether the leader has asked all groups once.
     has_asked_all: bool,
     /// Since when the leader has expected its own group to found the catalogue.
     candidate_since: Option<Instant>,
+}
+
+/// What the groups' leaders should have before they answer.
+#[derive(Debug, Default)]
+pub(crate) struct Awaited {
+    /// The keys of the items.
+    pub(crate) keys: Vec<String>,
+    /// The Raft groups whose pause after a restore ends then.
+    pub(crate) ends_pause_in: Vec<String>,
 }
 
 impl Keeper {
@@ -69,9 +81,10 @@ impl Keeper {
         }
         let tables = replica.tables();
         let mut head = tables.catalogue_head();
-        let mut changes = edit(tables)?;
-        changes.retain(|(key, value)| tables.catalogue_row(key).map(|row| row.value) != *value);
-        let added = changes.iter().filter(|(key, _)| tables.catalogue_row(key).is_none()).count();
+        // A row that keeps its value gets a new number too, which refuses the older orders.
+        let changes = edit(tables)?;
+        let added =
+            changes.iter().filter(|(key, value)| value.is_some() && tables.catalogue_row(key).is_none()).count();
         if added > 0 && tables.with_catalogue(|own| own.row_count()) + added > ROWS_MAX {
             let remark =
                 format!("the catalogue has {ROWS_MAX} rows, the limit: delete unused topics or consumer groups");
@@ -127,8 +140,10 @@ impl Keeper {
         save: impl Future<Output = bool>,
     ) -> Comparison {
         let (own, tables) = (&replica.identity().broker_name, replica.tables());
+        let began = Instant::now();
         if copier.has_asked_all && self.owns_catalogue(replica) {
             (copier.has_contact, copier.reaches_owner) = (true, true);
+            copier.confirmed_since = Some(began);
             return Comparison::Current;
         }
         if tables.catalogue_head().is_none() {
@@ -136,7 +151,8 @@ impl Keeper {
         } else if !copier.has_asked_all && !self.peers().known().is_listed {
             self.refresh_listing().await;
         }
-        let (question, ordering) = (question_of(replica), self.ordering_group());
+        let question = Question { wants_lease: tables.level() >= ORDER_LEVEL, ..question_of(replica) };
+        let ordering = self.ordering_group();
         let mut answers = self.poll(&question, |group| copier.has_asked_all && group == ordering && group != own).await;
         let has_owner = |answers: &Answers| {
             let mut leaders = answers.get(&self.ordering_group()).into_iter().flatten().filter(|(_, it)| it.leads);
@@ -167,6 +183,9 @@ impl Keeper {
             }
         }
         copier.reaches_owner = has_owner(&answers) || self.owns_catalogue(replica);
+        let is_confirmed =
+            self.owns_catalogue(replica) || has_granted_rows(&answers, tables.catalogue_head().as_deref());
+        copier.confirmed_since = is_confirmed.then_some(began);
         copier.has_contact = answers.values().any(|answers| !answers.is_empty());
         match tables.catalogue_head() {
             Some(head) if is_current && head.is_whole => Comparison::Current,
@@ -250,19 +269,24 @@ impl Keeper {
         if self.owns_catalogue(replica) { Ok(()) } else { self.take_over(replica).await }
     }
 
-    /// Lets all groups report their changes and follow `replica`'s copy, and waits briefly.
-    /// Returns the groups that have the item with this key, and the groups that have a leader.
-    pub async fn await_groups(&self, replica: &Replica, key: &str) -> (BTreeSet<String>, BTreeSet<String>) {
-        let answers =
-            self.poll(&Question { awaited_item: Some(key.to_owned()), ..question_of(replica) }, |_| true).await;
-        let groups = |holds: fn(&poll::Answer) -> bool| {
-            answers
-                .iter()
-                .filter(|(_, all)| all.iter().any(|(_, it)| holds(it)))
-                .map(|(name, _)| name.clone())
-                .collect()
+    /// Lets the chosen groups report their changes and follow `replica`'s copy, and waits briefly.
+    /// Returns the answer that says most about each group. A silent group has none.
+    pub(crate) async fn await_groups(
+        &self,
+        replica: &Replica,
+        awaited: &Awaited,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> BTreeMap<String, poll::Answer> {
+        let question = Question {
+            awaited_item: Some(awaited.keys.first().cloned().unwrap_or_default()),
+            more_items: awaited.keys.iter().skip(1).cloned().collect(),
+            ends_pause_in: awaited.ends_pause_in.clone(),
+            ..question_of(replica)
         };
-        (groups(|answer| answer.has_followed), groups(|answer| answer.knows_leader))
+        let best = |(group, answers): (String, Vec<(Source, poll::Answer)>)| {
+            Some((group, answers.into_iter().map(|(_, it)| it).max_by_key(|it| (it.leads, it.knows_leader))?))
+        };
+        self.poll(&question, is_chosen).await.into_iter().filter_map(best).collect()
     }
 
     /// Lets the other groups report the changes that they have made without the ordering group.
@@ -293,6 +317,13 @@ impl Keeper {
 
 fn question_of(replica: &Replica) -> Question {
     Question { head: replica.tables().catalogue_head().as_deref().cloned(), ..Question::default() }
+}
+
+/// Whether the copy with the head `own` has all rows of a leader that has granted a lease.
+fn has_granted_rows(answers: &Answers, own: Option<&CatalogueHead>) -> bool {
+    let Some(own) = own.filter(|own| own.is_whole) else { return false };
+    let mut granted = answers.values().flatten().filter(|(_, it)| it.grants_lease).flat_map(|(_, it)| &it.head);
+    granted.any(|head| head.cmp_history(own).is_eq() && head.number <= own.number)
 }
 
 /// Whether a voter of each group has answered, except for the groups that are `excused`.

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ledgermq_broker::handler::admin::broker_config;
 use ledgermq_broker::replica::Replica;
-use ledgermq_catalogue::Former;
+use ledgermq_catalogue::{Former, Window};
 use ledgermq_net::link::Link;
 use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
@@ -26,6 +27,12 @@ use super::users::exchange::WAIT_MAX;
 /// Maximum wait for the heads of other groups. A new leader creates no topic meanwhile, and a
 /// request waits at most a second for it.
 const POLL_WAIT_MAX: Duration = Duration::from_millis(400);
+
+/// Maximum wait of a leader for its own pass. Its answer must come before the sender gives up.
+const PASS_WAIT_MAX: Duration = Duration::from_millis(600);
+
+/// Maximum wait of the ordering leader for the quorum that confirms a lease.
+const QUORUM_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// Head start of the member that probably leads. The other members are rarely asked.
 const LEADER_HEAD_START: Duration = Duration::from_millis(50);
@@ -48,6 +55,15 @@ pub(super) struct Question {
     /// If set, a leader first follows the catalogue. It then tells whether it has this item.
     #[prost(string, optional, tag = "3")]
     pub(super) awaited_item: Option<String>,
+    /// Further awaited items. Release 0.3.0 ignores this field and the next two.
+    #[prost(string, repeated, tag = "4")]
+    pub(super) more_items: Vec<String>,
+    /// The Raft groups whose pause after a restore ends, once they have the awaited items.
+    #[prost(string, repeated, tag = "5")]
+    pub(super) ends_pause_in: Vec<String>,
+    /// Whether the sender asks the ordering leader for a lease.
+    #[prost(bool, tag = "6")]
+    pub(super) wants_lease: bool,
 }
 
 /// The body of a response.
@@ -59,15 +75,15 @@ pub struct Answer {
     #[prost(message, optional, tag = "2")]
     pub(super) page: Option<SetCatalogue>,
     #[prost(bool, tag = "3")]
-    pub(super) leads: bool,
+    pub(crate) leads: bool,
     #[prost(bool, tag = "4")]
-    pub(super) knows_leader: bool,
+    pub(crate) knows_leader: bool,
     /// Whether a missing head means that the group has none. A learner may still replay the past.
     #[prost(bool, tag = "5")]
     pub(super) is_sure: bool,
-    /// Whether the group has the awaited item as the sender's copy has it.
+    /// Whether the group has the awaited items as the sender's copy has them.
     #[prost(bool, tag = "6")]
-    pub(super) has_followed: bool,
+    pub(crate) has_followed: bool,
     /// Whether the member belongs to another cluster.
     #[prost(bool, tag = "7")]
     pub(super) is_foreign: bool,
@@ -80,9 +96,39 @@ pub struct Answer {
     /// Whether the member has retentions of a replaced history that its copy may lack.
     #[prost(bool, tag = "10")]
     pub is_handing_over: bool,
+    /// Whether the member has just confirmed that it leads the ordering group. Release 0.3.0 sends
+    /// neither this field nor the next ones.
+    #[prost(bool, tag = "11")]
+    pub(super) grants_lease: bool,
+    /// The member's applied Raft index.
+    #[prost(uint64, tag = "12")]
+    pub(crate) applied_index: u64,
+    #[prost(uint64, tag = "13")]
+    term: u64,
+    #[prost(uint64, tag = "14")]
+    uptime_ms: u64,
+    /// Why the group refuses awaited items, by their keys.
+    #[prost(btree_map = "string, string", tag = "15")]
+    pub(crate) refused: BTreeMap<String, String>,
+    /// Whether the group's format level has a catalogue.
+    #[prost(bool, tag = "17")]
+    pub(crate) has_catalogue_level: bool,
+    /// Whether the member knows no catalogue, or shares none. It is never sent.
+    #[prost(bool, tag = "16")]
+    pub(crate) is_opaque: bool,
 }
 
 impl Answer {
+    /// Returns the window that the answer opens.
+    pub(crate) fn window(&self) -> Window {
+        Window { term: self.term, uptime_ms: self.uptime_ms }
+    }
+
+    /// Whether the member runs release 0.3.0 or an earlier one.
+    pub(crate) fn is_of_older_release(&self) -> bool {
+        self.term == 0
+    }
+
     /// Whether the member knows its group's latest changes. A group without a catalogue has none.
     pub(super) fn speaks_for_group(&self) -> bool {
         self.leads || (self.head.is_none() && self.is_sure)
@@ -112,10 +158,17 @@ pub(super) struct Hearsay {
 
 impl Keeper {
     /// Returns the newest head that this node has or has heard of.
-    pub(super) fn newest_head(&self) -> Option<Arc<CatalogueHead>> {
+    pub(crate) fn newest_head(&self) -> Option<Arc<CatalogueHead>> {
         let mut heads: Vec<_> = self.replicas().iter().filter_map(|it| it.tables().catalogue_head()).collect();
         heads.extend(self.hearsay.lock().head.clone());
         heads.into_iter().max_by(|a, b| a.cmp_progress(b))
+    }
+
+    /// Like [`Self::newest_head`], after asking the ordering group.
+    pub(crate) async fn current_head(&self) -> Option<Arc<CatalogueHead>> {
+        let ordering_group = self.ordering_group();
+        self.poll(&Question::default(), |group| group == ordering_group).await;
+        self.newest_head()
     }
 
     /// Returns the Raft groups of this cluster, as last seen.
@@ -131,7 +184,7 @@ impl Keeper {
     }
 
     /// Fetches the list of groups, unless another task has just done so.
-    pub(super) async fn refresh_listing(&self) {
+    pub(crate) async fn refresh_listing(&self) {
         if self.hearsay.lock().looked_up.is_none_or(|at| at.elapsed() >= LISTING_LIFETIME) {
             self.peers().look_up().await;
             self.hearsay.lock().looked_up = Some(Instant::now());
@@ -215,7 +268,7 @@ impl Source {
             // An older release has no catalogue, and a node that refuses private requests shares
             // none. Waiting for either would stop a group that the release lets serve.
             ResponseCode::REQUEST_CODE_NOT_SUPPORTED | ResponseCode::NO_PERMISSION => {
-                Some(Answer { knows_leader: true, is_sure: true, ..Answer::default() })
+                Some(Answer { knows_leader: true, is_sure: true, is_opaque: true, ..Answer::default() })
             }
             _ => None,
         }
@@ -251,17 +304,16 @@ async fn poll_group(
 
 async fn answer(replica: &Replica, question: &Question) -> Answer {
     let (tables, progress, leads) = (replica.tables(), &replica.catalogue, replica.serves());
-    let mut has_followed = false;
+    let (mut has_followed, mut refused) = (false, BTreeMap::new());
     if let (Some(theirs), true) = (&question.head, leads && tables.level() >= CATALOGUE_LEVEL) {
-        if let Some(item) = &question.awaited_item {
-            has_followed = timeout(WAIT_MAX, progress.await_pass()).await.is_ok()
-                && *progress.followed.lock() >= (theirs.epoch, theirs.number)
-                && tables.with_notes(|notes| notes.get(item.as_str()).is_none_or(|note| note.asked_index == 0))
-                && !progress.refused.lock().contains_key(item);
+        if question.awaited_item.is_some() {
+            (has_followed, refused) = follow(replica, theirs, question).await;
         } else if theirs.is_ahead_of(tables.catalogue_head().as_deref()) {
             progress.call();
         }
     }
+    // The head is read afterwards, so it has each deletion that was recorded before the question.
+    let grants_lease = question.wants_lease && leads && confirms_ordering(replica).await;
     let bytes = PAGE_BYTES_MAX.min(question.page_bytes as usize);
     // Read before the head, which must have each change that these take for reported.
     let (round, has_former) = (tables.catalogue_head().map(|head| head.round), tables.has_note_under(Former::PREFIX));
@@ -279,5 +331,40 @@ async fn answer(replica: &Replica, question: &Question) -> Answer {
         is_foreign: false,
         unreported_retentions,
         may_delete,
+        grants_lease,
+        applied_index: tables.applied_index(),
+        term: replica.role().term,
+        uptime_ms: replica.now_ms(),
+        refused,
+        has_catalogue_level: tables.level() >= CATALOGUE_LEVEL,
+        is_opaque: false,
     }
+}
+
+/// Lets a leader follow the catalogue up to `theirs`. Returns whether the group has the awaited
+/// items, and why it refuses some.
+async fn follow(replica: &Replica, theirs: &CatalogueHead, question: &Question) -> (bool, BTreeMap<String, String>) {
+    let progress = &replica.catalogue;
+    let has_passed = timeout(PASS_WAIT_MAX, progress.await_pass()).await.is_ok();
+    if !has_passed || *progress.followed.lock() < (theirs.epoch, theirs.number) {
+        return (false, BTreeMap::new());
+    }
+    let awaited = BTreeSet::from_iter(question.awaited_item.iter().chain(&question.more_items));
+    let mut refused = progress.refused.lock().clone();
+    refused.retain(|key, _| awaited.contains(key));
+    let is_reported = replica
+        .tables()
+        .with_notes(|notes| awaited.iter().all(|key| notes.get(key.as_str()).is_none_or(|note| note.asked_index == 0)));
+    let mut has_followed = is_reported && refused.is_empty();
+    if has_followed && question.ends_pause_in.contains(&replica.identity().broker_name) {
+        has_followed = broker_config::end_pause(replica).await.is_ok();
+    }
+    (has_followed, refused)
+}
+
+/// Whether a quorum confirms that `replica` leads the group which numbers its own copy.
+async fn confirms_ordering(replica: &Replica) -> bool {
+    let id = replica.log.handle.group();
+    replica.tables().catalogue_head().is_some_and(|head| head.ordering_group_id == id.0.as_bytes())
+        && matches!(timeout(QUORUM_WAIT_MAX, replica.log.read_barrier()).await, Ok(Ok(())))
 }

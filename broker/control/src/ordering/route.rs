@@ -132,6 +132,7 @@ impl Keeper {
         let is_forwarded = errand.client.is_some_and(|client| client.forwarded().is_some());
         errand.request.ext.get(field::CLUSTER_ID).map_or(Ok(()), |id| self.check_cluster_id(id))?;
         loop {
+            errand.client.map_or(Ok(()), Responder::check_client_waits)?;
             let group = errand.successor.map_or_else(|| self.ordering_group(), str::to_owned);
             let response = match self.serving(&group) {
                 Some(replica) => serve(replica).await?,
@@ -178,6 +179,13 @@ impl Keeper {
         None
     }
 
+    /// Sends this node's own request to the members of `group` in turn, and returns the response of
+    /// its leader.
+    pub(crate) async fn ask_group(&self, group: &str, request: &RemotingCommand) -> Option<RemotingCommand> {
+        let errand = Errand { request, client: None, successor: None, is_secret: false };
+        self.pass_on(group, &errand, Instant::now() + LEADER_WAIT_MAX).await
+    }
+
     /// Waits until no other change of the users or the catalogue runs on this node.
     pub(super) async fn take_turn(&self) -> Result<MutexGuard<'_, ()>, Refusal> {
         let remark = "[TIMEOUT_CLEAN_QUEUE] too many changes of users or settings are waiting, try again later";
@@ -194,7 +202,7 @@ impl Keeper {
     }
 
     /// Refuses a node of another cluster. Clusters may share a secret, a name and name servers.
-    pub(super) fn check_cluster_id(&self, id: &str) -> Result<(), Refusal> {
+    pub(crate) fn check_cluster_id(&self, id: &str) -> Result<(), Refusal> {
         if id == self.cluster_id() {
             return Ok(());
         }

@@ -15,4 +15,5 @@ pub(super) mod exchange;
 mod file;
 pub(super) mod follow;
 pub(super) mod in_force;
+pub(super) mod journal;
 pub(super) mod order;

@@ -1,6 +1,7 @@
 //! The catalogue, on Raft groups with nodes of their own: every group converges to it, also one
 //! that was down or is new.
 
+mod orders;
 mod retention;
 
 use std::collections::BTreeMap;
@@ -172,7 +173,10 @@ impl Groups {
 
     /// Gives an order until the catalogue has it, and the running groups have followed.
     async fn order(&self, order: Order) {
-        let is_done = async || catalogue::order(&self.cluster, &order).await.unwrap().done.len() == self.nodes.len();
+        let is_done = async || {
+            let done = catalogue::order(&self.cluster, &order).await.unwrap().done;
+            self.nodes.keys().all(|name| !order.concerns(name) || done.iter().any(|it| it == name))
+        };
         eventually("the order is carried out", is_done).await;
     }
 
@@ -221,7 +225,7 @@ async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
 
 fn put_topic(topic: &str, queues: i32, groups: &[&str]) -> Order {
     let groups = groups.iter().map(|group| ((*group).to_owned(), TopicConfig::new(topic, queues, 6))).collect();
-    Order::PutTopic { topic: topic.to_owned(), groups, retention_for: None }
+    Order::PutTopic { topic: topic.to_owned(), groups, retention_for: None, names_groups: true }
 }
 
 fn delete_topic(topic: &str) -> Order {
@@ -459,7 +463,8 @@ async fn a_raised_group_replays_no_order() {
     groups.keep_days(None, 1).await;
     catalogue::order(&groups.cluster, &delete_topic("T")).await.unwrap();
     assert!(StoredRows(groups.replica("b").tables()).entry(&Item::Topic("T".to_owned())).deletion_in("old").is_some());
-    groups.keep_days(Some("old"), 90).await;
+    let longer = [("ledgermq.retention_ms".to_owned(), (90 * DAY_MS).to_string())].into();
+    groups.cluster.admin.change_settings("old", &longer).await.unwrap();
     groups.client("old").await.produce("T", 0, "kept", "").await;
 
     groups.cluster.admin.raise_level(&groups.configs["old"].groups[0].advertised(), LEVEL).await.unwrap();
@@ -480,6 +485,13 @@ async fn a_waiting_change_of_an_ordered_topic_undoes_nothing() {
     let waiting = plan(topics::Change { queues: Some(3), ..Default::default() }).await;
     let meanwhile = topics::Change { namespace: Some("shop".to_owned()), ..Default::default() };
     plan(meanwhile).await.execute(&groups.cluster).await.unwrap();
+    waiting.execute(&groups.cluster).await.unwrap();
+    let copy = groups.cluster.admin.topic_config("c", "T").await.unwrap().unwrap();
+    assert_eq!((copy.write_queue_nums, copy.attributes["namespace"].as_str()), (3, "shop"));
+
+    // Other keys would move than the operator has been told.
+    let waiting = plan(topics::Change { queues: Some(4), ..Default::default() }).await;
+    plan(topics::Change { queues: Some(2), ..Default::default() }).await.execute(&groups.cluster).await.unwrap();
     assert!(waiting.execute(&groups.cluster).await.unwrap_err().to_string().contains("changed it meanwhile"));
     assert_eq!(groups.queues("c", "T"), Some(2));
     groups.stop().await;

@@ -119,6 +119,7 @@ fn born_in_format(dir: &Path, cluster_id: Uuid, name: &str, members: usize, form
         namesrv: Vec::new(),
         flush: FlushMode::Sync,
         auto_create_topics: true,
+        auto_create_groups: true,
         disk_keep_bytes: 0,
         retention_ms: 0,
         retention_bytes: 0,

@@ -25,6 +25,7 @@ use crate::handler::answer::{Handled, carry_out, success};
 use crate::live_config::{PAUSE_ATTRIBUTE, level_of_key};
 use crate::namesrv::topics::data_version;
 use crate::replica::Replica;
+use crate::replica::notes::Origin;
 
 /// Prefix of LedgerMQ's own setting names.
 const OWN: &str = "ledgermq";
@@ -64,7 +65,7 @@ struct ConfigSource<'a> {
 type Setting = (&'static str, Change, fn(&ConfigSource<'_>) -> String);
 
 const NAMED: &[Setting] = &[
-    ("autoCreateSubscriptionGroup", Fixed(ALWAYS), |_| true.to_string()),
+    ("autoCreateSubscriptionGroup", Plain("auto_create_groups"), |of| of.config.auto_create_groups.to_string()),
     ("autoCreateTopicEnable", Plain("auto_create_topics"), |of| of.config.auto_create_topics.to_string()),
     ("bindAddress", AtStart("groups.listen"), |of| of.group.listen.ip().to_string()),
     ("brokerClusterName", Fixed(BORN), |of| of.config.cluster.clone()),
@@ -165,7 +166,8 @@ fn settings(replica: &Replica) -> Settings {
     let group = config.groups.first().expect("a replica's group is in its config").clone();
     let mut settings = Settings::new();
     settings_text::enter(OWN, &config, &mut settings);
-    // A config omits these two while they have their defaults.
+    // A config omits these while they have their defaults.
+    settings.insert(format!("{OWN}.auto_create_groups"), config.auto_create_groups.to_string());
     settings.insert(format!("{OWN}.delay_levels"), config.delay_levels.clone());
     settings.insert(format!("{OWN}.one_namespace_per_topic"), config.one_namespace_per_topic.to_string());
     let shown = ConfigSource { replica, config, group };
@@ -177,15 +179,15 @@ fn settings(replica: &Replica) -> Settings {
 /// this replica.
 pub async fn update(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
     let changes = prepare(&replica, &request)?;
-    change(&replica, &changes, 0).await?;
+    change(&replica, &changes, Origin::default()).await?;
     Ok(success())
 }
 
-/// Changes live settings of this Raft group. `for_all_ms` is 0 unless all groups should follow.
+/// Changes live settings of this Raft group.
 pub async fn change(
     replica: &Replica,
     changes: &BTreeMap<&'static str, String>,
-    for_all_ms: u64,
+    mut origin: Origin<'_>,
 ) -> Result<(), Refusal> {
     // Runtime settings are stored as attributes of the template topic for automatic topic creation,
     // so lock that topic.
@@ -197,16 +199,36 @@ pub async fn change(
     if changes.contains_key("retention_ms") {
         put.settings.attributes.remove(PAUSE_ATTRIBUTE);
     }
-    changes.keys().try_for_each(|key| check_level(replica.tables(), level_of_key(key)))?;
+    check_levels(replica, changes)?;
     tracing::info!(broker_name = %replica.identity().broker_name, ?changes, "an operator is changing broker settings");
     let items: Vec<_> = changes.keys().map(|key| Item::Setting((*key).to_owned())).collect();
-    // `admin config` repeats a change for all groups in each of them. The repeat must not turn it
-    // into this group's own change.
+    // `admin config` of release 0.3.0 repeats a change for all groups in each of them. The repeat
+    // must not turn it into this group's own change.
     let is_repeat = changes.iter().all(|(key, value)| replica.config().stored(key).unwrap_or_default() == *value);
-    let noted_ms = |item: &Item| replica.tables().with_notes(|notes| Some(notes.get(item.key().as_str())?.for_all_ms));
-    let earlier_ms = items.iter().map(noted_ms).min().flatten().filter(|_| is_repeat);
-    let for_all_ms = for_all_ms.max(earlier_ms.unwrap_or(0));
-    carry_out(replica, replica.noted_as(Command::PutTopic(put), &items, for_all_ms)).await.map(drop)
+    let was_for_all = |item: &Item| replica.note_on(item).is_some_and(|note| note.for_all_ms > 0);
+    origin.is_for_all |= origin.order.is_none() && is_repeat && items.iter().all(was_for_all);
+    carry_out(replica, replica.noted_as(Command::PutTopic(put), &items, origin)).await.map(drop)
+}
+
+/// Refuses a setting that an older member would ignore.
+pub fn check_levels(replica: &Replica, changes: &BTreeMap<&'static str, String>) -> Result<(), Refusal> {
+    changes.keys().try_for_each(|key| check_level_of(replica, key))
+}
+
+/// Refuses one such key.
+pub fn check_level_of(replica: &Replica, key: &str) -> Result<(), Refusal> {
+    check_level(replica.tables(), level_of_key(key))
+}
+
+/// Ends the pause after a restore, because an operator has chosen the retention that the group has.
+pub async fn end_pause(replica: &Replica) -> Result<(), Refusal> {
+    let _change = replica.topic_locks.lock(&[names::AUTO_CREATE_TOPIC]).await;
+    let Some(mut put) = replica.config().pause_retention(0).filter(|_| replica.config().rules().paused_until_ms > 0)
+    else {
+        return Ok(());
+    };
+    put.settings.attributes.remove(PAUSE_ATTRIBUTE);
+    carry_out(replica, Command::PutTopic(put)).await.map(drop)
 }
 
 fn prepare(replica: &Replica, request: &RemotingCommand) -> Result<BTreeMap<&'static str, String>, Refusal> {

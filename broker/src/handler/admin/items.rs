@@ -11,7 +11,7 @@ use ledgermq_state::command::{Command, GroupSettings, PutSubscriptionGroup, SetR
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::GroupTopic;
 
-use super::{subscription_group, topic};
+use super::{broker_config, subscription_group, topic};
 use crate::namesrv::topics::config_of;
 use crate::replica::Replica;
 
@@ -46,14 +46,22 @@ pub fn is_default(value: &Value) -> bool {
 /// # Errors
 /// A key is unknown, or the settings do not fit this node's config.
 pub fn put_settings(replica: &Replica, values: &BTreeMap<String, String>) -> Result<Command, Refusal> {
-    replica.config().change(&live(values)?).map(Command::PutTopic).map_err(illegal)
+    let changes = live(values)?;
+    broker_config::check_levels(replica, &changes)?;
+    replica.config().change(&changes).map(Command::PutTopic).map_err(illegal)
 }
 
 /// Checks that all keys are those of live settings.
 pub fn live(values: &BTreeMap<String, String>) -> Result<BTreeMap<&'static str, String>, Refusal> {
     let known = |(key, value): (&String, &String)| {
         let live = LIVE_KEYS.into_iter().find(|live| live == key);
-        Ok((live.ok_or_else(|| illegal(format!("{key:.64} cannot be changed while the broker runs")))?, value.clone()))
+        let at_start = || {
+            illegal(format!(
+                "{key:.64} cannot be changed: a node reads {key:.64} from its broker.toml at startup; change it there and \
+                 restart the nodes one at a time"
+            ))
+        };
+        Ok((live.ok_or_else(at_start)?, value.clone()))
     };
     values.iter().map(known).collect()
 }

@@ -17,19 +17,22 @@ use ledgermq_protocol::retention::{
 use ledgermq_protocol::route::TopicList;
 use ledgermq_protocol::topic::{CreateTopicList, DeleteTopicList};
 use ledgermq_state::command::{
-    Command, DEDUP, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DeleteTopic, MESSAGE_TYPE, PutTopic, TRIM_LEVEL, TopicSettings,
+    Command, DEDUP, DEDUP_WINDOW_BYTES, DEDUP_WINDOW_MS, DeleteTopic, MESSAGE_TYPE, ORDER_LEVEL, PutTopic, TRIM_LEVEL,
+    TopicSettings,
 };
 use ledgermq_state::retention::Retention;
-use ledgermq_state::stamp::{Refusal, check_level};
+use ledgermq_state::stamp::{AutoCreate, Refusal, check_level, noted_as_created};
 
 use super::one_group::{self, Home};
 use crate::connection::responder::Responder;
 use crate::handler::answer::{Handled, carry_out, carry_out_all, success};
 use crate::handler::parse::{body, header};
+use crate::handler::send::target::by_home;
 use crate::namesrv::topics::{topic_config, topic_table};
 use crate::reading::checks::topic_named;
 use crate::replica::Replica;
 use crate::replica::namespaces::OWNER;
+use crate::replica::notes::Origin;
 
 /// The supported topic attributes and their allowed values. An empty list means that the value is
 /// validated elsewhere. Other attributes are rejected, because they would have no effect.
@@ -48,25 +51,46 @@ const ATTRIBUTES: [(&str, &[&str]); 9] = [
 /// Creates a topic or updates its settings. Responds once the change is applied on this replica and
 /// visible in the routes.
 pub async fn create(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {
-    let wanted: CreateTopic = header(&request)?;
+    if request.ext.get(field::FOR_SEND).is_some() {
+        return create_for_send(&replica, header(&request)?).await;
+    }
+    let is_for_all = request.ext.get(field::FOR_ALL_GROUPS).is_some();
+    let sets_all_retentions = is_for_all && request.ext.get(field::RETENTION_FOR_ALL).is_some();
+    put(&replica, header(&request)?, Origin { is_for_all, sets_all_retentions, order: None }).await?;
+    Ok(success())
+}
+
+/// Creates a topic as a send would, for a producer that needs the whole route before its first
+/// send.
+async fn create_for_send(replica: &Replica, wanted: CreateTopic) -> Handled {
+    let mut put = PutTopic { replace: false, ..prepare(replica, wanted)? };
+    let command = match by_home(replica, &put.topic).filter(|_| replica.tables().topic(&put.topic).is_none()) {
+        Some(AutoCreate::Refused(refusal)) => return Err(*refusal),
+        Some(AutoCreate::As(settings)) => {
+            put.settings = *settings;
+            Command::PutTopic(put)
+        }
+        _ if replica.tables().level() >= ORDER_LEVEL => noted_as_created(put, 0),
+        _ => Command::PutTopic(put),
+    };
+    carry_out_all(replica, vec![command]).await
+}
+
+/// Does the work of [`create`].
+pub async fn put(replica: &Replica, wanted: CreateTopic, origin: Origin<'_>) -> Result<(), Refusal> {
     let topic = wanted.topic.clone();
     let change = replica.topic_locks.lock(&[topic.as_str()]).await;
-    let put = prepare(&replica, wanted)?;
-    let home = one_group::check(&replica, &put).await?;
-    let command = if request.ext.get(field::FOR_ALL_GROUPS).is_some() && replica.is_catalogued(&topic) {
-        replica.noted_for_all(put, request.ext.get(field::RETENTION_FOR_ALL).is_some())
-    } else {
-        Command::PutTopic(put)
-    };
-    carry_out(&replica, command).await?;
+    let put = prepare(replica, wanted)?;
+    let home = one_group::check(replica, &put).await?;
+    carry_out(replica, replica.noted(Command::PutTopic(put), origin)).await?;
     // Unlock the topic now, so that its next change need not wait while this request waits for the
     // name servers.
     drop(change);
     match home {
-        Home::New => one_group::await_listed(&replica, &topic).await,
+        Home::New => one_group::await_listed(replica, &topic).await,
         Home::Unchanged => replica.wait_for_listing().await,
     }
-    Ok(success())
+    Ok(())
 }
 
 /// Creates or updates many topics. All are validated before any is changed.

@@ -63,12 +63,15 @@ fn take(replica: &Arc<Replica>, request: &RemotingCommand, responder: &Responder
     // number of consumer groups refuses every group in it. Otherwise register the client in all its
     // groups, because a group that is refused here may exist on other brokers. Such a group's pulls
     // and pops are still rejected here.
-    let admitted =
-        data.consumer_data_set.iter().map(|consumer| replica.admit_group(&consumer.group_name)).reduce(Result::or);
+    let groups = data.consumer_data_set.iter().map(|consumer| &consumer.group_name);
+    let wanted = groups.filter(|group| !replica.is_unwanted_group(group));
+    let admitted = wanted.map(|group| replica.admit_group(group)).reduce(Result::or);
     let mut first_warning = None;
     for consumer in data.consumer_data_set {
         replica.note_use(&consumer.group_name);
-        start_subscribed(replica, &consumer);
+        if !replica.is_unwanted_group(&consumer.group_name) {
+            start_subscribed(replica, &consumer);
+        }
         let notify = replica.tables().group(&consumer.group_name).is_none_or(|group| group.notify_consumer_ids_changed);
         let join = join(&replica.clients.consumers, (&client, responder.caller()), &consumer, notify);
         replica

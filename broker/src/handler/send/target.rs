@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use ledgermq_catalogue::{Home, Item, Value};
 use ledgermq_protocol::message::properties::{self, name};
 use ledgermq_protocol::message::record::{self, EncodeError, Message};
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::headers::send::SendMessage;
+use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::{Command, ORDER_LEVEL};
 use ledgermq_state::stamp::{AutoCreate, Refusal, SendItem};
 use ledgermq_state::wait::{self, TIMER_QUEUE, Wait};
 
 use super::checks::{illegal, too_long};
+use crate::handler::admin::items;
 use crate::replica::Replica;
 
 /// Number of retries before a message becomes a dead letter, for a group without settings.
@@ -60,21 +64,50 @@ impl Target {
         let auto_create = if names::is_retry_topic(header.topic) {
             AutoCreate::Plain { queues: 1 }
         } else if known.is_none()
-            && let Some(home) = replica.home_elsewhere(header.topic)
+            && let Some(decided) = by_home(replica, header.topic)
         {
-            // Do not create the topic here: it uses deduplication and may exist only in the broker
-            // group `home`. The producer's route dates from before the topic was created there.
-            AutoCreate::Elsewhere(home)
-        } else if replica.config().rules().auto_create_topics
-            && !replica.is_retiring()
-            && !names::is_dlq_topic(header.topic)
-        {
+            decided
+        } else if may_create(replica, header.topic) {
             let queues = u32::try_from(header.default_topic_queue_nums).unwrap_or(0).max(1);
             AutoCreate::From { template: Arc::from(header.default_topic), queues }
         } else {
             AutoCreate::No
         };
         Self { topic, queue_id: header.queue_id, auto_create, is_dead: false, is_new: known.is_none() }
+    }
+}
+
+fn may_create(replica: &Replica, topic: &str) -> bool {
+    replica.config().rules().auto_create_topics && !replica.is_retiring() && !names::is_dlq_topic(topic)
+}
+
+/// Decides for a topic that this group lacks, unless the topic has no home yet.
+pub(crate) fn by_home(replica: &Replica, topic: &str) -> Option<AutoCreate> {
+    let refused = |code, remark| Some(AutoCreate::Refused(Box::new(Refusal::new(code, remark))));
+    match replica.home_of(topic) {
+        Home::Elsewhere { groups, deduplicates: true, .. } => refused(
+            ResponseCode::TOPIC_NOT_EXIST,
+            format!("topic {topic} stores each message once, in {} only: it is not created here", groups.join(", ")),
+        ),
+        _ if !may_create(replica, topic) => None,
+        Home::Nowhere => None,
+        // Below this level, the catalogue gives a new topic to no other group.
+        Home::Elsewhere { is_automatic: true, .. } if replica.tables().level() < ORDER_LEVEL => None,
+        Home::Elsewhere { groups, .. } => refused(
+            ResponseCode::SERVICE_NOT_AVAILABLE,
+            format!(
+                "topic {topic} lives in {}, so it is not created here: try again, or add queues here with `ledgermq \
+                 admin topic spread`",
+                groups.join(", ")
+            ),
+        ),
+        // A producer can be faster than the catalogue. Deduplication needs the checks of a command.
+        Home::Here(copy) => match items::put(replica, &Item::Topic(topic.to_owned()), &Value::Topic(copy)).as_deref() {
+            Ok([Command::PutTopic(put)]) if put.settings.dedup() == Ok(None) => {
+                Some(AutoCreate::As(Box::new(put.settings.clone())))
+            }
+            _ => refused(ResponseCode::SERVICE_NOT_AVAILABLE, format!("topic {topic} is being created: try again")),
+        },
     }
 }
 

@@ -9,6 +9,16 @@ use prost::Message;
 /// The data format level that introduced the catalogue.
 pub const CATALOGUE_LEVEL: u32 = 3;
 
+/// The data format level that introduced borders, and the ids of orders in notes.
+pub const ORDER_LEVEL: u32 = 4;
+
+/// Prefix of a border's note. The key of the item follows it.
+pub const BORDER_PREFIX: &str = "border/";
+
+/// Key of the note that says that the Raft group writes borders. It has had a lease in the
+/// catalogue's present history.
+pub const LEASED: &str = "leased";
+
 /// Longest key of a row in bytes. It fits the names of a topic and a consumer group.
 pub const ROW_KEY_LEN_MAX: usize = 1_024;
 
@@ -120,6 +130,12 @@ pub struct ItemNote {
     /// knew of, whatever the clocks say.
     #[prost(uint64, tag = "4")]
     pub asked_ms: u64,
+    /// The id of the order that has made the change, or 0. It needs [`ORDER_LEVEL`].
+    #[prost(uint64, tag = "5")]
+    pub order_id: u64,
+    /// The number of the newest catalogue that the change has known. It needs [`ORDER_LEVEL`].
+    #[prost(uint64, optional, tag = "6")]
+    pub known_number: Option<u64>,
 }
 
 /// Changes a topic, a consumer group or a request mode, and the notes about it in the same entry.
@@ -134,12 +150,24 @@ pub struct NotedChange {
     /// The items' new note. `None` deletes their notes.
     #[prost(message, optional, tag = "3")]
     pub note: Option<ItemNote>,
-    /// The applied index at which the change was derived from the catalogue. The leader refuses it
-    /// after any later change by an operator. `None` marks such a change, and the leader then fills
-    /// in [`ItemNote::asked_index`].
+    /// The applied index at which the change was planned. The leader refuses it after any later
+    /// change by an operator. A request of RocketMQ has none.
     #[prost(uint64, optional, tag = "4")]
     pub planned_index: Option<u64>,
     /// Whether the leader refuses the deletion of a topic that has got a message since the plan.
     #[prost(bool, tag = "5")]
     pub spares_messages: bool,
+}
+
+impl NotedChange {
+    /// Whether an operator has asked for the change. The leader then fills in
+    /// [`ItemNote::asked_index`].
+    pub(crate) fn is_asked(&self) -> bool {
+        self.planned_index.is_none() || self.note.is_some_and(|note| note.asked_ms > 0)
+    }
+
+    pub(super) fn level(&self) -> u32 {
+        let names_order = self.note.is_some_and(|note| note.order_id != 0 || note.known_number.is_some());
+        if names_order { ORDER_LEVEL } else { CATALOGUE_LEVEL }
+    }
 }

@@ -86,6 +86,25 @@ pub enum EarlierMessages {
     Unknown,
 }
 
+/// The pending messages of one topic, divided at a log position.
+#[derive(Debug, Default)]
+pub struct SplitWaiting {
+    /// The delayed messages that were sent before the position. A full list ends the search.
+    pub earlier: Vec<TimerRef>,
+    /// Whether a delayed or half message was sent later. An unreadable one counts.
+    pub has_later: bool,
+}
+
+impl SplitWaiting {
+    /// Maximum length of [`Self::earlier`].
+    const EARLIER_MAX: usize = 1 << 16;
+
+    /// Whether the search has seen all pending messages.
+    pub fn is_complete(&self) -> bool {
+        self.earlier.len() < Self::EARLIER_MAX
+    }
+}
+
 impl WaitingMessages {
     /// Finds the messages that are due at `now_ms` (ms since 1970), in order of due time, starting
     /// at `from`.
@@ -198,6 +217,24 @@ impl WaitingMessages {
             if bytes < COUNTED_BYTES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         Ok((pending.timers + pending.halves).saturating_sub(for_others))
+    }
+
+    /// Returns the pending messages for `topic` on both sides of the log position `pos`.
+    ///
+    /// # Errors
+    /// [`KvError`] when the store fails.
+    pub fn split_at(&self, topic: &str, pos: u64) -> Result<SplitWaiting, KvError> {
+        let mut split = SplitWaiting::default();
+        self.each_before(u64::MAX, |timer, place| {
+            let is_meant = |it: RecordRef<'_>| properties::get(it.properties(), name::REAL_TOPIC) == Some(topic);
+            if timer.first_pos >= pos {
+                split.has_later = split.has_later || self.inspect(timer, place, is_meant).unwrap_or(true);
+            } else if !timer.is_half() && self.inspect(timer, place, is_meant).unwrap_or(false) {
+                split.earlier.push(timer);
+            }
+            if split.is_complete() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(split)
     }
 
     /// Whether a delayed message for `topic` is pending that was sent after `time_ms`. A message

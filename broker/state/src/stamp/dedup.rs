@@ -24,7 +24,7 @@ use crate::tables::{CopyId, DedupWindow, FirstCopy, Tables};
 
 /// Maximum memory for deduplication on each replica of a Raft group: the sum of
 /// `dedup.window.bytes` over its topics.
-const DEDUP_BYTES_MAX: u64 = 1 << 30;
+pub const DEDUP_BYTES_MAX: u64 = 1 << 30;
 
 /// The messages of a deduplicating topic that this leader has proposed and that are not applied
 /// yet, or were applied only recently.

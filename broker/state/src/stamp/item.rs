@@ -8,7 +8,7 @@ use ledgermq_protocol::message::record::{PHYSICAL_OFFSET_AT, QUEUE_ID_AT, TOTAL_
 use super::link::LinkItem;
 use super::refusal::Refusal;
 use super::timers::TimerItem;
-use crate::command::Command;
+use crate::command::{Command, TopicSettings};
 use crate::tables::CopyId;
 use crate::wait::Wait;
 
@@ -172,14 +172,14 @@ pub(super) fn write_transition_front(command: &[u8], out: &mut BytesMut) {
 }
 
 /// Whether and how an unknown topic is created by a send.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum AutoCreate {
     /// A send to an unknown topic does not create it, and fails with TOPIC_NOT_EXIST.
     No,
-    /// A send to an unknown topic does not create it here, and fails with TOPIC_NOT_EXIST. The
-    /// topic deduplicates messages, so it may exist under only one broker name: the one in this
-    /// variant.
-    Elsewhere(String),
+    /// A send to an unknown topic gets this refusal, because the topic lives elsewhere.
+    Refused(Box<Refusal>),
+    /// A send creates its unknown topic with the settings that the catalogue has for it.
+    As(Box<TopicSettings>),
     /// A send creates its unknown topic from `template`, if that exists and is inheritable, with at
     /// most `queues` queues.
     From {

@@ -5,15 +5,17 @@
 //! proposals needs: topics with their settings and next offsets, subscription groups, and the
 //! delayed or half messages that proposed entries deliver or drop.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ledgermq_protocol::link::Stage;
 use ledgermq_protocol::names;
 
+use super::border::Borders;
 use super::dedup::InFlightCopies;
+use super::item::Item;
 use super::timers::Claims;
-use crate::command::{LinkRow, TopicSettings};
+use crate::command::{Command, LinkRow, TopicSettings};
 use crate::tables::Tables;
 
 /// Placeholder for the Raft index that created a topic. It is used for the topics that a Raft
@@ -42,6 +44,9 @@ pub(super) struct Projection {
     pub(super) last_history_index: u64,
     /// No operator has changed an item of the catalogue in this group after this Raft index.
     pub(super) last_asked_index: u64,
+    pub(super) borders: Borders,
+    /// The borders that must precede the item which was deferred last.
+    pub(super) missing_borders: BTreeSet<String>,
     /// Delayed and half messages that an uncommitted or recent log entry delivers or drops. They
     /// are recorded so that no second entry delivers or drops them again.
     pub(super) claims: Claims,
@@ -113,6 +118,7 @@ impl Projection {
             group_topics: tables.group_topic_count(),
             kept_pos: tables.kept().pos,
             last_asked_index: tables.applied_index(),
+            borders: Borders::of(tables),
             claims: Claims::since(tables.applied_index()),
             link: tables.link().map(|link| ProjectedLink::of(&link, tables.applied_index())),
             ..Projection::default()
@@ -156,6 +162,30 @@ impl Projection {
                 self.topics.insert(name, topic);
             }
         }
+    }
+
+    /// Returns the keys of the borders that must precede an item.
+    pub(super) fn borders_before(&self, tables: &Tables, item: &Item) -> BTreeSet<String> {
+        let mut keys = BTreeSet::new();
+        if !self.borders.are_needed(tables) {
+            return keys;
+        }
+        let of_topic = |topic: &str| self.borders.missing_for_topic(topic).filter(|_| self.topics.contains_key(topic));
+        match item {
+            Item::Send(send) => keys.extend(of_topic(&send.topic)),
+            Item::Timers(timers) => keys.extend(timers.committed_topics().filter_map(of_topic)),
+            // A consumer group that loses its position may skip messages.
+            Item::Command(
+                command @ (Command::CommitOffsets(_)
+                | Command::ResetOffsets(_)
+                | Command::PopMessages(_)
+                | Command::SetStart(_)),
+            ) => command.each_touched_group(|group| {
+                keys.extend(self.borders.missing_for_group(group).filter(|_| self.groups.contains_key(group)));
+            }),
+            Item::Command(_) | Item::Link(_) => {}
+        }
+        keys
     }
 
     /// Records that entry `index` may change a consumer group, its "unused" mark or its offsets.

@@ -9,13 +9,14 @@ use ledgermq_protocol::message::record;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 
+use super::border;
 use super::budget::check_room_for_topic;
 use super::dedup::window_of;
 use super::item::{Answer, AutoCreate, SendItem, SendReceipt, record_size};
 use super::projection::{ProjectedTopic, Projection};
 use super::refusal::Refusal;
 use super::stamper::{RECORDS_PER_ITEM_MAX, check, incarnation_of};
-use crate::command::{Command, PutTopic, TopicSettings, perm};
+use crate::command::{Command, ItemNote, NotedChange, ORDER_LEVEL, PutTopic, TopicSettings, perm};
 use crate::tables::Tables;
 use crate::wait::{self, TIMER_QUEUE, Wait};
 
@@ -128,14 +129,26 @@ fn admit_waiting(
 
 /// Returns the command that must precede a send: it creates the target topic, or the timer or half
 /// topic.
-pub(super) fn precede_send(projection: &mut Projection, send: &SendItem, index: u64) -> Command {
+pub(super) fn precede_send(projection: &mut Projection, send: &SendItem, level: u32, index: u64) -> Command {
     match (created_settings(projection, &send.auto_create), send.wait) {
         (_, Some(wait)) if projection.topics.contains_key(&send.topic) => {
             create_waiting_topic(projection, wait.topic(), index)
         }
-        (Some(settings), _) => Command::PutTopic(create(projection, send.topic.clone(), settings, index)),
+        (Some(settings), _) => {
+            let put = create(projection, send.topic.clone(), settings, index);
+            let is_spread = level >= ORDER_LEVEL && matches!(send.auto_create, AutoCreate::From { .. });
+            if is_spread { noted_as_created(put, index) } else { Command::PutTopic(put) }
+        }
         (None, _) => unreachable!("a send whose topic cannot be created was refused earlier"),
     }
+}
+
+/// Adds the note by which the catalogue gives a new topic to the other Raft groups. The stamper
+/// replaces `index` if a handler proposes the command.
+pub fn noted_as_created(put: PutTopic, index: u64) -> Command {
+    let items = vec![format!("created/{}{}", border::TOPIC, put.topic)];
+    let note = Some(ItemNote { asked_index: index, ..ItemNote::default() });
+    Command::NotedChange(NotedChange { command: Command::PutTopic(put).encode(), items, note, ..Default::default() })
 }
 
 /// Returns the command that creates the timer or half topic.
@@ -175,13 +188,10 @@ fn check_queue(topic: &mut ProjectedTopic, send: &mut SendItem) -> Result<u32, R
 
 fn check_creatable(projection: &Projection, send: &SendItem) -> Result<(), Refusal> {
     let Some(settings) = created_settings(projection, &send.auto_create) else {
-        let topic = &send.topic;
-        let remark = match &send.auto_create {
-            AutoCreate::Elsewhere(home) => {
-                format!("topic {topic} stores each message once, in {home} only: it is not created here")
-            }
-            _ => format!("topic {topic} does not exist; create it, or enable automatic creation"),
-        };
+        if let AutoCreate::Refused(refusal) = &send.auto_create {
+            return Err(Refusal::clone(refusal));
+        }
+        let remark = format!("topic {} does not exist; create it, or enable automatic creation", send.topic);
         return Err(Refusal::new(ResponseCode::TOPIC_NOT_EXIST, remark));
     };
     let put = PutTopic { topic: send.topic.to_string(), settings: settings.clone(), replace: false };
@@ -191,7 +201,8 @@ fn check_creatable(projection: &Projection, send: &SendItem) -> Result<(), Refus
 
 fn created_settings(projection: &Projection, how: &AutoCreate) -> Option<TopicSettings> {
     match how {
-        AutoCreate::No | AutoCreate::Elsewhere(_) => None,
+        AutoCreate::No | AutoCreate::Refused(_) => None,
+        AutoCreate::As(settings) => Some(TopicSettings::clone(settings)),
         AutoCreate::From { template, queues } => {
             let template = &projection.topics.get(template)?.settings;
             let settings = TopicSettings {

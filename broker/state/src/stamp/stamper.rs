@@ -74,6 +74,10 @@ impl<T> BrokerStamper<T> {
         if let Err(refusal) = check_mirror(projection, item) {
             return Verdict::Refuse(Answer::Refused(refusal));
         }
+        projection.missing_borders = projection.borders_before(&self.tables, item);
+        if !projection.missing_borders.is_empty() {
+            return Verdict::First;
+        }
         let verdict = match item {
             Item::Link(link) => admit_link(projection, &self.tables, link, self.payload_max, index, now_ms),
             Item::Send(send) => admit_send(projection, &self.tables, send, self.payload_max, index, now_ms),
@@ -148,16 +152,23 @@ impl<T: Send + 'static> Stamper for BrokerStamper<T> {
                 *command = command.booked(booking.at(now_ms.max(last_store_ms)));
                 Verdict::Take { len: command.encoded_len(), records: 0 }
             }
+            // The item is checked again, and needs its booking then.
+            (Verdict::First, Item::Command(command), Some(booking)) => {
+                *command = command.booked(booking);
+                Verdict::First
+            }
             (verdict, ..) => verdict,
         }
     }
 
     fn precede(&mut self, item: &mut Item, index: u64, _now_ms: u64) -> Bytes {
         let projection = self.projection.as_mut().expect("a leadership has begun");
+        let borders = std::mem::take(&mut projection.missing_borders);
         match item {
-            Item::Send(send) => precede_send(projection, send, index).encode(),
+            _ if !borders.is_empty() => projection.borders.write(borders, self.payload_max / 2, index).encode(),
+            Item::Send(send) => precede_send(projection, send, self.tables.level(), index).encode(),
             Item::Link(link) => create_waiting_topic(projection, link.missing_topic, index).encode(),
-            Item::Command(_) | Item::Timers(_) => unreachable!("only new messages need a preceding command"),
+            Item::Command(_) | Item::Timers(_) => unreachable!("only a border precedes such an item"),
         }
     }
 
@@ -368,7 +379,11 @@ fn admit_noted(
     if noted.planned_index.is_some_and(|planned| planned < projection.last_asked_index) {
         return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, "an operator has changed this group meanwhile"));
     }
-    if let Some(mut change) = noted.change() {
+    let change = noted.change();
+    if !noted.is_asked() {
+        projection.borders.check(tables, noted, change.as_ref())?;
+    }
+    if let Some(mut change) = change {
         if let (Command::DeleteTopic(delete), Some(planned)) = (&change, noted.planned_index)
             && noted.spares_messages
             && projection.topics.get(delete.topic.as_str()).is_some_and(|it| it.last_message_index > planned)
@@ -377,12 +392,13 @@ fn admit_noted(
         }
         admit_command(projection, tables, &mut change, payload_max, index)?;
     }
-    if noted.planned_index.is_none() {
+    if noted.is_asked() {
         projection.last_asked_index = index;
         noted.note.get_or_insert_default().asked_index = index;
         tables
             .with_notes(|notes| noted.items.retain(|key| notes.len() < NOTES_MAX || notes.contains_key(key.as_str())));
     }
+    projection.borders.follow(noted, index);
     Ok(())
 }
 

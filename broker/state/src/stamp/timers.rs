@@ -140,6 +140,11 @@ impl TimerItem {
         &self.moves
     }
 
+    /// Returns the topics that get a committed half message.
+    pub(super) fn committed_topics(&self) -> impl Iterator<Item = &str> {
+        self.moves.iter().filter(|_| self.purpose == Purpose::Commit).map(|one| &*one.topic)
+    }
+
     pub(super) fn kind(&self) -> FrameKind {
         if self.purpose.drops() { FrameKind::Command } else { FrameKind::Transition }
     }

@@ -79,6 +79,18 @@ impl Catalogue {
         Some(CatalogueRow { value: row.value.clone()?, version: RowVersion { epoch, number: row.number } })
     }
 
+    /// Returns the number of a row's last change, which may be its deletion. A row without a
+    /// tombstone may be among the forgotten deletions.
+    pub fn number_of(&self, key: &str) -> u64 {
+        self.rows.get(key).map_or_else(|| self.head.as_ref().map_or(0, |head| head.forgotten), |row| row.number)
+    }
+
+    /// Returns the rows whose keys sort after `key`.
+    pub fn rows_after<'a>(&'a self, key: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Bytes)> {
+        let rows = self.rows.range::<str, _>((Bound::Excluded(key), Bound::Unbounded));
+        rows.filter_map(|(key, row)| Some((key, row.value.as_ref()?)))
+    }
+
     /// Returns the number of rows.
     pub fn row_count(&self) -> usize {
         self.rows.len() - self.tombstones.len()

@@ -10,12 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_protocol::retention::RETENTION_MS;
 use ledgermq_protocol::route::{PERM_READ, PERM_WRITE};
 use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 
-use super::copies::{self, Copies, DEDUP, Groups, Intent, Search, deduplicates};
+use super::copies::{self, Copies, DEDUP, Search, deduplicates};
 use super::key_moves::KeyMoves;
 use super::retention::{self, Retention};
+use crate::catalogue::{self, Order, Outcome, Survey};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::losses::Loss;
@@ -77,7 +79,8 @@ pub struct Plan {
     before: Copies,
     /// The copies in the Raft groups that the command reaches.
     written: Copies,
-    intent: Intent,
+    change: Change,
+    survey: Survey,
     saved: Saved,
 }
 
@@ -111,26 +114,27 @@ pub struct Unreached {
 impl Plan {
     /// Plans `topic create`, and changes nothing.
     pub async fn save(cluster: &Cluster, name: &str, change: &Change) -> Result<Plan> {
-        let groups = Groups::read(cluster).await?;
+        if change.retention.is_none() {
+            let (survey, before) = copies::read(cluster, name, &change.brokers).await?;
+            return Plan::new(cluster, name, change, before.into(), survey).await;
+        }
         // A copy that nobody sees would lose messages uncounted, or keep a retention that is gone.
-        let found = match change.retention {
-            Some(_) => search(cluster, name, &change.brokers, &groups).await?,
-            None => copies::read(cluster, name, &change.brokers).await?.into(),
-        };
-        Plan::new(cluster, name, change, found, &groups).await
+        let survey = catalogue::survey(cluster, &[name.to_owned()]).await?;
+        let found = search(cluster, name, &change.brokers, &survey).await?;
+        Plan::new(cluster, name, change, found, survey).await
     }
 
     /// Plans to add existing topics to `brokers`, or to all open Raft groups if that is empty.
     pub async fn spread(cluster: &Cluster, topics: &[String], brokers: &[String]) -> Result<Vec<Plan>> {
-        let (groups, mut plans) = (Groups::read(cluster).await?, Vec::new());
+        let mut plans = Vec::new();
         let change = Change { brokers: brokers.to_vec(), reopens: !brokers.is_empty(), ..Change::default() };
         for name in topics {
-            let before = copies::read(cluster, name, brokers).await?;
+            let (survey, before) = copies::read(cluster, name, brokers).await?;
             if before.is_empty() {
                 return Err(Error::Missing { noun: "topic", names: vec![name.clone()] });
             }
             refuse_if_deduplicated(name, &before)?;
-            plans.push(Plan::new(cluster, name, &change, before.into(), &groups).await?);
+            plans.push(Plan::new(cluster, name, &change, before.into(), survey).await?);
         }
         Ok(plans)
     }
@@ -138,29 +142,29 @@ impl Plan {
     /// Like [`Self::spread`], for all topics of users that some Raft group lacks. Deduplicating
     /// topics stay where they are.
     pub async fn spread_all(cluster: &Cluster, brokers: &[String]) -> Result<Vec<Plan>> {
-        let (groups, mut plans) = (Groups::read(cluster).await?, Vec::new());
+        let mut plans = Vec::new();
         let change = Change { brokers: brokers.to_vec(), ..Change::default() };
         for name in &super::list_of_users(cluster).await? {
-            let before = copies::read(cluster, name, brokers).await?;
+            let (survey, before) = copies::read(cluster, name, brokers).await?;
             if !before.is_empty() && !before.values().any(deduplicates) {
-                let plan = Plan::new(cluster, name, &change, before.into(), &groups).await?;
+                let plan = Plan::new(cluster, name, &change, before.into(), survey).await?;
                 plans.extend(Some(plan).filter(|plan| !plan.added.is_empty()));
             }
         }
         Ok(plans)
     }
 
-    async fn new(cluster: &Cluster, name: &str, change: &Change, found: Search, groups: &Groups) -> Result<Plan> {
+    async fn new(cluster: &Cluster, name: &str, change: &Change, found: Search, survey: Survey) -> Result<Plan> {
         let Search { copies: before, mut silent } = found;
-        let (attributes, reached) = (change.attributes(), reached(change, &before, groups)?);
+        let (attributes, reached) = (change.attributes(), reached(change, &before, &survey)?);
         let model = model(name, &before, change.queues);
         let reopened = if change.reopens { model.perm & PERM_WRITE } else { 0 };
         let is_added = |broker: &&String| before.get(*broker).is_none_or(|copy| reopened & !copy.perm != 0);
         let added: Vec<String> = reached.iter().filter(is_added).cloned().collect();
-        if let Some(broker) = added.iter().find(|broker| groups.closed.contains(*broker)) {
+        if let Some(broker) = added.iter().find(|broker| survey.closed.contains(*broker)) {
             return Err(Error::GroupClosed(broker.clone()));
         }
-        if let Some(broker) = added.iter().find(|it| !groups.open.contains(*it) && !before.contains_key(*it)) {
+        if let Some(broker) = added.iter().find(|it| !survey.open.contains(*it) && !before.contains_key(*it)) {
             return Err(Error::UnknownGroup(broker.clone()));
         }
         if !added.is_empty() {
@@ -177,75 +181,133 @@ impl Plan {
         if change.dedup && after.len() > 1 && !before.values().any(deduplicates) {
             return Err(Error::DedupInSeveralGroups { topic: name.to_owned(), brokers: after.into_keys().collect() });
         }
-        let key_moves = KeyMoves::of(cluster, name, groups, &before, &after).await;
+        let key_moves = KeyMoves::of(cluster, name, &survey, &before, &after).await;
         let expiry = retention::expiry(cluster, name, &before, &after).await;
         let queues = reached.iter().map(|broker| after[broker].write_queue_nums).max().unwrap_or(QUEUES);
-        let is_everywhere = change.brokers.is_empty() && !change.dedup && reached.iter().eq(&groups.open);
+        let is_everywhere = change.brokers.is_empty() && !change.dedup && reached.iter().eq(&survey.open);
         after.retain(|broker, _| reached.contains(broker));
-        let missed = if change.brokers.is_empty() { groups.missed.clone() } else { Vec::new() };
-        let brokers = if is_everywhere && groups.closed.is_empty() && missed.is_empty() { Vec::new() } else { reached };
+        let missed = if change.brokers.is_empty() { survey.missed() } else { Vec::new() };
+        let brokers = if is_everywhere && survey.closed.is_empty() && missed.is_empty() { Vec::new() } else { reached };
         silent.retain(|broker| !after.contains_key(broker));
-        let retention_for = change.retention.map(|_| change.brokers.clone());
-        let intent = Intent { is_for_all: change.brokers.is_empty(), retention_for };
         let unreached = Unreached { missed, silent, down: Vec::new() };
         let saved = Saved { queues, brokers, attributes, unreached, without_offsets: Vec::new() };
-        Ok(Plan { topic: name.to_owned(), added, key_moves, expiry, before, written: after, intent, saved })
+        let (topic, change) = (name.to_owned(), change.clone());
+        Ok(Plan { topic, added, key_moves, expiry, before, written: after, change, survey, saved })
     }
 
     /// Makes the change, and gives the topic's consumer groups their offsets in the added queues.
     pub async fn execute(&self, cluster: &Cluster) -> Result<Saved> {
-        // Such a plan has waited for an answer or for consumers, and could undo a newer change.
-        if self.key_moves.is_some() || self.expiry.is_some() {
-            let now = copies::read(cluster, &self.topic, &self.saved.brokers).await?;
+        let mut newer = None;
+        for _ in 0..catalogue::PLANS_MAX {
+            if let Some(saved) = newer.as_ref().unwrap_or(self).attempt(cluster).await? {
+                return Ok(saved);
+            }
+            let plan = Plan::save(cluster, &self.topic, &self.change).await?;
+            let was_deleted = plan.before.is_empty() && !self.before.is_empty();
+            if was_deleted || !self.has_consent_for(&plan) {
+                break;
+            }
+            // The change that has come first may have been the same.
+            if plan.written.iter().all(|(broker, copy)| plan.before.get(broker) == Some(copy))
+                && plan.before != self.before
+            {
+                return Ok(plan.saved);
+            }
+            newer = Some(plan);
+        }
+        Err(Error::TopicChangedMeanwhile(self.topic.clone()))
+    }
+
+    /// Whether the operator has been shown what a `newer` plan for the same change does. Keys that
+    /// only the other change has made ordered need no warning, because this one might have come
+    /// first.
+    fn has_consent_for(&self, newer: &Plan) -> bool {
+        let is_same = |value: fn(&TopicConfig) -> String| {
+            let values = |plan: &Plan| Vec::from_iter(plan.before.iter().map(|(at, copy)| (at.clone(), value(copy))));
+            values(self) == values(newer)
+        };
+        let has_same_queues = is_same(|copy| format!("{} {}", copy.write_queue_nums, copy.perm));
+        let has_same_retention = is_same(|copy| copy.attributes.get(RETENTION_MS).cloned().unwrap_or_default());
+        let knows_moves = self.key_moves.is_none() || newer.key_moves.is_none() || has_same_queues;
+        knows_moves && (newer.expiry.is_none() || (self.expiry.is_some() && has_same_retention))
+    }
+
+    /// Returns `None` if the topic has changed since the plan.
+    async fn attempt(&self, cluster: &Cluster) -> Result<Option<Saved>> {
+        if !self.survey.checks_orders() && (self.key_moves.is_some() || self.expiry.is_some()) {
+            let (_, now) = copies::read(cluster, &self.topic, &self.saved.brokers).await?;
             if self.written.keys().any(|broker| now.get(broker) != self.before.get(broker)) {
-                return Err(Error::TopicChangedMeanwhile(self.topic.clone()));
+                return Ok(None);
             }
         }
-        let mut saved = self.saved.clone();
-        let unwritten = copies::write(cluster, &self.topic, &self.written, &self.intent).await?;
+        let order = Order::PutTopic {
+            topic: self.topic.clone(),
+            groups: self.written.clone(),
+            retention_for: self.change.retention.map(|_| self.change.brokers.clone()),
+            names_groups: !self.change.brokers.is_empty(),
+        };
+        let (carried, mut saved) = (catalogue::carry_out(cluster, &self.survey, &order).await, self.saved.clone());
         // A failed group must not stop this: a second run would find the others' queues unchanged.
-        for (broker, copy) in self.written.iter().filter(|_| !self.before.is_empty()) {
+        saved.without_offsets = match &carried {
+            Ok(outcome) if !outcome.outdated.is_empty() => return Ok(None),
+            Ok(outcome) => self.start_readers(cluster, |broker| outcome.done.contains(broker)).await,
+            Err(error) if error.is_denied() => Vec::new(),
+            Err(_) => self.start_readers(cluster, |broker| self.survey.up.contains(broker)).await,
+        };
+        let Outcome { down, missed, .. } = catalogue::check(carried?)?;
+        if let Some(broker) = missed.iter().find(|broker| self.change.brokers.contains(broker)) {
+            return Err(Error::Missed(broker.clone()));
+        }
+        saved.unreached.down = down;
+        saved.unreached.missed = Vec::from_iter(BTreeSet::from_iter(missed.into_iter().chain(saved.unreached.missed)));
+        Ok(Some(saved))
+    }
+
+    /// Gives the consumer groups their offsets in the added queues. Returns the Raft groups that
+    /// have failed, each with the reason.
+    async fn start_readers(&self, cluster: &Cluster, has_change: impl Fn(&String) -> bool) -> Vec<(String, String)> {
+        let mut failed = Vec::new();
+        for (broker, copy) in self.written.iter().filter(|(broker, _)| !self.before.is_empty() && has_change(broker)) {
             let has_grown = self.before.get(broker).is_none_or(|old| old.read_queue_nums < copy.read_queue_nums);
-            if has_grown
-                && !unwritten.contains(broker)
-                && let Err(error) = cluster.admin.start_topic_readers(broker, &self.topic).await
-            {
+            if has_grown && let Err(error) = cluster.admin.start_topic_readers(broker, &self.topic).await {
                 let is_old = error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
                 let why = if is_old { "its leader runs an older release".to_owned() } else { error.to_string() };
-                saved.without_offsets.push((broker.clone(), why));
+                failed.push((broker.clone(), why));
             }
         }
-        saved.unreached.down = unwritten.check()?;
-        Ok(saved)
+        failed
     }
 }
 
 /// Searches the copies for a change of the retention. A missed group takes only a longer retention,
 /// so its messages need no count.
-async fn search(cluster: &Cluster, name: &str, needed: &[String], groups: &Groups) -> Result<Search> {
-    let mut reachable = groups.clone();
-    reachable.holding.retain(|broker| !groups.missed.contains(broker));
-    let found = copies::search(cluster, name, needed, &reachable).await?;
+async fn search(cluster: &Cluster, name: &str, needed: &[String], survey: &Survey) -> Result<Search> {
+    let missed = survey.missed();
+    let found = copies::search(cluster, survey, name, needed, &missed).await?;
     // The missed groups may have the only copies. The change would then create another topic.
-    if found.copies.is_empty() && !groups.missed.is_empty() {
-        return copies::search(cluster, name, needed, groups).await;
+    if found.copies.is_empty() && !missed.is_empty() {
+        return copies::search(cluster, survey, name, needed, &[]).await;
     }
     Ok(found)
 }
 
 /// Returns the broker names that have the topic with the change afterwards.
-fn reached(change: &Change, before: &Copies, groups: &Groups) -> Result<Vec<String>> {
+fn reached(change: &Change, before: &Copies, survey: &Survey) -> Result<Vec<String>> {
+    if let Some(broker) = change.brokers.iter().find(|broker| survey.misses_changes(broker)) {
+        return Err(Error::Missed(broker.clone()));
+    }
     if !change.brokers.is_empty() {
         return Ok(change.brokers.clone());
     }
     let sets_nothing = change.queues.is_none() && change.retention.is_none() && change.attributes().is_empty();
     let mut reached: BTreeSet<&String> = before.keys().collect();
     if before.is_empty() && change.dedup {
-        reached.extend(groups.open.first());
+        reached.extend(survey.open.first());
     } else if before.is_empty() || sets_nothing && !before.values().any(deduplicates) {
-        reached.extend(&groups.open);
+        reached.extend(&survey.open);
     }
-    if reached.is_empty() { Err(Error::NoBroker) } else { Ok(reached.into_iter().cloned().collect()) }
+    let (missed, reached): (Vec<_>, Vec<_>) = reached.into_iter().cloned().partition(|it| survey.misses_changes(it));
+    if reached.is_empty() { Err(missed.into_iter().next().map_or(Error::NoBroker, Error::Missed)) } else { Ok(reached) }
 }
 
 fn refuse_if_deduplicated(name: &str, copies: &Copies) -> Result<()> {
@@ -300,10 +362,10 @@ mod tests {
     #[test]
     fn a_draining_group_gets_changes_but_no_topic() {
         let (open, closed) = (["b", "c"].map(str::to_owned).into(), ["a".to_owned()].into());
-        let groups = Groups { open, closed, ..Groups::default() };
+        let survey = Survey::from(ledgermq_catalogue::Survey { open, closed, ..Default::default() });
         let reached = |change: Change, having: &[&str]| {
             let before = having.iter().map(|name| ((*name).to_owned(), TopicConfig::default())).collect();
-            reached(&change, &before, &groups).unwrap().concat()
+            reached(&change, &before, &survey).unwrap().concat()
         };
         assert_eq!(reached(Change::default(), &[]), "bc");
         assert_eq!(reached(Change { dedup: true, ..Change::default() }, &[]), "b");

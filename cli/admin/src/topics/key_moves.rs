@@ -10,8 +10,9 @@ use ledgermq_protocol::route::PERM_WRITE;
 use ledgermq_protocol::topic::TopicConfig;
 use serde::Serialize;
 
-use super::copies::{self, Copies, Groups, message_type};
+use super::copies::{self, Copies, message_type};
 use super::readers::Readers;
+use crate::catalogue::Survey;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::losses::{self, Loss, Purpose};
@@ -48,10 +49,10 @@ pub struct KeyMoves {
 /// Returns the keys that move when the Raft group `broker` stops taking the sends of a topic.
 /// Returns `None` if the topic is not ordered, or no key moves.
 pub async fn key_moves(cluster: &Cluster, topic: &str, broker: &str) -> Result<Option<KeyMoves>> {
-    let before = copies::read(cluster, topic, &[broker.to_owned()]).await?;
+    let (survey, before) = copies::read(cluster, topic, &[broker.to_owned()]).await?;
     let mut after = before.clone();
     after.remove(broker);
-    Ok(KeyMoves::of(cluster, topic, &Groups::read(cluster).await?, &before, &after).await)
+    Ok(KeyMoves::of(cluster, topic, &survey, &before, &after).await)
 }
 
 impl KeyMoves {
@@ -59,12 +60,12 @@ impl KeyMoves {
     pub(super) async fn of(
         cluster: &Cluster,
         topic: &str,
-        groups: &Groups,
+        survey: &Survey,
         before: &Copies,
         after: &Copies,
     ) -> Option<KeyMoves> {
-        let remoting_percent = Producers::Remoting.moving_percent(before, after, &groups.closed)?;
-        let grpc_percent = Producers::Grpc.moving_percent(before, after, &groups.closed);
+        let remoting_percent = Producers::Remoting.moving_percent(before, after, &survey.closed)?;
+        let grpc_percent = Producers::Grpc.moving_percent(before, after, &survey.closed);
         let moves_grpc_keys = grpc_percent.is_some_and(|percent| percent > 0);
         if remoting_percent == 0 && !moves_grpc_keys {
             return None;
@@ -76,7 +77,7 @@ impl KeyMoves {
             lagging: BTreeMap::new(),
             silent: Vec::new(),
             unordered: BTreeMap::new(),
-            deferred_until: if moves_grpc_keys { groups.missing_orderer.clone() } else { None },
+            deferred_until: if moves_grpc_keys { survey.missing_orderer.clone() } else { None },
             is_declared: before.values().any(declares_order),
             is_ordered: false,
             brokers: before.keys().cloned().collect(),

@@ -1,9 +1,10 @@
 //! Takes a topic out of one Raft group.
 //!
 //! ```text
-//! stop the sends there --> let old routes expire --> wait for the consumers --> delete
+//! stop the sends there --> wait for the consumers --> delete
 //! ```
 //! The sends stop first, or a message could arrive between the last look and the deletion.
+//! Below format level 4, old routes must expire too, or a send would create the topic there again.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,9 +15,10 @@ use ledgermq_protocol::route::PERM_WRITE;
 use ledgermq_protocol::topic::TopicConfig;
 use tokio::time::sleep;
 
-use super::copies::{self, Copies, Groups, if_prompt};
+use super::copies::{self, Copies, if_prompt};
 use super::key_moves::KeyMoves;
 use super::readers::{self, Readers};
+use crate::catalogue::{self, Item, Order, Survey};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::losses::{self, Loss, Purpose};
@@ -39,13 +41,14 @@ pub struct Leave {
     broker: String,
     copy: TopicConfig,
     others: Vec<String>,
+    survey: Survey,
 }
 
 impl Leave {
     /// Looks at the topic, and changes nothing.
     pub async fn plan(cluster: &Cluster, topic: &str, broker: &str) -> Result<Leave> {
         let (topic, broker) = (topic.to_owned(), broker.to_owned());
-        let before = copies::read(cluster, &topic, std::slice::from_ref(&broker)).await?;
+        let (survey, before) = copies::read(cluster, &topic, std::slice::from_ref(&broker)).await?;
         let mut after = before.clone();
         let copy = match after.remove(&broker) {
             None if before.is_empty() => return Err(Error::Missing { noun: "topic", names: vec![topic] }),
@@ -53,9 +56,9 @@ impl Leave {
             Some(_) if after.is_empty() => return Err(Error::LastGroupOfTopic { topic, broker }),
             Some(copy) => copy,
         };
-        let key_moves = KeyMoves::of(cluster, &topic, &Groups::read(cluster).await?, &before, &after).await;
+        let key_moves = KeyMoves::of(cluster, &topic, &survey, &before, &after).await;
         let others = after.into_keys().collect();
-        let leave = Leave { key_moves, loss: Loss::default(), topic, broker, copy, others };
+        let leave = Leave { key_moves, loss: Loss::default(), topic, broker, copy, others, survey };
         Ok(Leave { loss: leave.look(cluster).await, ..leave })
     }
 
@@ -109,10 +112,10 @@ impl Leave {
     ) -> Result<()> {
         let mut wait = wait.map(|timeout| Wait::up_to(timeout, "the consumers of the leaving queues"));
         let closed = TopicConfig { perm: self.copy.perm & !PERM_WRITE, ..self.copy.clone() };
-        copies::write(cluster, &self.topic, &Copies::from([(self.broker.clone(), closed)]), &copies::Intent::default())
-            .await?
-            .check()?;
-        if self.may_be_created_again(cluster).await {
+        let (topic, groups) = (self.topic.clone(), Copies::from([(self.broker.clone(), closed.clone())]));
+        self.order(cluster, &self.copy, Order::PutTopic { topic, groups, retention_for: None, names_groups: true })
+            .await?;
+        if !self.survey.checks_orders() && self.may_be_created_again(cluster).await {
             on_pause(ROUTE_AGE_MAX);
             sleep(ROUTE_AGE_MAX).await;
         }
@@ -131,7 +134,26 @@ impl Leave {
                 return Err(Error::NotLeftYet { topic, broker, loss: text });
             }
         }
-        copies::delete(cluster, &self.topic, &self.broker).await
+        let deletion = Order::DeleteTopic { topic: self.topic.clone(), groups: vec![self.broker.clone()] };
+        self.order(cluster, &closed, deletion).await
+    }
+
+    /// Gives an order, if the leaving copy is still the `expected` one and is not the topic's last.
+    /// Somebody may have let the sends return, or taken the topic out of the other groups.
+    async fn order(&self, cluster: &Cluster, expected: &TopicConfig, order: Order) -> Result<()> {
+        for _ in 0..catalogue::PLANS_MAX {
+            let (survey, copies) = copies::read(cluster, &self.topic, std::slice::from_ref(&self.broker)).await?;
+            let is_same =
+                |copy: &TopicConfig| if order.deletes() { copy.perm == expected.perm } else { copy == expected };
+            if survey.checks_orders() && (copies.len() < 2 || !copies.get(&self.broker).is_some_and(is_same)) {
+                break;
+            }
+            let outcome = catalogue::carry_out(cluster, &survey, &order).await?;
+            if outcome.outdated.is_empty() {
+                return catalogue::check(outcome)?.missed.pop().map_or(Ok(()), |group| Err(Error::Missed(group)));
+            }
+        }
+        Err(Error::ChangedMeanwhile(Item::Topic(self.topic.clone())))
     }
 
     /// Whether a producer with an old route is likely to send to the Raft group, which would then

@@ -7,7 +7,8 @@ use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::{Cutoff, OldMessages};
 
-use super::copies::{self, Groups, Search};
+use super::copies::{self, Search};
+use crate::catalogue;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::losses::Loss;
@@ -44,7 +45,8 @@ impl Purge {
     /// Counts the messages on `brokers`, or on all of the topic's broker names if that is empty.
     /// Fails unless all of them respond.
     pub async fn plan(cluster: &Cluster, topic: &str, brokers: &[String], cutoff: Cutoff) -> Result<Purge> {
-        let Search { copies, silent } = copies::search(cluster, topic, brokers, &Groups::read(cluster).await?).await?;
+        let survey = catalogue::survey(cluster, &[topic.to_owned()]).await?;
+        let Search { copies, silent } = copies::search(cluster, &survey, topic, brokers, &[]).await?;
         if copies.is_empty() {
             return Err(Error::Missing { noun: "topic", names: vec![topic.to_owned()] });
         }

@@ -15,7 +15,7 @@ use crate::terminal::{Spare, confirm, grouped, note, say, show_narrow};
 #[derive(Debug, Clone, Args)]
 pub(super) struct NoteArgs {
     /// Consumer group that has missed messages
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Note only the losses in this topic
     #[arg(short, long)]
@@ -26,7 +26,7 @@ pub(super) struct NoteArgs {
 #[derive(Debug, Clone, Args)]
 pub(super) struct RemoveArgs {
     /// Consumer group whose offsets are removed
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Topic that the group has given up
     #[arg(short, long)]

@@ -1,6 +1,8 @@
 //! `ledgermq admin config`: shows each group's effective settings and changes those that can be set
 //! at runtime.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, anyhow};
 use clap::Args;
 use ledgermq_admin::settings::{self, Change};
@@ -9,8 +11,10 @@ use ledgermq_loader::plain_setting;
 use ledgermq_loader::spelling::nearest;
 use ledgermq_protocol::loss::WithLosses;
 use ledgermq_protocol::retention::Forecast;
+use ledgermq_protocol::settings_text::Settings;
 use serde_json::json;
 
+use super::effect::{Differences, Effect, UNSET, old_values};
 use super::losses;
 use super::session::Session;
 use crate::terminal::{Spare, confirm, note, say, show_narrow};
@@ -26,7 +30,7 @@ pub(super) struct ConfigArgs {
     /// shown
     changes: Vec<String>,
     /// Show or change the settings of this Raft group only [default: all groups]
-    #[arg(short, long, value_name = "BROKER_NAME")]
+    #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: Option<String>,
 }
 
@@ -39,8 +43,8 @@ impl ConfigArgs {
 /// Runs the subcommand.
 pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
     let (cluster, only) = (&session.cluster, args.group.as_deref());
-    let groups = if args.is_read_only() {
-        settings::list(cluster, only).await?
+    if args.is_read_only() {
+        show(session, &settings::list(cluster, only).await?);
     } else {
         let values = args.changes.iter().map(|text| parse_change(text)).collect::<Result<_>>()?;
         let change = Change::plan(cluster, only, values).await.map_err(with_suggestion)?;
@@ -55,20 +59,36 @@ pub(super) async fn run(session: &Session, args: ConfigArgs) -> Result<()> {
             }
             confirm(format_args!("change when old messages are deleted in {}", change.groups.join(", ")), session.yes)?;
         }
+        let old = old_values(&change.groups, |group| settings::list(cluster, Some(group))).await;
+        let old: BTreeMap<String, Settings> = old.into_values().flatten().collect();
         let (changed, down) = change.execute(cluster).await?;
         note_down(&down);
-        changed
-    };
+        show(session, &changed);
+        for (group, new) in &changed {
+            old.get(group).map_or(Effect::Unknown, |old| effect(old, new)).report(session, group);
+        }
+    }
+    Ok(())
+}
+
+fn effect(old: &Settings, new: &Settings) -> Effect {
+    let mut differences = Differences::default();
+    for (key, value) in new {
+        differences.add(key, old.get(key).map_or(UNSET, String::as_str), value);
+    }
+    Effect::Changed(differences)
+}
+
+fn show(session: &Session, groups: &BTreeMap<String, Settings>) {
     if session.json {
         say(json!(groups));
     } else {
         let mut rows = Vec::new();
         for (group, settings) in groups {
-            rows.extend(settings.into_iter().map(|(key, value)| vec![group.clone(), key, value]));
+            rows.extend(settings.iter().map(|(key, value)| vec![group.clone(), key.clone(), value.clone()]));
         }
         show_narrow(&["GROUP", "SETTING", "VALUE"], &rows, Spare { columns: &[], text: true });
     }
-    Ok(())
 }
 
 /// Says what a change of retention deletes in a Raft group.

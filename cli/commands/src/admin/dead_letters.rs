@@ -4,6 +4,7 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ledgermq_admin::dead_letters::{self, DeadLetter};
+use ledgermq_admin::losses::several;
 use ledgermq_admin::moment;
 use ledgermq_admin::resend::first_topic;
 use serde_json::{Value, json};
@@ -32,7 +33,7 @@ impl DlqCommand {
 #[derive(Debug, Clone, Args)]
 pub(super) struct ListArgs {
     /// Consumer group whose dead letters are listed
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Include dead letters that have already been replayed
     #[arg(long)]
@@ -49,7 +50,7 @@ pub(super) struct ListArgs {
 #[derive(Debug, Clone, Args)]
 pub(super) struct ReplayArgs {
     /// Consumer group whose dead letters are replayed
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Replay only the messages with these ids, even if they were replayed before
     ids: Vec<String>,
@@ -102,6 +103,12 @@ async fn list(session: &Session, args: &ListArgs) -> Result<()> {
 }
 
 async fn replay(session: &Session, args: &ReplayArgs) -> Result<()> {
+    let which = match (args.ids.len(), args.max) {
+        (0, None) => "all waiting dead letters".to_owned(),
+        (0, Some(max)) => format!("up to {}", several(max.into(), "dead letter")),
+        (named, _) => several(named as u64, "dead letter"),
+    };
+    session.ask_person(format_args!("deliver {which} to {} again", args.group))?;
     let replayed = if args.ids.is_empty() {
         dead_letters::replay_rest(&session.cluster, &args.group, args.max).await?
     } else {

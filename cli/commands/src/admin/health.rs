@@ -66,6 +66,11 @@ pub(super) fn parse_time(text: &str) -> Result<Duration, &'static str> {
     seconds.or_else(|| humantime::parse_duration(text).ok()).ok_or("expected a time, such as 90s or 5m")
 }
 
+/// Like [`parse_time`], for an option that counts seconds.
+pub(super) fn whole_seconds(text: &str) -> Result<u64, &'static str> {
+    parse_time(text).map(|time| time.as_secs())
+}
+
 /// Fails unless the node reports on `/readyz` that its groups have a leader and that it takes part
 /// in them.
 pub(super) async fn check_node(node: &str) -> Result<()> {

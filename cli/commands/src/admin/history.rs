@@ -13,7 +13,7 @@ use crate::terminal::{grouped, say, show_table};
 #[derive(Debug, Clone, Args)]
 pub(super) struct HistoryArgs {
     /// Show the terms of this Raft group only [default: all groups]
-    #[arg(short, long, value_name = "BROKER_NAME")]
+    #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: Option<String>,
 }
 

@@ -113,6 +113,9 @@ pub(super) struct RateArgs {
     /// Copy at most this many MiB per second from each broker name. 0 means no limit
     #[arg(long, value_name = "MIB", default_value_t = 50)]
     rate_mib: u32,
+    /// The same limit as a size per second, such as 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = ledgermq_loader::units::bytes, conflicts_with = "rate_mib")]
+    copy_rate: Option<u64>,
 }
 
 impl SourceArgs {
@@ -122,7 +125,7 @@ impl SourceArgs {
     }
 
     fn copy_options(&self, rate: &RateArgs, follows: bool) -> CopyOptions {
-        let bytes_per_second = NonZeroU64::new(u64::from(rate.rate_mib) << 20);
+        let bytes_per_second = NonZeroU64::new(rate.copy_rate.unwrap_or(u64::from(rate.rate_mib) << 20));
         CopyOptions { source: self.namesrvs(), bytes_per_second, follows }
     }
 }

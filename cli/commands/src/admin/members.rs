@@ -11,6 +11,7 @@ use ledgermq_client::Admin;
 use ledgermq_protocol::raft_status::RaftStatus;
 use serde_json::json;
 
+use super::health::whole_seconds;
 use super::session::Session;
 use crate::terminal::{confirm, note, say};
 
@@ -18,7 +19,7 @@ use crate::terminal::{confirm, note, say};
 #[derive(Debug, Clone, Args)]
 pub(super) struct GroupArg {
     /// Raft group to change. May be omitted if the cluster has only one group
-    #[arg(short, long, value_name = "BROKER_NAME")]
+    #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: Option<String>,
 }
 
@@ -48,8 +49,8 @@ pub(super) struct PromoteArgs {
     /// membership change
     #[arg(required = true)]
     members: Vec<MemberName>,
-    /// Maximum seconds to wait for the learners to catch up
-    #[arg(long, default_value_t = 600)]
+    /// Maximum wait for the learners to catch up: seconds, or a time such as 5m
+    #[arg(long, visible_alias = "wait", value_name = "TIME", default_value_t = 600, value_parser = whole_seconds)]
     timeout: u64,
     /// Allow the group to end up with two voters, although it then stops serving when either voter
     /// fails
@@ -82,8 +83,8 @@ pub(super) struct ReplaceArgs {
     /// The new member: either a learner's Raft id, or the address (host:port) at which the new node
     /// serves this group's clients
     new: String,
-    /// Maximum seconds to wait for the new member to catch up
-    #[arg(long, default_value_t = 600)]
+    /// Maximum wait for the new member to catch up: seconds, or a time such as 5m
+    #[arg(long, visible_alias = "wait", value_name = "TIME", default_value_t = 600, value_parser = whole_seconds)]
     timeout: u64,
     #[command(flatten)]
     group: GroupArg,

@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ledgermq_admin::journey::{self, Leg};
+use ledgermq_admin::messages;
 use ledgermq_admin::search::{self, Budget, Start, Wanted};
-use ledgermq_admin::{messages, moment};
 use ledgermq_client::FoundMessage;
 use serde_json::{Value, json};
 
@@ -12,6 +12,7 @@ use super::session::Session;
 use super::shown::{self, BodyAs};
 use super::{resend, trace};
 use crate::terminal::{note, say, show_table};
+use crate::times;
 
 /// Subcommands of `admin message`.
 #[derive(Debug, Clone, Subcommand)]
@@ -59,10 +60,10 @@ pub(super) struct FindArgs {
     /// Find only messages stored at or after this time: ms since 1970, a duration before now (90s,
     /// 10m, 2h, 3d), UTC (2026-12-18T16:00:00), or a time with its UTC offset
     /// (2026-12-18T18:00:00+02:00)
-    #[arg(long)]
+    #[arg(long, visible_alias = "since")]
     from: Option<String>,
     /// Find only messages stored up to this time, in the same formats as --from
-    #[arg(long)]
+    #[arg(long, visible_alias = "until")]
     to: Option<String>,
     /// Maximum number of messages to show. A search returns at most 64 messages per broker name,
     /// even if this number is higher
@@ -145,9 +146,8 @@ fn leg_entry(leg: &Leg) -> Value {
 }
 
 async fn find(session: &Session, args: &FindArgs) -> Result<()> {
-    let now_ms = moment::now_ms();
-    let time = |text: &Option<String>, without| text.as_ref().map_or(Ok(without), |text| moment::parse(text, now_ms));
-    let stored_ms = time(&args.from, 0)?..=time(&args.to, i64::MAX)?;
+    let (from_ms, to_ms) = (time_ms("--from", args.from.as_deref())?, time_ms("--to", args.to.as_deref())?);
+    let stored_ms = from_ms.unwrap_or(0)..=to_ms.unwrap_or(i64::MAX);
     let (found, omissions) = session.cluster.admin.search_key(&args.topic, &args.key, stored_ms, args.max).await?;
     report(session, &found, args.body);
     omissions.iter().for_each(|why| note(format_args!("warning: further messages may have this key: {why}")));
@@ -155,13 +155,17 @@ async fn find(session: &Session, args: &FindArgs) -> Result<()> {
 }
 
 async fn print(session: &Session, args: &PrintArgs) -> Result<()> {
-    let time_ms = args.time.as_ref().map(|time| moment::parse(time, moment::now_ms())).transpose()?;
+    let time_ms = time_ms("--time", args.time.as_deref())?;
     let start = args.offset.map(Start::Offset).or(time_ms.map(Start::TimeMs)).unwrap_or(Start::Oldest);
     let wanted =
         Wanted { broker_name: args.broker.clone(), queue: args.queue, start, max: args.max, ..Wanted::default() };
     let found = search::run(&session.cluster, &args.topic, &wanted, Budget::UNLIMITED).await?.found;
     report(session, &found, args.body);
     Ok(())
+}
+
+fn time_ms(option: &str, text: Option<&str>) -> Result<Option<i64>> {
+    text.map(|text| Ok(times::read(option, text)?.ms)).transpose()
 }
 
 fn report(session: &Session, found: &[FoundMessage], body: BodyAs) {

@@ -74,6 +74,9 @@ fn list(session: &Session, overview: &Overview) {
 }
 
 async fn remove(session: &Session, node: String, is_dry_run: bool, returns_at_once: bool) -> Result<()> {
+    if !is_dry_run {
+        session.ask_person(format_args!("move all replicas off {node}, and remove it"))?;
+    }
     let (cluster, order) = (&session.cluster, Order::RemoveNode(node.clone()));
     let overview =
         if is_dry_run { placement::preview(cluster, order).await? } else { placement::order(cluster, order).await? };

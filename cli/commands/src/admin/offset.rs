@@ -6,7 +6,6 @@
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
-use ledgermq_admin::moment;
 use ledgermq_admin::reset::{QueueOffset, Reset, Target, way_back};
 use ledgermq_client::ResetEffect;
 use serde_json::{Value, json};
@@ -16,6 +15,7 @@ use super::losses;
 use super::progress::{self, ShowArgs};
 use super::session::Session;
 use crate::terminal::{confirm, grouped, note, say, show_table};
+use crate::times;
 
 /// Subcommands of `admin offset`.
 #[derive(Debug, Clone, Subcommand)]
@@ -50,7 +50,7 @@ impl OffsetCommand {
 #[command(group(ArgGroup::new("to").required(true).args(["time", "offset", "message_id"])))]
 pub(super) struct ResetArgs {
     /// Consumer group whose offsets are reset
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Topic in which the offsets are reset
     #[arg(short, long)]
@@ -84,7 +84,7 @@ pub(super) struct ResetArgs {
 #[derive(Debug, Clone, Args)]
 pub(super) struct SetArgs {
     /// Consumer group whose offsets are set
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Topic in which the offsets are set
     #[arg(short, long)]
@@ -102,10 +102,10 @@ pub(super) struct SetArgs {
 #[derive(Debug, Clone, Args)]
 pub(super) struct CloneArgs {
     /// Consumer group whose offsets are overwritten
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Consumer group to copy the offsets from
-    #[arg(long)]
+    #[arg(long, visible_alias = "from-group")]
     from: String,
     /// Topic whose offsets are copied
     #[arg(short, long)]
@@ -126,7 +126,7 @@ impl ResetArgs {
         match self.time.as_deref() {
             Some("now") => Ok(Target::End),
             Some("first") => Ok(Target::TimeMs(0)),
-            Some(time) => Ok(Target::TimeMs(moment::parse(time, moment::now_ms())?)),
+            Some(time) => Ok(Target::TimeMs(times::read("--time", time)?.ms)),
             None => bail!("give --time, --offset or --message-id"),
         }
     }

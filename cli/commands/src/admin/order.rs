@@ -9,6 +9,7 @@ use ledgermq_bootstrap::config::{GroupIdentity, NodeIdentity, NodeSettings};
 use ledgermq_bootstrap::join_order::{self, JoinFile, Order};
 use serde_json::json;
 
+use super::health::whole_seconds;
 use crate::terminal::{note, say};
 
 /// Bounds of the time that a waiting node gets to take an order. The node looks for one twice a
@@ -31,7 +32,7 @@ pub(crate) struct OrderArgs {
     config: Option<PathBuf>,
     /// Maximum seconds to wait until the node votes. The node goes on joining after that time,
     /// if it has taken the order. It gets at least 15 s for that
-    #[arg(long, default_value_t = 600)]
+    #[arg(long, visible_alias = "wait", value_name = "TIME", default_value_t = 600, value_parser = whole_seconds)]
     timeout: u64,
 }
 
@@ -52,7 +53,8 @@ pub(crate) fn run(args: &OrderArgs, as_json: bool) -> Result<()> {
     } else {
         ensure!(
             NodeIdentity::read(dir)?.is_none(),
-            "this node is in a cluster already: {} has its data",
+            "this node is in a cluster already: {} has its data. If the node was removed, `ledgermq admin node keep \
+             NAME` takes it back",
             dir.display()
         );
         place(dir, &args.order, timeout.clamp(ANSWER_TIMEOUT_MIN, ANSWER_TIMEOUT_MAX))?;

@@ -18,7 +18,7 @@ use crate::terminal::{Spare, grouped, say, show_narrow, show_table};
 pub(super) struct ShowArgs {
     /// Show this consumer group's lag in each queue, and its accounts. Without this option, a
     /// summary of all groups is shown
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: Option<String>,
     /// Show only this topic
     #[arg(short, long, requires = "group")]

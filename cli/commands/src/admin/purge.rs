@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use clap::Args;
 use ledgermq_admin::losses::several;
-use ledgermq_admin::moment;
 use ledgermq_admin::topics::Purge;
 use ledgermq_protocol::retention::Cutoff;
 use serde_json::json;
@@ -14,6 +13,7 @@ use super::losses;
 use super::session::Session;
 use super::topic::warn_of_silent;
 use crate::terminal::{confirm, say};
+use crate::times;
 
 /// Arguments of `admin topic purge`.
 #[derive(Debug, Clone, Args)]
@@ -35,7 +35,7 @@ pub(super) struct PurgeArgs {
 pub(super) async fn run(session: &Session, args: PurgeArgs) -> Result<()> {
     let PurgeArgs { name, before, broker, dry_run } = args;
     let cutoff = match before {
-        Some(time) => Cutoff::BeforeMs(moment::parse(&time, moment::now_ms())?.unsigned_abs()),
+        Some(time) => Cutoff::BeforeMs(times::read("--before", &time)?.ms.unsigned_abs()),
         None => Cutoff::All,
     };
     let purge = Purge::plan(&session.cluster, &name, &broker, cutoff).await?;

@@ -7,6 +7,7 @@ use ledgermq_loader::units;
 use ledgermq_protocol::acl::{Quota, QuotaSubject, Rates};
 use serde_json::{Value, json};
 
+use super::effect::{Differences, Effect, UNSET};
 use super::session::Session;
 use crate::terminal::{grouped, note, say, show_table};
 
@@ -59,18 +60,56 @@ pub(super) async fn run(session: &Session, command: QuotaCommand) -> Result<()> 
         QuotaCommand::Set { subject, limits } => {
             let send = Rates { messages_per_second: limits.send_messages, bytes_per_second: limits.send_bytes };
             let read = Rates { messages_per_second: limits.read_messages, bytes_per_second: limits.read_bytes };
+            let old_quotas = session.cluster.admin.quotas().await;
             let Set { quota, is_early } = quotas::set(&session.cluster, &Quota { subject, send, read }).await?;
             if is_early {
                 note(format_args!("note: {} does not exist yet", quota.subject));
             }
-            if session.json { say(to_json(&quota)) } else { show(&[quota]) }
+            if session.json {
+                say(to_json(&quota))
+            } else {
+                show(std::slice::from_ref(&quota))
+            }
+            let effect = match old_quotas.as_ref().map(|all| all.iter().find(|old| old.subject == quota.subject)) {
+                Ok(Some(old)) => effect(old, &quota),
+                Ok(None) if limits_of(&quota).iter().any(Option::is_some) => Effect::Created,
+                Ok(None) => Effect::Changed(Differences::default()),
+                Err(_) => Effect::Unknown,
+            };
+            effect.report(session, format_args!("the quota of {}", quota.subject));
         }
         QuotaCommand::Remove { subject } => {
             let removed = quotas::remove(&session.cluster, &subject).await?;
-            if session.json { say(to_json(&removed)) } else { say(format_args!("{subject} has no limits now")) }
+            if session.json {
+                say(to_json(&removed))
+            } else {
+                say(format_args!("{subject} has no limits now"))
+            }
+            let unlimited = Quota { subject, send: Rates::default(), read: Rates::default() };
+            effect(&removed, &unlimited).report(session, format_args!("the quota of {}", removed.subject));
         }
     }
     Ok(())
+}
+
+fn effect(old: &Quota, new: &Quota) -> Effect {
+    let options = ["send-messages", "send-bytes", "read-messages", "read-bytes"];
+    let mut differences = Differences::default();
+    for ((option, old), new) in options.into_iter().zip(limits_of(old)).zip(limits_of(new)) {
+        differences.add(option, old.as_deref().unwrap_or(UNSET), new.as_deref().unwrap_or(UNSET));
+    }
+    Effect::Changed(differences)
+}
+
+/// Returns the limits for people: messages and bytes of sends, and then of reads.
+fn limits_of(Quota { send, read, .. }: &Quota) -> [Option<String>; 4] {
+    let size = |bytes| units::bytes_with_unit(bytes).unwrap_or_else(|| grouped(bytes));
+    [
+        send.messages_per_second.map(grouped),
+        send.bytes_per_second.map(size),
+        read.messages_per_second.map(grouped),
+        read.bytes_per_second.map(size),
+    ]
 }
 
 fn to_json(Quota { subject, send, read }: &Quota) -> Value {
@@ -84,12 +123,10 @@ fn to_json(Quota { subject, send, read }: &Quota) -> Value {
 }
 
 fn show(quotas: &[Quota]) {
-    let cells = |rates: Rates| {
-        let size = |bytes| units::bytes_with_unit(bytes).unwrap_or_else(|| grouped(bytes));
-        let limits = [rates.messages_per_second.map(grouped), rates.bytes_per_second.map(size)];
-        limits.map(|limit| limit.unwrap_or_else(|| "-".to_owned()))
+    let row = |quota: &Quota| {
+        let cells = limits_of(quota).map(|limit| limit.unwrap_or_else(|| "-".to_owned()));
+        [quota.subject.to_string()].into_iter().chain(cells).collect()
     };
-    let row = |quota: &Quota| [&[quota.subject.to_string()][..], &cells(quota.send), &cells(quota.read)].concat();
     let heading = ["SUBJECT", "SEND MSG/S", "SEND BYTES/S", "READ MSG/S", "READ BYTES/S"];
     show_table(&heading, &quotas.iter().map(row).collect::<Vec<_>>());
 }

@@ -27,7 +27,7 @@ pub(crate) struct RecoverArgs {
     #[arg(short, long)]
     config: PathBuf,
     /// Raft group to recover
-    #[arg(short, long, value_name = "BROKER_NAME")]
+    #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: String,
     /// Make a copy of the group, as for the rehearsal of a restore. A copy never stops the
     /// original's members, and never takes their clients

@@ -18,7 +18,7 @@ pub(super) struct ResendArgs {
     #[arg(short, long)]
     topic: String,
     /// Resend to this consumer group only [default: all groups]
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "consumer-group")]
     group: Option<String>,
 }
 

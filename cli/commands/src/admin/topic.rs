@@ -1,4 +1,4 @@
-//! `ledgermq admin topic`: lists, shows, creates, spreads, purges and deletes topics.
+//! `ledgermq admin topic`: lists, shows, creates, changes, spreads, purges and deletes topics.
 
 use std::time::Duration;
 
@@ -7,19 +7,26 @@ use clap::{Args, Subcommand};
 use ledgermq_admin::losses::{Purpose, several, text};
 use ledgermq_admin::moment;
 use ledgermq_admin::topics::{self, Change, Deletion, KeyMoves, Leave, Placement, Plan, Retention, Saved, Unreached};
+use ledgermq_protocol::retention::RETENTION_MS;
 use serde_json::{Value, json};
 
+use super::effect::Effect;
 use super::health::parse_time;
 use super::losses;
 use super::purge::{self, PurgeArgs};
 use super::session::Session;
-use crate::terminal::{confirm, grouped, is_attended, note, say, show_table};
+use super::topic_values::{self, readable_retention};
+use crate::terminal::{confirm, grouped, note, say, show_table};
 
 /// Subcommands of `admin topic`.
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum TopicCommand {
     /// List the names of all topics
-    List,
+    List {
+        /// Leave out the topics of the brokers, and the retry and dead-letter topics
+        #[arg(long)]
+        no_system: bool,
+    },
     /// For each broker name that has a topic, show the topic's queues, type and attributes, and
     /// which broker is the leader
     Show {
@@ -39,8 +46,12 @@ pub(super) enum TopicCommand {
         names: Vec<String>,
     },
     /// Create a topic or change an existing one. Options that you leave out keep their values, and
-    /// the topic keeps its Raft groups. Without options, an existing topic is spread
+    /// the topic keeps its Raft groups. Without options, an existing topic is spread. A terminal
+    /// asks before an existing topic changes
     Create(CreateArgs),
+    /// Change a topic, with the options of `create`. A terminal asks before a missing topic is
+    /// created
+    Set(CreateArgs),
     /// Add queues of existing topics on the Raft groups that lack them. This moves the keys of an
     /// ordered topic, and then needs a confirmation
     Spread(SpreadArgs),
@@ -50,7 +61,14 @@ pub(super) enum TopicCommand {
     Purge(PurgeArgs),
 }
 
-/// Arguments of `admin topic create`.
+/// What the name of a command says about the topic. A person is asked if the opposite is true.
+#[derive(Debug, Clone, Copy)]
+enum Expected {
+    New,
+    Existing,
+}
+
+/// Arguments of `admin topic create` and `admin topic set`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct CreateArgs {
     /// Name of the topic
@@ -137,7 +155,7 @@ impl TopicCommand {
     pub(super) fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Self::List | Self::Show { .. } | Self::Status { .. } | Self::Purge(PurgeArgs { dry_run: true, .. })
+            Self::List { .. } | Self::Show { .. } | Self::Status { .. } | Self::Purge(PurgeArgs { dry_run: true, .. })
         )
     }
 }
@@ -147,19 +165,25 @@ pub(super) async fn run(session: &Session, command: TopicCommand) -> Result<()> 
     match command {
         TopicCommand::Status { name } => status(session, &name).await?,
         TopicCommand::Delete { names } => delete(session, &names).await?,
-        TopicCommand::List => {
-            let topics = topics::list(&session.cluster).await?;
-            if session.json {
-                say(json!(topics));
-            } else {
-                show_table(&["TOPIC"], &topics.into_iter().map(|topic| vec![topic]).collect::<Vec<_>>());
-            }
-        }
+        TopicCommand::List { no_system } => list(session, no_system).await?,
         TopicCommand::Show { name } => show(session, &name).await?,
-        TopicCommand::Create(args) => create(session, args).await?,
+        TopicCommand::Create(args) => save(session, args, Expected::New).await?,
+        TopicCommand::Set(args) => save(session, args, Expected::Existing).await?,
         TopicCommand::Spread(args) => spread(session, args).await?,
         TopicCommand::Leave(args) => leave(session, args).await?,
         TopicCommand::Purge(args) => purge::run(session, args).await?,
+    }
+    Ok(())
+}
+
+async fn list(session: &Session, hides_system_topics: bool) -> Result<()> {
+    let cluster = &session.cluster;
+    let topics =
+        if hides_system_topics { topics::list_of_users(cluster).await? } else { topics::list(cluster).await? };
+    if session.json {
+        say(json!(topics));
+    } else {
+        show_table(&["TOPIC"], &topics.into_iter().map(|topic| vec![topic]).collect::<Vec<_>>());
     }
     Ok(())
 }
@@ -198,7 +222,7 @@ async fn show(session: &Session, name: &str) -> Result<()> {
     show_table(&["BROKER", "READ QUEUES", "WRITE QUEUES", "PERM", "LEADER", "TYPE"], &rows);
     for it in &placements {
         let others = it.attributes.iter().filter(|(name, _)| *name != "message.type");
-        let mut settings: Vec<_> = others.map(|(name, value)| format!("{name}={value}")).collect();
+        let mut settings: Vec<_> = others.map(|(name, value)| attribute(name, value)).collect();
         settings.extend(it.order.then(|| "order=true".to_owned()));
         if !settings.is_empty() {
             say(format_args!("on {}: {}", it.broker_name, settings.join(", ")));
@@ -207,13 +231,20 @@ async fn show(session: &Session, name: &str) -> Result<()> {
     Ok(())
 }
 
+fn attribute(name: &str, value: &str) -> String {
+    match readable_retention(value).filter(|_| name == RETENTION_MS) {
+        Some(readable) => format!("{name}={value} ({readable})"),
+        None => format!("{name}={value}"),
+    }
+}
+
 /// Checks the value of `--namespace`. A request separates its attributes by commas.
 fn namespace(text: &str) -> Result<String, &'static str> {
     let is_valid = (1..=255).contains(&text.len()) && text.trim() == text && !text.contains(',');
     is_valid.then(|| text.to_owned()).ok_or("expected 1 to 255 bytes without a comma, as the clients spell it")
 }
 
-async fn create(session: &Session, args: CreateArgs) -> Result<()> {
+async fn save(session: &Session, args: CreateArgs, expected: Expected) -> Result<()> {
     let (name, wait) = (args.name, args.wait);
     let change = Change {
         queues: args.queues,
@@ -226,11 +257,24 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
         retention: args.retention,
         reopens: false,
     };
-    let mut plan = Plan::save(&session.cluster, &name, &change).await?;
+    let (plan, old) = tokio::join!(
+        Box::pin(Plan::save(&session.cluster, &name, &change)),
+        Box::pin(topic_values::read(&session.cluster, &name))
+    );
+    let mut plan = plan?;
+    let effect = topic_values::effect(&old, &change, &plan.added);
     if let Some(moves) = &plan.key_moves {
         note(format_args!("warning: {moves}"));
-        // Scripts were written before this question, and must neither fail nor hang at it.
-        confirm(format_args!("change the queues of {name}"), session.yes || session.json || !is_attended())?;
+    }
+    match (expected, &effect) {
+        (Expected::Existing, Effect::Created) => {
+            session.ask_person(format_args!("{name} does not exist: create it"))?
+        }
+        (Expected::New, Effect::Changed(differences)) if !differences.is_empty() => {
+            session.ask_person(format_args!("{name} exists: change it ({differences})"))?;
+        }
+        _ if plan.key_moves.is_some() => session.ask_person(format_args!("change the queues of {name}"))?,
+        _ => {}
     }
     if let Some(expiry) = &plan.expiry {
         note(format_args!("warning: the new retention deletes {}", several(expiry.messages, "message")));
@@ -246,6 +290,7 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
         let on = if brokers.is_empty() { "every broker name".to_owned() } else { brokers.join(", ") };
         say(format_args!("{name} has {queues} queues on {on}"));
     }
+    effect.report(session, &name);
     Ok(())
 }
 

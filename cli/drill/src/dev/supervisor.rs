@@ -14,6 +14,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use ledgermq_commands::admin::apply::{self, Description};
 use ledgermq_commands::probe::{self, LeaderProbe};
 use ledgermq_commands::secrets::{FIRST_USER, Secrets};
 use ledgermq_commands::terminal::say;
@@ -118,6 +119,8 @@ pub(super) struct Supervisor {
     started: usize,
     /// The process of the web console, and its address for browsers.
     console: Option<(Child, String)>,
+    /// Whether the file of `--apply` has yet to be applied. The cluster is ready only after that.
+    must_apply: bool,
     serving: bool,
     stopping: bool,
     born: Instant,
@@ -148,6 +151,7 @@ impl Supervisor {
             replicas: BTreeMap::new(),
             started: 0,
             console: None,
+            must_apply: false,
             serving: false,
             stopping: false,
             born: Instant::now(),
@@ -157,11 +161,11 @@ impl Supervisor {
     }
 
     /// Starts all processes and supervises them until a signal arrives.
-    pub(super) async fn run(mut self) -> Result<()> {
+    pub(super) async fn run(mut self, to_apply: Option<Description>) -> Result<()> {
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?;
         let mut terminate = signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?;
         let result = tokio::select! {
-            result = self.supervise() => result,
+            result = self.supervise(to_apply) => result,
             _ = interrupt.recv() => Ok(()),
             _ = terminate.recv() => Ok(()),
         };
@@ -169,7 +173,8 @@ impl Supervisor {
         result
     }
 
-    async fn supervise(&mut self) -> Result<()> {
+    async fn supervise(&mut self, to_apply: Option<Description>) -> Result<()> {
+        self.must_apply = to_apply.is_some();
         self.follow_replicas()?;
         let plural = |count: u64, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
         say(format_args!(
@@ -201,12 +206,19 @@ impl Supervisor {
         let deadline = tokio::time::sleep(START_TIMEOUT);
         tokio::pin!(deadline);
         let mut looks = tokio::time::interval(REPLICAS_INTERVAL);
+        let (namesrvs, file) = (self.plan.namesrv_list(), to_apply.unwrap_or_default());
+        let mut applying = Box::pin(apply::at_start(&namesrvs, &file));
         loop {
             tokio::select! {
                 Some(happened) = self.happened.recv() => self.handle(happened)?,
+                applied = &mut applying, if self.must_apply && self.has_all_leaders() => {
+                    applied.context("cannot apply the file of --apply")?;
+                    self.must_apply = false;
+                    self.announce_if_ready()?;
+                }
                 Some(asked) = self.control.next() => self.handle_request(asked, RESTART_RETRIES),
                 _ = looks.tick(), if self.plan.balances() => self.follow_replicas()?,
-                () = &mut deadline, if !self.serving => bail!(
+                () = &mut deadline, if !self.serving && !self.has_all_leaders() => bail!(
                     "not every group has a serving leader after {} s: see the logs in {}/node-*/broker.log",
                     START_TIMEOUT.as_secs(), self.dir.display()
                 ),
@@ -350,9 +362,12 @@ impl Supervisor {
         if self.is_new || held.is_empty() { self.plan.groups.iter().map(|group| &group.name).collect() } else { held }
     }
 
+    fn has_all_leaders(&self) -> bool {
+        self.plan.is_founded() && self.group_names().into_iter().all(|group| self.leaders.contains_key(group))
+    }
+
     fn announce_if_ready(&mut self) -> Result<()> {
-        let served = self.group_names().into_iter().all(|group| self.leaders.contains_key(group));
-        if served && self.plan.is_founded() && !self.serving {
+        if self.has_all_leaders() && !self.must_apply && !self.serving {
             self.serving = true;
             self.write_cluster_file()?;
             self.announce();

@@ -1,11 +1,12 @@
 //! Takes the longer retentions of a replaced history into the catalogue.
 
-use super::{Draft, Rows};
+use super::Draft;
 use crate::earlier::limit_of;
 use crate::entry::{Entry, Value};
 use crate::former::Former;
 use crate::item::Item;
 use crate::report::Report;
+use crate::rows::Rows;
 
 impl Draft<'_> {
     /// Returns the retentions that the group of `report` must save, before another history replaces

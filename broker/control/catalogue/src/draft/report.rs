@@ -1,10 +1,18 @@
-//! Takes a Raft group's report into the catalogue. docs/internals/catalogue.md numbers the rules.
+//! Takes a Raft group's report into the catalogue.
+//!
+//! Two changes of one item may not have known each other. The one with the later stamp then wins,
+//! and the entry names the loser (C4).
 
-use super::{Draft, Rows, retention_of};
-use crate::entry::{Entry, Value};
+use ledgermq_protocol::topic::TopicConfig;
+
+use super::{Draft, retention_of};
+use crate::entry::{Entry, Loser, Value, deduplicates, hides_queues, keeping_readable};
 use crate::item::Item;
-use crate::report::{Change, GroupRow, Report};
-use crate::retention::{RetentionOrder, RetentionReport};
+use crate::plant::{self, Bug};
+use crate::report::{Asked, Change, GroupRow, Report};
+use crate::retention::RetentionOrder;
+use crate::rows::Rows;
+use crate::version::OrderMark;
 
 /// What the catalogue knew of the reporting group before its report.
 #[derive(Clone, Copy)]
@@ -17,40 +25,64 @@ struct Known {
 
 /// What a reported change means for an entry.
 enum Case<'a> {
-    /// The entry has the change already, or has a better value (rules 3 and 7).
+    /// The entry has the change already, or has a better value.
     Stale,
-    /// An operator has changed the item in the group, before the item's last order (rule 4).
-    Overtaken(&'a Option<Value>),
+    /// An operator's change loses against a later order.
+    Lost(&'a Asked),
+    /// An operator's change of a topic is older than an order, but stays. The order was planned on
+    /// another copy, so it could hide queues or shorten the retention.
+    Stays(&'a Asked),
     /// An operator has changed the item in the group, and no order is later.
-    Latest(Asked<'a>),
+    Latest(&'a Asked),
+    /// The group's topic has queues that the entry lacks. A send has created them, or a deletion
+    /// has spared them.
+    Wider(TopicConfig),
     /// The group has a value that no operator has just set, and the entry has none.
     Found(&'a Option<Value>),
-    /// The group has carried out the deletion that the entry names (rule 5).
+    /// The group has carried out the deletion that the entry names.
     Deleted,
-}
-
-/// An operator's change in one group. [`Change::Asked`] explains the fields.
-struct Asked<'a> {
-    value: &'a Option<Value>,
-    for_all_ms: u64,
-    asked_ms: u64,
-    retention: Option<&'a RetentionReport>,
 }
 
 impl<'a> Case<'a> {
     fn of(change: &'a Change, entry: &Entry, report: &Report, known: Known) -> Self {
+        let group = &report.group;
         let is_first_import = report.is_import && !known.is_imported;
-        match *change {
-            Change::Asked { index, .. } if index <= known.heard_index => Case::Stale,
-            Change::Asked { ref value, asked_ms, .. } if asked_ms < entry.last_order_ms => Case::Overtaken(value),
-            Change::Asked { ref value, for_all_ms, asked_ms, ref retention, .. } => {
-                Case::Latest(Asked { value, for_all_ms, asked_ms, retention: retention.as_ref() })
-            }
-            Change::Found(ref value) if entry.takes_found(&report.group, is_first_import) => Case::Found(value),
-            Change::Deleted(ordered_ms) if entry.deletion_in(&report.group) == Some(ordered_ms) => Case::Deleted,
+        match change {
+            Change::Asked(asked) if asked.index <= known.heard_index => Case::Stale,
+            Change::Asked(asked) => Case::of_asked(asked, entry, group),
+            Change::Found(value) if entry.takes_found(group, is_first_import) => Case::Found(value),
+            Change::Found(Some(Value::Topic(own))) => match entry.topic_in(group) {
+                Some(copy) if hides_queues(copy, own) => Case::Wider(keeping_readable(copy, Some(own))),
+                _ => Case::Stale,
+            },
+            Change::Deleted(id) if entry.deletion_in(group) == Some(*id) => Case::Deleted,
             Change::Found(_) | Change::Deleted(_) => Case::Stale,
         }
     }
+
+    fn of_asked(asked: &'a Asked, entry: &Entry, group: &str) -> Self {
+        if asked.is_from(entry.order) {
+            // The order has reached both this group and the catalogue.
+            return Case::Latest(asked);
+        }
+        let is_deleted_later =
+            entry.deletion_in(group).is_some() && entry.order.is_some_and(|order| asked.asked_ms < order.stamp_ms);
+        let own_order_ms = entry.own_orders_ms.get(group).copied().filter(|_| misses_order(asked, entry));
+        let is_ordered_later = asked.asked_ms < entry.last_order_ms.max(own_order_ms.unwrap_or(0));
+        let is_replaced_for_all = asked.order_id.is_some() && (1..entry.ordered_ms).contains(&asked.for_all_ms);
+        match asked.value {
+            _ if is_deleted_later => Case::Lost(asked),
+            Some(Value::Topic(_)) if is_ordered_later => Case::Stays(asked),
+            _ if is_ordered_later || is_replaced_for_all => Case::Lost(asked),
+            _ => Case::Latest(asked),
+        }
+    }
+}
+
+/// Whether a change was made without knowing the item's last order.
+fn misses_order(asked: &Asked, entry: &Entry) -> bool {
+    let is_unknown = |order: OrderMark| asked.known_number.is_some_and(|known| known < order.number);
+    !asked.is_from(entry.order) && entry.order.is_some_and(is_unknown)
 }
 
 impl Draft<'_> {
@@ -92,25 +124,54 @@ impl Draft<'_> {
     /// Takes one change of a report. Returns false if the change is stale.
     fn take_change(&mut self, item: &Item, change: &Change, report: &Report, known: Known, file_ms: u64) -> bool {
         let group = &report.group;
-        let mut entry = self.entry(item);
-        let had_retention = entry.topic_in(group).and_then(retention_of).is_some();
-        match Case::of(change, &entry, report, known) {
+        let before = self.entry(item);
+        let mut entry = before.clone();
+        let case = Case::of(change, &before, report, known);
+        match case {
             Case::Stale => return false,
-            // The later order has replaced the whole of a setting.
-            Case::Overtaken(_) if matches!(item, Item::Setting(_)) => {}
-            // The order may have changed only a part of any other item, so `admin health` lets the
-            // operator choose.
-            Case::Overtaken(value) => set_own_value(&mut entry, group, value, false),
-            Case::Latest(asked) => take_asked(&mut entry, item, group, &asked),
+            Case::Lost(_) => {}
+            Case::Stays(asked) => entry.set_own(group, asked.value.clone(), false),
+            Case::Latest(asked) => take_asked(&mut entry, item, group, asked, self.next_number()),
+            Case::Wider(ref copy) => entry.set(group, Some(Value::Topic(copy.clone())), before.is_asked_in(group)),
             Case::Found(value) => entry.set(group, value.clone(), false),
             Case::Deleted => _ = entry.deletions.remove(group),
         }
-        if matches!(item, Item::Topic(_)) {
+        // A later change belongs to the next generation, and the old one must still go. At level 3
+        // no border tells the two apart, so the change cancels the deletion.
+        if matches!(case, Case::Latest(Asked { known_number: Some(_), .. })) {
+            entry.deletions = before.deletions.clone();
+        }
+        if matches!(item, Item::Topic(_)) && !matches!(case, Case::Lost(_)) {
+            let had_retention = before.topic_in(group).and_then(retention_of).is_some();
             self.merge_retention(&mut entry, report, change, had_retention, file_ms);
         }
-        entry.agree(&self.holders(item), self.now_ms);
+        if report.created.contains(item) && before.variants.is_empty() {
+            self.spread(&mut entry, group);
+        }
+        if report.kept.contains(item) {
+            entry.losers.insert(group.clone(), Loser::Deletion);
+        }
+        name_loser(&mut entry, &before, group, &case);
+        let stamp_ms = if let Change::Asked(asked) = change { asked.asked_ms } else { 1 };
+        entry.agree(&self.holders(item), stamp_ms.max(entry.last_stamp_ms()));
         self.store(item, entry);
         true
+    }
+
+    /// Gives a topic that a send has created in `creator` to each group whose queues the producer
+    /// was offered. The topic's first route then moves no key (C7).
+    fn spread(&self, entry: &mut Entry, creator: &str) {
+        let Some(copy) = entry.topic_in(creator).cloned() else { return };
+        if deduplicates(&copy) || plant::on(Bug::CreationNotSpread) {
+            return;
+        }
+        let creates_topics = self.entry(&Item::Setting("auto_create_topics".to_owned()));
+        let off = Value::Setting("false".to_owned());
+        for group in self.stored.groups().difference(&self.closed) {
+            if group != creator && creates_topics.value_in(group) != Some(&off) {
+                entry.set(group, Some(Value::Topic(copy.clone())), false);
+            }
+        }
     }
 
     fn take_choice(&mut self, item: &Item, report: &Report) {
@@ -127,9 +188,9 @@ impl Draft<'_> {
         let group = &report.group;
         let group_ms = |name: &String| self.reported_retention_ms(name, report, file_ms);
         let (made_ms, set_ms, for_all) = match change {
-            Change::Asked { asked_ms, retention: Some(it), .. } => (*asked_ms, it.set_ms, it.for_all.as_ref()),
+            Change::Asked(Asked { asked_ms, retention: Some(it), .. }) => (*asked_ms, it.set_ms, it.for_all.as_ref()),
             // Any change in release 0.3.0 may have been a choice of the retention.
-            Change::Asked { asked_ms, retention: None, .. } => (*asked_ms, *asked_ms, None),
+            Change::Asked(Asked { asked_ms, retention: None, .. }) => (*asked_ms, *asked_ms, None),
             Change::Found(_) => (0, 0, None),
             Change::Deleted(_) => return,
         };
@@ -163,31 +224,64 @@ impl Draft<'_> {
 
 /// Takes an operator's change in one group. A change that was meant for all groups also tells what
 /// the others should have.
-fn take_asked(entry: &mut Entry, item: &Item, group: &str, asked: &Asked<'_>) {
+fn take_asked(entry: &mut Entry, item: &Item, group: &str, asked: &Asked, number: u64) {
     let is_for_all = asked.for_all_ms > 0;
-    if matches!(item, Item::Topic(_)) {
-        // A topic has no value for the cluster, so the other copies are only marked.
-        let is_retention_ordered = asked.retention.is_some_and(|it| it.for_all.is_some());
-        match asked.value {
-            Some(Value::Topic(copy)) if is_for_all => entry.mark_missed(group, copy, is_retention_ordered),
-            _ => _ = entry.missed.remove(group),
-        }
-    } else {
-        // The value of a differing group holds its old differences too, unless it is a setting.
-        let fits_all = matches!(item, Item::Setting(_)) || entry.variant_of(group).is_none();
-        if fits_all && asked.for_all_ms > entry.ordered_ms {
-            entry.order_common(asked.value.clone(), asked.for_all_ms);
-        }
+    // A change that knows the last order settles what has lost in its group before.
+    if !asked.is_from(entry.order) && !misses_order(asked, entry) {
+        entry.losers.remove(group);
     }
-    set_own_value(entry, group, asked.value, true);
-    if item.is_retention_setting() {
+    match item {
+        // A topic has no value for the cluster, so the other copies are only marked.
+        Item::Topic(_) => {
+            let is_retention_ordered = asked.retention.as_ref().is_some_and(|it| it.for_all.is_some());
+            match &asked.value {
+                Some(Value::Topic(copy)) if is_for_all => entry.mark_missed(group, copy, is_retention_ordered),
+                _ => _ = entry.missed.remove(group),
+            }
+        }
+        _ if asked.for_all_ms <= entry.ordered_ms => {}
+        Item::Setting(_) => order_setting(entry, asked),
+        // The value of a differing group holds its old differences too.
+        _ if entry.variant_of(group).is_some() => {}
+        _ => entry.order_common(asked.value.clone(), asked.for_all_ms),
+    }
+    entry.set_own(group, asked.value.clone(), true);
+    if matches!(item, Item::Setting(_)) {
         entry.own_orders_ms.insert(group.to_owned(), asked.asked_ms);
+    }
+    if let Some(id) = asked.order_id.filter(|_| !asked.is_from(entry.order)) {
+        let stamp_ms = entry.order.map_or(0, |last| last.stamp_ms).max(asked.asked_ms);
+        entry.order = Some(OrderMark { id, number, stamp_ms });
     }
 }
 
-/// Records the value that an operator has left in a group. It ends what waited for that group.
-fn set_own_value(entry: &mut Entry, group: &str, value: &Option<Value>, is_asked: bool) {
-    entry.deletions.remove(group);
-    entry.earlier.remove(group);
-    entry.set(group, value.clone(), is_asked);
+/// Makes a reported setting the cluster's. An order also ends the older differences, as it does
+/// when the ordering group takes it.
+fn order_setting(entry: &mut Entry, asked: &Asked) {
+    if asked.order_id.is_some() {
+        let is_later = |group: &String| entry.own_orders_ms.get(group).is_some_and(|ms| *ms > asked.asked_ms);
+        entry.variants.iter_mut().for_each(|variant| variant.groups.retain(is_later));
+        entry.variants.retain(|variant| !variant.groups.is_empty());
+        entry.last_order_ms = asked.asked_ms;
+        for variant in entry.variants.iter().filter(|variant| variant.value != asked.value) {
+            entry.losers.extend(variant.groups.iter().map(|group| (group.clone(), Loser::Order)));
+        }
+    }
+    entry.order_common(asked.value.clone(), asked.for_all_ms);
+}
+
+/// Records which of two changes has lost in a group. Nothing is lost if both agree.
+fn name_loser(entry: &mut Entry, before: &Entry, group: &str, case: &Case<'_>) {
+    let outlives_deletion = before.deletion_in(group).is_some() && entry.value_in(group).is_some();
+    let was_ordered = before.value_in(group).is_some() || before.ordered_ms > 0;
+    let undoes_order = was_ordered && before.value_in(group) != entry.value_in(group);
+    let loser = match case {
+        Case::Lost(asked) if asked.value.as_ref() != entry.value_in(group) => Loser::Change,
+        Case::Stays(_) if outlives_deletion => Loser::Deletion,
+        Case::Stays(_) if undoes_order => Loser::Order,
+        Case::Latest(asked) if misses_order(asked, before) && outlives_deletion => Loser::Deletion,
+        Case::Latest(asked) if misses_order(asked, before) && undoes_order => Loser::Order,
+        _ => return,
+    };
+    entry.losers.insert(group.to_owned(), loser);
 }

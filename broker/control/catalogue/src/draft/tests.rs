@@ -5,7 +5,8 @@ mod former;
 mod retention;
 
 use super::*;
-use crate::report::{Change, Report};
+use crate::report::{Asked, Change, Report};
+use crate::version::Basis;
 
 const GROUP_RETENTION_MS: u64 = 5_000;
 
@@ -26,6 +27,14 @@ impl Rows for Stored {
     fn keys_under(&self, prefix: &str) -> Vec<String> {
         self.rows.keys().filter(|key| key.starts_with(prefix)).cloned().collect()
     }
+
+    fn version(&self) -> Version {
+        Version { number: self.number, ..Version::default() }
+    }
+
+    fn number_of(&self, _: &str) -> u64 {
+        self.number
+    }
 }
 
 impl Stored {
@@ -39,6 +48,12 @@ impl Stored {
                 None => self.rows.remove(&key),
             };
         }
+    }
+
+    fn order(&mut self, order: &Order) {
+        let time_ms = self.number + 1;
+        let planned = Planned { id: time_ms, basis: Basis { time_ms, ..Basis::default() }, ..Planned::default() };
+        self.edit(|draft| draft.order(order, &planned));
     }
 
     fn report(&mut self, group: &str, heard_index: u64, item: &Item, change: Change) {
@@ -70,7 +85,13 @@ fn setting() -> Item {
 
 fn asked(text: &str, index: u64, asked_ms: u64, is_for_all: bool) -> Change {
     let for_all_ms = if is_for_all { asked_ms } else { 0 };
-    Change::Asked { value: Some(Value::Setting(text.to_owned())), index, for_all_ms, asked_ms, retention: None }
+    Change::Asked(Asked {
+        value: Some(Value::Setting(text.to_owned())),
+        index,
+        for_all_ms,
+        asked_ms,
+        ..Asked::default()
+    })
 }
 
 /// One group's change must stay its own until all agree. A repeated report must not undo a
@@ -83,7 +104,7 @@ fn a_change_becomes_the_clusters_once_all_groups_agree() {
         assert_eq!(stored.values(), values);
         assert!(!stored.entry(&setting()).differs_unasked(group));
     }
-    stored.edit(|draft| draft.order(&Order::Settings { values: [("k".to_owned(), "2".to_owned())].into() }));
+    stored.order(&Order::Settings { values: [("k".to_owned(), "2".to_owned())].into() });
     stored.report("a", 6, &setting(), asked("1", 5, 1, false));
     assert_eq!(stored.values(), "2222");
     stored.report("a", 7, &setting(), asked("3", 7, 1, true));
@@ -126,7 +147,7 @@ fn put(stored: &mut Stored, copies: &[(&str, &TopicConfig)]) {
 fn put_retention(stored: &mut Stored, copies: &[(&str, &TopicConfig)], retention_for: Option<&[&str]>) {
     let retention_for = retention_for.map(|named| named.iter().map(|group| (*group).to_owned()).collect());
     let groups = copies.iter().map(|(group, copy)| ((*group).to_owned(), (*copy).clone())).collect();
-    stored.edit(|draft| draft.order(&Order::PutTopic { topic: "T".to_owned(), groups, retention_for }));
+    stored.order(&Order::PutTopic { topic: "T".to_owned(), groups, retention_for, names_groups: false });
 }
 
 fn with_attribute(copy: &TopicConfig, key: &str, value: &str) -> TopicConfig {
@@ -149,8 +170,13 @@ fn a_missed_change_is_reported_until_it_is_repeated() {
     for (before, missed, other_change, repeated) in cases {
         let mut stored = Stored::default();
         put(&mut stored, &[("a", &narrow), ("b", &before)]);
-        let change =
-            Change::Asked { value: Some(Value::Topic(missed)), index: 5, for_all_ms: 9, asked_ms: 9, retention: None };
+        let change = Change::Asked(Asked {
+            value: Some(Value::Topic(missed)),
+            index: 5,
+            for_all_ms: 9,
+            asked_ms: 9,
+            ..Asked::default()
+        });
         stored.report("a", 5, &topic, change);
         for (copy, differs) in [(before, true), (other_change, true), (repeated, false)] {
             put(&mut stored, &[("b", &copy)]);
@@ -165,8 +191,13 @@ fn a_missed_removal_of_an_attribute_is_reported() {
     let (mut stored, topic, plain) = (Stored::default(), Item::Topic("T".to_owned()), TopicConfig::new("T", 1, 6));
     let short = with_attribute(&plain, "retention.ms", "1000");
     put(&mut stored, &[("a", &short), ("b", &short)]);
-    let change =
-        Change::Asked { value: Some(Value::Topic(plain)), index: 5, for_all_ms: 9, asked_ms: 9, retention: None };
+    let change = Change::Asked(Asked {
+        value: Some(Value::Topic(plain)),
+        index: 5,
+        for_all_ms: 9,
+        asked_ms: 9,
+        ..Asked::default()
+    });
     stored.report("a", 5, &topic, change);
     assert!(stored.entry(&topic).differs_unasked("b"));
 }
@@ -180,7 +211,7 @@ fn a_refused_change_is_reported_as_missed() {
         let mut stored = Stored::default();
         put(&mut stored, &[("a", in_a), ("b", &fifo)]);
         let (name, group, copy) = ("T".to_owned(), "b".to_owned(), Some(plain.clone()));
-        stored.edit(|draft| draft.order(&Order::WithdrawTopic { topic: name, group, copy }));
+        stored.order(&Order::WithdrawTopic { topic: name, group, copy });
         let entry = stored.entry(&topic);
         assert_eq!((&entry.topics()["b"], entry.differs_unasked("b")), (&plain, differs));
     }
@@ -208,14 +239,15 @@ fn a_late_report_resurrects_nothing() {
     let found = || Change::Found(Some(Value::Topic(TopicConfig::new("T", 4, 6))));
     stored.report("a", 5, &topic, found());
     assert_eq!(stored.entry(&topic).topics().len(), 1);
-    stored.edit(|draft| draft.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() }));
+    stored.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() });
     let deletion = stored.entry(&topic).deletion_in("a").unwrap();
     stored.report("a", 5, &topic, found());
     stored.report("a", 6, &topic, Change::Deleted(deletion));
     stored.report("b", 6, &topic, Change::Deleted(deletion));
     stored.report("c", 6, &topic, Change::Deleted(deletion - 1));
     stored.report("a", 5, &topic, found());
-    assert_eq!(stored.entry(&topic), Entry { deletions: [("c".to_owned(), deletion)].into(), ..Entry::default() });
+    let left = Entry { order: None, ..stored.entry(&topic) };
+    assert_eq!(left, Entry { deletions: [("c".to_owned(), deletion)].into(), ..Entry::default() });
     stored.edit(|draft| draft.forget("c"));
     assert_eq!(Vec::from_iter(stored.rows.keys()), ["group/a", "group/b"]);
 }

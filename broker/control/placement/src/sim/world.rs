@@ -425,6 +425,7 @@ impl World {
             uptime_ms: (self.now - machine.starts_at) * TICK_MS,
             runs_namesrv: false,
             is_seed: false,
+            asks_to_join: false,
             disk_bytes: machine.disk_bytes,
             room_bytes: machine.disk_bytes.saturating_sub(machine.taken_bytes()),
             free_slots: machine.free_slots().map(|slot| FreeSlot { slot, client: String::new() }).collect(),

@@ -2,7 +2,8 @@
 //! them, and forwards them to the leader of the one Raft group that makes such changes.
 //!
 //! A change to the access table succeeds even if it is already in effect. So it can be retried when
-//! its outcome is unknown.
+//! its outcome is unknown. Any other change must name a version of the table after which its
+//! subject has not changed. A node supplies the version for a client that names none.
 
 use std::sync::Arc;
 
@@ -10,8 +11,8 @@ use ledgermq_broker::connection::responder::Responder;
 use ledgermq_broker::handler::answer::{Handled, success};
 use ledgermq_broker::handler::parse::{body, header};
 use ledgermq_broker::replica::Replica;
-use ledgermq_protocol::acl::{AclInfo, MoveOrdering, SetMode, UserInfo};
-use ledgermq_protocol::extension::code;
+use ledgermq_protocol::acl::{AclInfo, MoveOrdering, SetMode, TableVersion, UserInfo};
+use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::acl::{AclSubject, DeleteAcl, DeleteAclConfig, UpdateAclConfig, UserName};
 use ledgermq_protocol::remoting::request_code::RequestCode;
@@ -21,7 +22,11 @@ use ledgermq_state::command::{ACCESS_LEVEL, CATALOGUE_LEVEL, QUOTA_LEVEL};
 use ledgermq_state::stamp::{Refusal, check_level};
 
 use super::required;
+use crate::handler::planned::outdated;
 use crate::ordering::{Author, Errand, Keeper, Ordered};
+
+/// Number of versions that a node tries for a client that names none. Its own may lag behind.
+const SUPPLIED_VERSIONS_MAX: usize = 3;
 
 /// Changes the access table, and responds once the change is in force on all reachable nodes.
 pub async fn change(keeper: Arc<Keeper>, request: RemotingCommand, responder: &Responder) -> Handled {
@@ -101,9 +106,44 @@ fn check_cluster(keeper: &Keeper, change: &Change) -> Result<(), Refusal> {
     Err(Refusal::new(ResponseCode::ILLEGAL_OPERATION, remark))
 }
 
-/// Changes the access table at the leader of the ordering group, or of the group that takes over.
+/// Makes a change on the version that its request names, or else on this node's.
 async fn make(keeper: &Keeper, change: &Change, request: &RemotingCommand, responder: &Responder) -> Handled {
-    let author = &Author { caller: responder.caller().clone(), address: responder.client().ip(), code: request.code };
+    if let Some(named) = request.ext.get(field::PLANNED_TABLE) {
+        let malformed = |_| Refusal::new(ResponseCode::INVALID_PARAMETER, "the planned version is malformed");
+        return make_on(keeper, change, request, responder, Some(named.parse().map_err(malformed)?)).await;
+    }
+    if responder.forwarded().is_some() {
+        // A node of release 0.3.0 supplies no version.
+        return make_on(keeper, change, request, responder, None).await;
+    }
+    let mut response = success();
+    for _ in 0..SUPPLIED_VERSIONS_MAX {
+        let (mut planned, version) = (request.clone(), keeper.guard().table().map(|table| table.version().clone()));
+        if let Some(version) = &version {
+            // A full header is refused when the request is passed on.
+            let _ = planned.ext.try_insert(field::PLANNED_TABLE, &version.to_string());
+        }
+        response = make_on(keeper, change, &planned, responder, version).await?;
+        if response.ext.get(field::OUTDATED).is_none() {
+            break;
+        }
+        // The client still waits, so its change is the later one.
+        keeper.exchange().with_all(keeper.peers().known()).await;
+        keeper.check_awake()?;
+    }
+    Ok(response)
+}
+
+/// Changes the access table at the leader of the ordering group, or of the group that takes over.
+async fn make_on(
+    keeper: &Keeper,
+    change: &Change,
+    request: &RemotingCommand,
+    responder: &Responder,
+    planned: Option<TableVersion>,
+) -> Handled {
+    let (caller, address) = (responder.caller().clone(), responder.client().ip());
+    let author = &Author { caller, address, code: request.code, planned };
     let successor = if let Change::Move(group) = change { Some(group.as_str()) } else { None };
     let has_keys = keeper.peers().has_keys();
     let serve = |replica: Arc<Replica>| async move {
@@ -113,8 +153,12 @@ async fn make(keeper: &Keeper, change: &Change, request: &RemotingCommand, respo
         }
         if !has_keys {
             keeper.move_catalogue(&replica).await?;
-        } else if keeper.order(&replica, change, author).await? == Ordered::Repeat {
-            return Ok(None);
+        } else {
+            match keeper.order(&replica, change, author).await? {
+                Ordered::Done => {}
+                Ordered::Repeat => return Ok(None),
+                Ordered::Outdated => return Ok(Some(outdated("the user, right or quota"))),
+            }
         }
         // After a move, the catalogue follows the table of users to the new ordering group.
         replica.catalogue.call();

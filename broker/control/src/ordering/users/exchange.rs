@@ -45,7 +45,7 @@ pub struct Exchange {
 }
 
 /// The outcome of exchanging the access table with all other servers of the cluster.
-pub(in crate::ordering) struct Round {
+pub(crate) struct Round {
     pub(in crate::ordering) directory: Directory,
     /// Addresses of the servers that reported the version of their access table, or reported that
     /// they definitely have none.
@@ -107,7 +107,7 @@ impl Exchange {
     }
 
     /// Exchanges the access table with all other servers that use it.
-    pub(in crate::ordering) async fn with_all(self: &Arc<Self>, directory: Directory) -> Round {
+    pub(crate) async fn with_all(self: &Arc<Self>, directory: Directory) -> Round {
         let reached = self.with_each(self.servers(&directory)).await;
         Round { directory, reached }
     }

@@ -28,6 +28,8 @@ pub(crate) struct Author {
     pub(crate) address: IpAddr,
     /// The code of the client's request.
     pub(crate) code: i32,
+    /// The version of the access table on which the change was planned.
+    pub(crate) planned: Option<TableVersion>,
 }
 
 /// The outcome of a change to the access table that was not refused.
@@ -38,6 +40,15 @@ pub(crate) enum Ordered {
     /// The caller must retry, because the leader, the access table or the Raft group responsible
     /// for it changed meanwhile. The change may already have been made; repeating it is harmless.
     Repeat,
+    /// The change has lost, because its subject has changed since its plan.
+    Outdated,
+}
+
+/// The result of an attempt to commit a change.
+enum Made {
+    /// The table of this version has the change.
+    Version(TableVersion),
+    Not(Ordered),
 }
 
 impl Keeper {
@@ -68,8 +79,9 @@ impl Keeper {
                 return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
             }
         }
-        let Some(made) = self.make_table(replica, change, author, &directory).await? else {
-            return Ok(Ordered::Repeat);
+        let made = match self.make_table(replica, change, author, &directory).await? {
+            Made::Version(made) => made,
+            Made::Not(outcome) => return Ok(outcome),
         };
         // Distribute the access table even if it is unchanged, because an earlier attempt may have
         // committed it without distributing it.
@@ -81,33 +93,32 @@ impl Keeper {
         Ok(if is_kept { Ordered::Done } else { Ordered::Repeat })
     }
 
-    /// Commits the access table that results from a change, and returns its version. Returns `None`
-    /// if the change must be repeated.
+    /// Commits the access table that results from a change, and returns its version.
     async fn make_table(
         &self,
         replica: &Replica,
         change: &Change,
         author: &Author,
         directory: &Directory,
-    ) -> Result<Option<TableVersion>, Refusal> {
+    ) -> Result<Made, Refusal> {
         let _turn = self.take_turn().await?;
         // Confirm the leadership: a deposed leader would check the change against an outdated
         // access table.
         if replica.log.read_barrier().await.is_err() {
-            return Ok(None);
+            return Ok(Made::Not(Ordered::Repeat));
         }
         self.adopt_applied(replica).await;
         let may_order = |group: &str| matches!(change, Change::Move(_)) || group == replica.identity().broker_name;
         if !may_order(&self.ordering_group()) {
-            return Ok(None);
+            return Ok(Made::Not(Ordered::Repeat));
         }
         // Check again that this Raft group is responsible for the access table, because a table
         // from another group may have just arrived.
         let Some(table) = self.table_or_first(replica).await?.filter(|table| may_order(table.ordering_group())) else {
-            return Ok(None);
+            return Ok(Made::Not(Ordered::Repeat));
         };
         if self.repeats_creation(&table, change, &author.caller).await {
-            return Ok(Some(table.version().clone()));
+            return Ok(Made::Version(table.version().clone()));
         }
         // Check the right of the change's author only now, after the wait behind earlier changes.
         // Otherwise a waiting change could restore a right or a password that its author has just
@@ -116,24 +127,43 @@ impl Keeper {
         let checked = self.guard().authorize_in_every_mode(&author.caller, need, author.address, author.code);
         checked.map_err(|refused| Refusal::new(refused.code(), refused.remark()))?;
         let audit = self.guard().audit();
+        let is_outdated =
+            author.planned.as_ref().map(|it| self.journal.lock().is_outdated(change, it, table.version()));
         let next = match self.apply(&table, change, &author.caller).await {
             Ok(Some(next)) if matches!(change, Change::Move(_)) => {
                 Arc::new(next.in_epoch(self.epoch_for(&replica.identity().broker_name)))
             }
             Ok(Some(next)) => Arc::new(next),
-            Ok(None) => return Ok(Some(table.version().clone())),
+            // A change without effect must still outdate the older ones that are on their way (C3).
+            Ok(None) if is_outdated == Some(false) => {
+                return self.make_version(replica, table.unchanged().into(), change).await;
+            }
+            Ok(None) => return Ok(Made::Version(table.version().clone())),
             Err(error) => {
                 audit.change_refused(&author.caller, author.address, change, &error);
                 return Err(refusal_of(&error));
             }
         };
-        self.check_nodes(directory, change).await?;
-        if !self.commit(replica, &next).await? {
-            return Ok(None);
+        // A change that is in effect has returned above, so a repeat never counts as outdated.
+        if is_outdated == Some(true) {
+            return Ok(Made::Not(Ordered::Outdated));
         }
-        audit.changed(&author.caller, author.address, change, next.version());
+        self.check_nodes(directory, change).await?;
+        let made = self.make_version(replica, next, change).await?;
+        if let Made::Version(version) = &made {
+            audit.changed(&author.caller, author.address, change, version);
+        }
+        Ok(made)
+    }
+
+    /// Commits the table that `change` has led to, and puts it in force.
+    async fn make_version(&self, replica: &Replica, next: Arc<AccessTable>, change: &Change) -> Result<Made, Refusal> {
+        if !self.commit(replica, &next).await? {
+            return Ok(Made::Not(Ordered::Repeat));
+        }
+        self.journal.lock().record(next.version(), change);
         self.exchange.in_force.adopt(Arc::clone(&next)).await;
-        Ok(Some(next.version().clone()))
+        Ok(Made::Version(next.version().clone()))
     }
 
     /// Whether an anonymous client is creating a user who already exists with the same password.

@@ -440,6 +440,6 @@ async fn a_retention_is_refused_while_no_copy_is_within_reach() {
     groups.down("b").await;
     let change = topics::Change { retention: Some(topics::Retention::Ms(DAY_MS)), ..Default::default() };
     let refusal = topics::Plan::save(&groups.cluster, "T", &change).await.unwrap_err();
-    assert!(matches!(refusal, ledgermq_admin::Error::OldMessagesUnknown { .. }), "{refusal}");
+    assert!(matches!(refusal, ledgermq_admin::Error::Missed(_)), "{refusal}");
     groups.stop().await;
 }

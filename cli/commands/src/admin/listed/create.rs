@@ -44,7 +44,7 @@ const BIRTH_LEN_MAX: u64 = 64 << 10;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DrawArgs {
     /// Name of the new Raft group
-    #[arg(short, long, value_name = "BROKER_NAME")]
+    #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: String,
     /// Addresses of one member. RAFT is the host:port at which other nodes reach its raft_listen.
     /// CLIENT is the host:port advertised to clients. Repeat for each member, in Raft id order. The

@@ -26,7 +26,7 @@ use crate::terminal::say;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JoinArgs {
     /// Raft group to join
-    #[arg(short, long, value_name = "BROKER_NAME")]
+    #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: String,
     /// Config file (TOML) of this node. The group is added to it; a missing file is created
     #[arg(short, long, value_name = "FILE")]

@@ -58,7 +58,14 @@ fn after(stored: &Stored, steps: &[Step]) -> Stored {
                 let copy = keeping(retention_ms);
                 let retention = Some(RetentionReport { set_ms: now, for_all: Some(RetentionOrder::of(&copy, now)) });
                 let value = Some(Value::Topic(copy));
-                let change = Change::Asked { value, index: now, for_all_ms: now, asked_ms: now, retention };
+                let change = Change::Asked(Asked {
+                    value,
+                    index: now,
+                    for_all_ms: now,
+                    asked_ms: now,
+                    retention,
+                    ..Asked::default()
+                });
                 report(&mut stored, "b", &Item::Topic("T".to_owned()), change);
             }
         }

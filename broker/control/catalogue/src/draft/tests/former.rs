@@ -6,7 +6,7 @@ use crate::former::Former;
 
 pub(super) fn order_ms(stored: &mut Stored, text: &str) {
     let values = [("retention_ms".to_owned(), text.to_owned())].into();
-    stored.edit(|draft| draft.order(&Order::Settings { values }));
+    stored.order(&Order::Settings { values });
 }
 
 fn set_own_ms(stored: &mut Stored, group: &str, text: &str) {
@@ -152,7 +152,7 @@ fn a_dropped_retention_waits_for_the_report_of_a_dropped_topic() {
 fn a_later_deletion_ends_a_dropped_retention() {
     let (mut old, mut new) = (Stored::default(), Stored { number: 10, ..Stored::default() });
     put_retention(&mut old, &[("b", &keeping(Some(9_000)))], Some(&[]));
-    new.edit(|draft| draft.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() }));
+    new.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() });
     assert_eq!(report_of(&old, &new).former, []);
 }
 
@@ -183,12 +183,12 @@ fn a_dropped_size_limit_or_forced_deletion_is_taken_only_if_it_keeps_more() {
     for (key, before, dropped, is_taken) in cases {
         let order = |text: &str| Order::Settings { values: [(key.to_owned(), text.to_owned())].into() };
         let mut old = Stored::default();
-        old.edit(|draft| draft.order(&order(before)));
+        old.order(&order(before));
         let (mut new, item) = (old.clone(), Item::Setting(key.to_owned()));
-        old.edit(|draft| draft.order(&order(dropped)));
+        old.order(&order(dropped));
         let expected = if is_taken { old.entry(&item) } else { new.entry(&item) };
         hand_over(&old, &mut new);
-        let entry = Entry { earlier: BTreeMap::new(), ..new.entry(&item) };
+        let entry = Entry { earlier: BTreeMap::new(), order: expected.order, ..new.entry(&item) };
         assert_eq!(entry, expected, "{key}: {before:?}, then {dropped:?}");
     }
 }
@@ -216,7 +216,12 @@ fn a_group_stays_with_a_longer_config_file_that_the_catalogue_does_not_know() {
     let mut changed = confirmed.clone();
     put_retention(&mut changed, &[("a", &keeping(Some(10_000)))], None);
     let value = Some(Value::Topic(keeping(Some(500))));
-    changed.report("b", 9, &topic, Change::Asked { value, index: 9, for_all_ms: 0, asked_ms: 1, retention: None });
+    changed.report(
+        "b",
+        9,
+        &topic,
+        Change::Asked(Asked { value, index: 9, for_all_ms: 0, asked_ms: 1, ..Asked::default() }),
+    );
     choose(&mut changed, "b", 20_000);
     assert_ne!(changed.entry(&topic).topics()["b"], keeping(None), "a late report of a change ends the choice");
 
@@ -296,7 +301,7 @@ fn a_topic_that_was_created_again_does_not_get_the_retention_of_the_deleted_one(
     let mut old = Stored::default();
     put_retention(&mut old, &[("a", &keeping(Some(1_000)))], Some(&[]));
     let mut new = old.clone();
-    old.edit(|draft| draft.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() }));
+    old.order(&Order::DeleteTopic { topic: "T".to_owned(), groups: Vec::new() });
     put_retention(&mut old, &[("a", &keeping(None))], None);
     hand_over(&old, &mut new);
     assert_eq!(new.entry(&Item::Topic("T".to_owned())).topics()["a"], keeping(None));

@@ -11,7 +11,12 @@ pub(super) fn keeping(retention_ms: Option<i64>) -> TopicConfig {
 /// Lets group b report a change, and returns the entry afterwards.
 fn report_copy(stored: &mut Stored, copy: TopicConfig, asked_ms: u64) -> Entry {
     let (topic, value) = (Item::Topic("T".to_owned()), Some(Value::Topic(copy)));
-    stored.report("b", 5, &topic, Change::Asked { value, index: 5, for_all_ms: 0, asked_ms, retention: None });
+    stored.report(
+        "b",
+        5,
+        &topic,
+        Change::Asked(Asked { value, index: 5, for_all_ms: 0, asked_ms, ..Asked::default() }),
+    );
     stored.entry(&topic)
 }
 
@@ -96,7 +101,12 @@ fn check(known: &[&str], changes: &[Direct], expected: [Option<i64>; 3], blamed:
             let for_all = for_all.map(|(at_ms, value)| RetentionOrder::of(&keeping(value), at_ms));
             let (value, retention) =
                 (Some(Value::Topic(keeping(retention_ms))), Some(RetentionReport { set_ms, for_all }));
-            stored.report(group, 5, &topic, Change::Asked { value, index: 5, for_all_ms, asked_ms, retention });
+            stored.report(
+                group,
+                5,
+                &topic,
+                Change::Asked(Asked { value, index: 5, for_all_ms, asked_ms, retention, ..Asked::default() }),
+            );
         }
         let entry = stored.entry(&topic);
         assert_eq!(Vec::from_iter(entry.topics().into_values()), expected.map(keeping));
@@ -152,7 +162,12 @@ fn a_late_report_undoes_no_later_order() {
     let forever = keeping(Some(-1));
     let retention = Some(RetentionReport { set_ms: 10, for_all: Some(RetentionOrder::of(&forever, 10)) });
     let value = Some(Value::Topic(forever.clone()));
-    stored.report("a", 5, &topic, Change::Asked { value, index: 5, for_all_ms: 10, asked_ms: 10, retention });
+    stored.report(
+        "a",
+        5,
+        &topic,
+        Change::Asked(Asked { value, index: 5, for_all_ms: 10, asked_ms: 10, retention, ..Asked::default() }),
+    );
     assert_eq!(Vec::from_iter(stored.entry(&topic).topics().into_values()), [forever, short]);
 }
 
@@ -163,7 +178,12 @@ fn a_missed_shorter_retention_can_be_kept_on_purpose() {
     put_retention(&mut stored, &[("a", &keeping(Some(1_000)))], Some(&[]));
     assert!(report_copy(&mut stored, first.clone(), 0).differs_unasked("b"));
     let (value, retention) = (Some(Value::Topic(first.clone())), Some(RetentionReport::default()));
-    stored.report("b", 6, &topic, Change::Asked { value, index: 6, for_all_ms: 0, asked_ms: 99, retention });
+    stored.report(
+        "b",
+        6,
+        &topic,
+        Change::Asked(Asked { value, index: 6, for_all_ms: 0, asked_ms: 99, retention, ..Asked::default() }),
+    );
     let entry = stored.entry(&topic);
     assert_eq!((&entry.topics()["b"], entry.differs_unasked("b")), (&first, false));
 }
@@ -177,7 +197,12 @@ fn a_group_with_a_longer_retention_in_its_file_takes_no_shorter_one() {
     stored.file_ms = None;
     let retention = Some(RetentionReport { set_ms: 10, for_all: Some(RetentionOrder::of(&ordered, 10)) });
     let value = Some(Value::Topic(ordered));
-    stored.report("a", 5, &topic, Change::Asked { value, index: 5, for_all_ms: 10, asked_ms: 10, retention });
+    stored.report(
+        "a",
+        5,
+        &topic,
+        Change::Asked(Asked { value, index: 5, for_all_ms: 10, asked_ms: 10, retention, ..Asked::default() }),
+    );
     let entry = stored.entry(&topic);
     assert_eq!((&entry.topics()["b"], entry.differs_unasked("b")), (&keeping(None), true));
 }
@@ -189,6 +214,11 @@ fn a_spread_replaces_an_older_choice_for_all_groups() {
     put_retention(&mut stored, &[("a", &short)], Some(&["a"]));
     put(&mut stored, &[("a", &short), ("b", &short)]);
     let (value, retention) = (Some(Value::Topic(short.clone())), Some(RetentionReport::default()));
-    stored.report("b", 5, &topic, Change::Asked { value, index: 5, for_all_ms: 0, asked_ms: 99, retention });
+    stored.report(
+        "b",
+        5,
+        &topic,
+        Change::Asked(Asked { value, index: 5, for_all_ms: 0, asked_ms: 99, retention, ..Asked::default() }),
+    );
     assert_eq!(stored.entry(&topic).topics()["b"], short);
 }
