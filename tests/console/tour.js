@@ -176,6 +176,8 @@ const busy = {
     await press(page, name);
     await page.fill("#change [name=queues]", "3");
     await press(page, "Change");
+    await sees(page, "#question", "Queues: 2 → 3");
+    await press(page, "Change the topic");
     await sees(page, "#figures", /Queues9/);
     await press(page, "Delete the topic…");
     await sees(page, "#question", "Messages in the topic: 2");

@@ -25,6 +25,7 @@
 //! watch, drill               looks at the cluster; runs a drill
 //! sessions, throttle, memo   who has signed in; slows wrong passwords; shares loaded pages
 //! account                    one user's clients
+//! times                      how a time from a form was read
 //! widgets, chart             parts of pages
 //! failure, command, link     why a request failed; the equal command; an address
 //! format, words              figures and users' text; the two languages
@@ -47,6 +48,7 @@ mod routes;
 mod server;
 mod sessions;
 mod throttle;
+mod times;
 mod view;
 mod visit;
 mod watch;

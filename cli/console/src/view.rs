@@ -89,6 +89,9 @@ pub(crate) struct Question {
     /// The label of the button that confirms.
     #[serde(skip)]
     pub(crate) verb: Words,
+    /// Whether the API skips the question. Its callers were written before the question existed.
+    #[serde(skip)]
+    pub(crate) is_for_people: bool,
 }
 
 impl Question {

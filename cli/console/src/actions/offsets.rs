@@ -1,6 +1,6 @@
 //! Moves the offsets of a consumer group, with a preview and an undo.
 
-use ledgermq_admin::moment;
+use ledgermq_admin::moment::{self, Reading};
 use ledgermq_admin::reset::{Reset, Target, way_back};
 use ledgermq_client::ResetEffect;
 use schemars::JsonSchema;
@@ -11,9 +11,10 @@ use crate::command::Command;
 use crate::failure::{Failure, Result};
 use crate::format::count;
 use crate::link::Link;
+use crate::times;
 use crate::view::{Action, Done, Question};
 use crate::visit::Visit;
-use crate::words::words;
+use crate::words::{Words, words};
 
 /// Moves a consumer group's offsets in one topic.
 #[derive(Deserialize, JsonSchema)]
@@ -22,7 +23,7 @@ pub(crate) struct ResetOffsets {
     group: String,
     topic: String,
     to: Destination,
-    /// A time such as `2h` or `2026-12-18T16:00:00`, a message id, or offsets such as
+    /// A time such as `2h` or `2026-12-18T16:00:00` (UTC), a message id, or offsets such as
     /// `broker-a:0=15 broker-a:1=7`.
     #[serde(default)]
     value: String,
@@ -55,6 +56,13 @@ impl ResetOffsets {
             }
         };
         Ok(Reset::plan(visit.writer(), &self.group, &self.topic, target).await?)
+    }
+
+    /// Says how the time was read, and warns of a doubtful one. Other destinations need no words.
+    fn time_as_read(&self) -> Result<Vec<Words>> {
+        let Destination::Time = self.to else { return Ok(Vec::new()) };
+        let reading = Reading::of_past(self.value.trim(), moment::now_ms())?;
+        Ok([times::echo(&reading)].into_iter().chain(times::warning(&reading)).collect())
     }
 
     /// Returns the reset that undoes these effects, if the group has had offsets.
@@ -111,7 +119,7 @@ impl Action for ResetOffsets {
             ]
         };
         Ok(Some(Question {
-            warnings: [vec![effect], lost, visit.left_out().await].concat(),
+            warnings: [vec![effect], self.time_as_read()?, lost, visit.left_out().await].concat(),
             columns: vec![
                 words!("Queue", "队列"),
                 words!("Now", "当前"),
@@ -140,7 +148,7 @@ impl Action for ResetOffsets {
         );
         let action = Link::to(Self::PATH).with("group", &self.group).with("topic", &self.topic).with("to", "offsets");
         Ok(Done {
-            warnings: visit.left_out().await,
+            warnings: [self.time_as_read()?, visit.left_out().await].concat(),
             undo_command: undo.as_ref().map(|undo| undo.command().line(&visit.writer().namesrvs)),
             undo: undo.map(|undo| action.with("value", undo.value)),
             ..text.into()

@@ -1,7 +1,11 @@
 //! Creates, changes and deletes topics.
 
-use ledgermq_admin::topics::{Change, Deletion, MESSAGE_TYPES, Plan, Unreached};
+use std::collections::BTreeSet;
+
+use ledgermq_admin::catalogue;
+use ledgermq_admin::topics::{self, Change, Deletion, MESSAGE_TYPES, Plan, Unreached};
 use ledgermq_protocol::names;
+use ledgermq_protocol::topic::MESSAGE_TYPE;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -43,6 +47,53 @@ impl SaveTopic {
             Change { queues: self.queues.map(i32::from), message_type: self.message_type.clone(), ..Change::default() };
         Ok(Plan::save(visit.writer(), &self.name, &change).await?)
     }
+
+    /// Returns the old and the new value of all that the plan changes, or `None` for a new topic.
+    async fn differences(&self, visit: &Visit, plan: &Plan) -> Option<Vec<Words>> {
+        let old = old_values(visit, &self.name).await;
+        if old.is_empty() && !plan.added.is_empty() {
+            return None;
+        }
+        let mut differences = Vec::new();
+        if let Some(new) = self.queues.map(i32::from) {
+            let others = BTreeSet::from_iter(old.iter().map(|it| it.queues).filter(|old| *old != new));
+            differences.extend(others.iter().map(|old| words!("Queues: {old} → {new}.", "队列数：{old} → {new}。")));
+        }
+        if let Some(new) = &self.message_type {
+            let others = BTreeSet::from_iter(old.iter().map(|it| &it.message_type).filter(|old| *old != new));
+            differences.extend(others.iter().map(|old| words!("Type: {old} → {new}.", "类型：{old} → {new}。")));
+        }
+        if !plan.added.is_empty() {
+            let had = Vec::from_iter(old.into_iter().map(|it| it.broker_name)).join(", ");
+            let added = plan.added.join(", ");
+            differences.push(words!("Raft groups: {had} → {had}, {added}.", "Raft 组：{had} → {had}, {added}。"));
+        }
+        Some(differences)
+    }
+}
+
+/// What the form can change, as one Raft group has it.
+struct OldValues {
+    broker_name: String,
+    queues: i32,
+    message_type: String,
+}
+
+/// Returns a topic's values in each of its Raft groups. A topic that does not exist has none.
+async fn old_values(visit: &Visit, name: &str) -> Vec<OldValues> {
+    let values = |broker_name, queues, message_type: Option<&String>| OldValues {
+        broker_name,
+        queues,
+        message_type: message_type.map_or_else(|| "normal".to_owned(), |name| name.to_lowercase()),
+    };
+    // The catalogue knows the Raft groups that are down, but no retry topics and no old clusters.
+    let recorded = catalogue::topic(visit.writer(), name).await.ok().flatten().unwrap_or_default();
+    if !recorded.is_empty() {
+        let copies = recorded.into_iter();
+        return copies.map(|(at, it)| values(at, it.write_queue_nums, it.attributes.get(MESSAGE_TYPE))).collect();
+    }
+    let routed = topics::placements(visit.writer(), name).await.unwrap_or_default().into_iter();
+    routed.map(|it| values(it.broker_name, it.write_queues, it.message_type.as_ref())).collect()
 }
 
 impl Action for SaveTopic {
@@ -58,17 +109,19 @@ impl Action for SaveTopic {
     }
 
     async fn question(&self, visit: &Visit) -> Result<Option<Question>> {
-        let text = words!("Change the queues of {}?", "更改 {} 的队列？", self.name);
-        let question = Question::new(text, words!("Change the queues", "更改队列"));
-        Ok(self
-            .plan(visit)
-            .await?
-            .key_moves
-            .map(|moves| Question { warnings: vec![Words::untranslated(moves)], ..question }))
+        let plan = self.plan(visit).await?;
+        let mut warnings = self.differences(visit, &plan).await.unwrap_or_default();
+        let is_for_people = plan.key_moves.is_none();
+        warnings.extend(plan.key_moves.map(Words::untranslated));
+        let text = words!("The topic {} exists. Change it?", "主题 {} 已存在。要更改它吗？", self.name);
+        let question = Question::new(text, words!("Change the topic", "更改主题"));
+        Ok((!warnings.is_empty()).then_some(Question { warnings, is_for_people, ..question }))
     }
 
     async fn run(&self, visit: &Visit) -> Result<Done> {
-        let saved = self.plan(visit).await?.execute(visit.writer()).await?;
+        let plan = self.plan(visit).await?;
+        let differences = self.differences(visit, &plan).await;
+        let saved = plan.execute(visit.writer()).await?;
         let mut warnings = warnings(&saved.unreached);
         warnings.extend(saved.without_offsets.iter().map(|(broker, why)| {
             words!(
@@ -76,12 +129,21 @@ impl Action for SaveTopic {
                 "{broker} 的新队列缺少消费组位点：{why}"
             )
         }));
-        let text = words!(
-            "{} has {} queues in each of its Raft groups.",
-            "{} 在其每个 Raft 组中有 {} 个队列。",
-            self.name,
+        let name = &self.name;
+        let mut text = match &differences {
+            None => words!("{name} is created.", "{name} 已创建。"),
+            Some(none) if none.is_empty() => words!("{name} had these values already.", "{name} 已经是这些值。"),
+            Some(_) => words!("{name} is changed.", "{name} 已更改。"),
+        };
+        let queues = words!(
+            "{name} has {} queues in each of its Raft groups.",
+            "{name} 在其每个 Raft 组中有 {} 个队列。",
             saved.queues
         );
+        for sentence in differences.into_iter().flatten().chain([queues]) {
+            text.english = format!("{} {}", text.english, sentence.english);
+            text.chinese.push_str(&sentence.chinese);
+        }
         Ok(Done { warnings, next: Some(Link::topic(&self.name)), ..text.into() })
     }
 }

@@ -282,8 +282,8 @@ impl Group {
                     }
                 }
                 label {
-                    span { (l.t("Time or id", "时间或消息 ID")) }
-                    input name="value" placeholder="10m, 2026-12-18T16:00";
+                    span { (l.t("Time (UTC, or with an offset) or id", "时间（UTC，或带时区偏移）或消息 ID")) }
+                    input name="value" placeholder="10m, 2026-12-18T16:00+08:00";
                 }
                 button.primary { (l.t("Preview…", "预览…")) }
             },

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use ledgermq_admin::census::Partial;
 use ledgermq_admin::delayed::ListedDelay;
+use ledgermq_admin::moment::Reading;
 use ledgermq_admin::search::{self, Budget, Start, Wanted};
 use ledgermq_admin::{delayed, messages, moment};
 use ledgermq_client::Filter;
@@ -20,6 +21,7 @@ use super::waiting::{Delay, Transactions, delay_table};
 use crate::failure::{Failure, FailureKind, Part, Result};
 use crate::format::count;
 use crate::link::Link;
+use crate::times;
 use crate::view::{Page, Section};
 use crate::visit::Visit;
 use crate::watch::Census;
@@ -45,6 +47,9 @@ pub(crate) struct Messages {
     result: Option<Part<Found>>,
     #[serde(skip)]
     follows: bool,
+    /// The start time of the search, as it was read.
+    #[serde(skip)]
+    start: Option<Reading>,
     #[serde(skip)]
     suggestions: Vec<String>,
     /// What a following page has shown last, even if this load has failed.
@@ -113,6 +118,12 @@ pub(super) fn queue_named(text: &str) -> Result<(String, i32)> {
 }
 
 impl MessagesQuery {
+    /// Returns the time at which the search starts, unless another field overrides it.
+    fn start_time(&self) -> Option<Reading> {
+        let applies = self.topic.is_some() && self.find.is_none() && self.offset.is_none() && !self.follow;
+        Reading::of_past(self.time.as_deref().filter(|_| applies)?.trim(), moment::now_ms()).ok()
+    }
+
     fn wanted(&self) -> Result<Wanted> {
         let filter = match (&self.tag, &self.sql) {
             (Some(_), Some(_)) => {
@@ -250,6 +261,7 @@ impl Page for Messages {
         Ok(Messages {
             followed: result.as_ref().and_then(Part::known).filter(|_| follows).cloned().or(before),
             suggestions: topics.take(SUGGESTIONS_MAX).map(|topic| topic.name.clone()).collect(),
+            start: query.start_time(),
             result,
             follows,
         })
@@ -287,13 +299,14 @@ impl Page for Messages {
                 details.full open[has_filter] {
                     summary { (l.t("Start and filters, for one topic", "起点与过滤条件（需指定主题）")) }
                     .fields {
-                        (query_field(here, "time", l.t("From time", "起始时间"), "10m, 2026-12-18T16:00"))
+                        (query_field(here, "time", l.t("From time, in UTC", "起始时间（UTC）"), "10m, 2026-12-18T16:00"))
                         (query_field(here, "queue", l.t("Queue", "队列"), "broker-a:0"))
                         (query_field(here, "offset", l.t("From offset", "起始位点"), "0"))
                         (query_field(here, "tag", l.t("Tag", "标签"), "paid || shipped"))
                         (query_field(here, "sql", "SQL92", "amount > 100"))
                         (query_field(here, "text", l.t("Text in the body", "消息体包含"), ""))
                     }
+                    (times::shown(l, self.start.as_ref()))
                 }
             } }
             @match &self.result {

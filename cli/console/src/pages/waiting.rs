@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use ledgermq_admin::census::Partial;
 use ledgermq_admin::delayed::{self, ListedDelay};
+use ledgermq_admin::moment::Reading;
 use ledgermq_admin::{moment, transactions};
 use ledgermq_protocol::names;
 use maud::{Markup, html};
@@ -15,6 +16,7 @@ use crate::actions::messages::Decide;
 use crate::failure::{Failure, Part, Result};
 use crate::format::{count, shortened, span};
 use crate::link::Link;
+use crate::times;
 use crate::view::{Action, Page, Section};
 use crate::visit::Visit;
 use crate::widgets::{self, Counted, Gap, Paged, ROWS_PER_PAGE, Tone, badge, form, query_field, table, text, time};
@@ -97,6 +99,9 @@ pub(crate) struct Delayed {
     /// The value of `after` for the next page.
     next: Option<String>,
     gaps: Vec<Gap>,
+    /// The earliest due time, as it was read.
+    #[serde(skip)]
+    from: Option<Reading>,
 }
 
 #[derive(Clone, Serialize, JsonSchema)]
@@ -142,6 +147,7 @@ impl Page for Delayed {
         };
         let Partial { known: page, silent } = delayed::list(visit.reader(), &from, ROWS_PER_PAGE).await?;
         Ok(Delayed {
+            from: query.from.and_then(|time| Reading::of_due(time.trim(), moment::now_ms()).ok()),
             waiting: page.waiting,
             messages: page.messages.into_iter().map(|(_, message)| message.into()).collect(),
             next: page.next.map(|(due_ms, position, name)| format!("{due_ms}:{position}:{name}")),
@@ -168,6 +174,7 @@ impl Page for Delayed {
                     (query_field(here, "from", l.t("Due from, in UTC", "到期时间起点（UTC）"), "2026-12-18T16:00"))
                     button { (l.t("Show", "查询")) }
                 }
+                (times::shown(l, self.from.as_ref()))
                 (delay_table(l, &self.messages))
                 p.quiet { (l.t(
                     "The retries of POP and gRPC consumers wait in their queues. A group's page counts them.",

@@ -85,7 +85,9 @@ pub(super) async fn action<A: Action>(
     let (l, back, command) = (call.l, action.page(), action.command().line(&visit.writer().namesrvs));
     let frame = frame::Frame { here: back.to_string(), ..call.frame(Some(&visit)) };
     let is_confirmed = call.query(A::PATH).get("confirm") == "true";
-    let outcome = match if is_confirmed { Ok(None) } else { Box::pin(action.question(&visit)).await } {
+    let question = if is_confirmed { Ok(None) } else { Box::pin(action.question(&visit)).await };
+    let is_skipped = |question: &Question| question.is_for_people && call.is_api();
+    let outcome = match question.map(|question| question.filter(|question| !is_skipped(question))) {
         Ok(None) => carry_out(action, visit.clone(), &results).await,
         Ok(question) if call.is_api() => return json(StatusCode::OK, &Answer { command, question, done: None }),
         Ok(Some(question)) => {
