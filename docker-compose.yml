@@ -4,6 +4,7 @@
 #   docker compose run --rm drill     hands leaderships over under load, and counts lost messages
 #   docker compose run --rm drill --kill-by-hand    also tells you which container to kill
 #   docker compose --profile haproxy up             adds stable addresses: see docs/failover.md
+#   docker compose --profile apply up               applies docker/apply/cluster.toml: see docs/apply.md
 #   docker compose down --volumes     deletes the cluster with all its messages
 #
 # The web console is at http://127.0.0.1:9885.
@@ -136,6 +137,15 @@ services:
       broker-1: { condition: service_healthy }
       broker-2: { condition: service_healthy }
       broker-3: { condition: service_healthy }
+
+  # The profile `apply` creates what docker/apply/cluster.toml describes, and exits. The folder may
+  # also hold the files with the passwords.
+  apply:
+    <<: *ledgermq
+    profiles: [apply]
+    command: admin --namesrv namesrv:9876 --yes apply /apply/cluster.toml
+    volumes: ["./docker/apply:/apply:ro,z"]
+    depends_on: *all-brokers
 
   # The profile `haproxy` turns the stable addresses on, writes HAProxy's config, and runs HAProxy.
   stable-address:

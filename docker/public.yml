@@ -113,6 +113,7 @@ services:
     ports: ["${LEDGERMQ_HOST}:9885:9885"]
 
   drill: *tool
+  apply: *tool
 
   stable-address:
     <<: *tool

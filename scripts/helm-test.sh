@@ -26,6 +26,7 @@ if [ $# -eq 0 ]; then
     helm lint --quiet --strict "$chart"
     helm lint --quiet --strict "$chart" --set external.enabled=true,serviceMonitor.enabled=true,haproxy.enabled=true
     helm lint --quiet --strict "$chart" --set 'console.enabled=true,console.hosts={mq.example.com}'
+    helm lint --quiet --strict "$chart" --set-file apply.file=docker/apply/cluster.toml --set apply.passwordsSecret=users
     says "key: (cluster-secret|password)" helm template "$chart" --set console.enabled=true --show-only templates/console.yaml &&
         fail "the console gets a secret of the cluster"
     says "replicas is below" helm template "$chart" --set replicas=2 || fail "fewer pods than seeds are accepted"
@@ -188,7 +189,9 @@ says "username cannot be null" env -u LEDGERMQ_PASSWORD "$program" produce --nam
 sends_by_grpc "$machine:30981" ByPublicName --namesrv "$machine:30976" --user shop \
     --tls-ca "$work/public-ca.crt" --tls-server-name mq.example.com
 
-upgrade --set haproxy.enabled=true >/dev/null
+upgrade --set-file apply.file=docker/apply/cluster.toml >/dev/null
+says '^.topics.orders.$' admin 0 export || fail "the file of apply.file is not applied"
+upgrade --set apply.file=,haproxy.enabled=true >/dev/null
 until_done "the stable addresses to work" uses_stable_addresses admin 0
 kubectl wait --for condition=Ready pod/ledgermq-haproxy-{0,1} --timeout "${patience}s" >/dev/null
 balancers=$(uids haproxy-0 haproxy-1)

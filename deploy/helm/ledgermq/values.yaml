@@ -34,6 +34,16 @@ zone: ""
 settings: |
   retention_ms = "72h"
 
+# Topics, consumer groups, live settings and users, which a Job applies after each installation and
+# upgrade. See docs/apply.md.
+apply:
+  # The text of the file, as from `--set-file apply.file=cluster.toml`. Default: no Job.
+  file: ""
+  # A Secret whose keys are the variables that the file names in `password_env`.
+  passwordsSecret: ""
+  # Whether the Job deletes what the file's sections lack. It never deletes unread messages that way.
+  prune: false
+
 storage:
   data:
     size: 20Gi
