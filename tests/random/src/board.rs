@@ -59,7 +59,8 @@ impl Board {
         }
         let mut items = self.felt_items(now);
         items.push(item);
-        let invited = Vec::from_iter(known::in_moment(&self.shape, &items).map(|known| known.name.to_owned()));
+        let invited = known::in_moment(&self.shape, self.is_old(), &items);
+        let invited = Vec::from_iter(invited.map(|known| known.name.to_owned()));
         if !invited.is_empty() && !self.has_known_failures {
             return None;
         }
@@ -71,6 +72,23 @@ impl Board {
     pub(crate) fn end(&mut self, number: usize, effect: Effect, now: u64) {
         self.entries[number].ended = now;
         self.entries[number].effect = effect;
+    }
+
+    /// Whether the cluster still has the last release's format level.
+    pub(crate) fn is_old(&self) -> bool {
+        let has_upgraded = |entry: &Entry| entry.item == Item::FinishUpgrade && entry.effect == Effect::Done;
+        self.shape.begins_on_release && !self.entries.iter().any(has_upgraded)
+    }
+
+    /// Returns the last moment up to `now` at which each Raft group surely had its lease from the
+    /// ordering group.
+    pub(crate) fn last_leased(&self, now: u64) -> u64 {
+        let ends_leases = |item: &Item| item.hindered_per_group() > 0 || matches!(item, Item::MoveOrdering { .. });
+        // The entries are in the order of their starts, so one pass follows a chain of faults.
+        let faults = self.entries.iter().rev().filter(|entry| ends_leases(&entry.item));
+        faults.fold(now, |moment, entry| {
+            if moment <= entry.ended.saturating_add(RECOVERY_NS) { moment.min(entry.began) } else { moment }
+        })
     }
 
     /// Returns the items that still act on the cluster. A finished command is among them while a
@@ -109,7 +127,8 @@ mod tests {
     const FREEZE: Item = Item::Freeze { victims: Victims::Node(0) };
 
     fn board(has_known_failures: bool) -> Board {
-        Board::new(draw::schedule(1, &Wishes::default()).shape, has_known_failures)
+        let shape = Shape { begins_on_release: true, ..draw::schedule(1, &Wishes::default()).shape };
+        Board::new(shape, has_known_failures)
     }
 
     #[test]
@@ -133,6 +152,28 @@ mod tests {
         assert!(board.begin(&GRANT, 4).is_none());
         assert!(board.begin(&GRANT, 4 + RECOVERY_NS).is_some());
         assert!(board.invited.is_empty());
+    }
+
+    #[test]
+    fn a_finished_upgrade_ends_the_failures_of_the_last_release() {
+        let mut board = board(false);
+        let upgrade = board.begin(&Item::FinishUpgrade, 0).unwrap();
+        board.end(upgrade, Effect::Done, 1);
+        board.begin(&FREEZE, 2).unwrap();
+        let first = board.begin(&GRANT, 3).unwrap();
+        board.end(first, Effect::Done, 4);
+        assert!(board.begin(&GRANT, 5).is_some());
+    }
+
+    #[test]
+    fn leases_are_in_doubt_from_the_first_fault_of_a_chain() {
+        let mut board = board(true);
+        for began in [10, 20] {
+            let freeze = board.begin(&FREEZE, began).unwrap();
+            board.end(freeze, Effect::Done, began + 1);
+        }
+        let long_after = 22 + RECOVERY_NS;
+        assert_eq!([5, 21 + RECOVERY_NS, long_after].map(|now| board.last_leased(now)), [5, 10, long_after]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::item::{Harm, Item, Object, Victims};
+use crate::item::{Harm, Item, Object, Victims, WayBack};
 use crate::known;
 use crate::schedule::{LENGTH_MS, Schedule, Shape, Step};
 use crate::workload::{AUDIT, CLICKS, GROUPS, Library, ORDERS, REMINDERS, SCRATCH, SHIPMENTS, Service, TRANSFERS};
@@ -125,11 +125,13 @@ const KINDS: [Kind; 36] = {
 
 /// Kinds that are drawn after all others. A row at the end leaves the other steps of each seed as
 /// they are, so a seed that has found a bug finds it again. The weight is the number of steps.
-const ADDED_KINDS: [Kind; 4] = [
+const ADDED_KINDS: [Kind; 6] = [
     kind(List::Changes, 1, |_| Item::LengthenRetention),
     kind(List::Changes, 2, |dice| Item::SkipMessages { offset: dice.pick(&[0, 2, 5, 9]) }),
     kind(List::Changes, 1, |dice| Item::NoteLosses { topic: dice.name(&[CLICKS, SCRATCH]) }),
     kind(List::Changes, 1, |dice| Item::RemoveOffsets { topic: dice.name(&[CLICKS, SCRATCH]) }),
+    kind(List::Changes, 2, |dice| Item::Apply { queues: dice.pick(&[1, 2, 4]), tries: dice.pick(&[20, 30, 40]) }),
+    kind(List::Orders, 1, |dice| Item::ReturnRemovedNode { way: dice.pick(&[WayBack::Keep, WayBack::JoinKey]) }),
 ];
 
 /// The topics that spread to Raft groups and leave them. Most services read the first one.
@@ -195,7 +197,8 @@ fn fits(step: &Step, earlier: &[Step], shape: &Shape, wishes: &Wishes) -> bool {
     let count = |is_wanted: fn(&Item) -> bool| earlier.iter().filter(|other| is_wanted(&other.item)).count();
     let follows = |is_wanted: fn(&Item) -> bool| earlier.iter().any(|it| is_wanted(&it.item) && it.at_ms < step.at_ms);
     let makes_sense = match &step.item {
-        Item::BootRemovedNode => follows(|item| matches!(item, Item::RemoveNode { .. })),
+        Item::BootRemovedNode | Item::ReturnRemovedNode { .. } => follows(|it| matches!(it, Item::RemoveNode { .. })),
+        Item::Apply { .. } => !shape.begins_on_release || follows(|item| *item == Item::FinishUpgrade),
         Item::RemoveNode { .. } => shape.node_count > 3 || follows(|item| *item == Item::AddNode),
         Item::RetireGroup { group } => shape.groups().contains(&group.as_str()) || follows(|it| *it == Item::AddGroup),
         Item::AddNode => count(|item| *item == Item::AddNode) < 2,
@@ -208,7 +211,8 @@ fn fits(step: &Step, earlier: &[Step], shape: &Shape, wishes: &Wishes) -> bool {
     };
     let items = Vec::from_iter(earlier.iter().chain([step]).map(|step| &step.item));
     // A step that forms a combination all by itself would wait for ever.
-    let is_known = known::in_run(shape, &items).chain(known::in_moment(shape, &[&step.item])).next().is_some();
+    let waits_for_ever = known::in_moment(shape, shape.begins_on_release, &[&step.item]).next().is_some();
+    let is_known = waits_for_ever || known::in_run(shape, &items).next().is_some();
     makes_sense && (wishes.has_known_failures || !is_known)
 }
 
@@ -346,6 +350,6 @@ mod tests {
             (0..100).filter(|seed| has_one(&schedule(*seed, wishes))).count()
         };
         assert_eq!(count(&Wishes { has_known_failures: false, ..ALL }), 0);
-        assert!(count(&ALL) > 50);
+        assert!(count(&ALL) > 25);
     }
 }

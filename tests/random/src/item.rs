@@ -3,7 +3,7 @@
 use ledgermq_tests::network::Cut;
 use serde::{Deserialize, Serialize};
 
-use crate::workload::{ABSENT_GROUP, CLICKS, Library, SCRATCH};
+use crate::workload::{ABSENT_GROUP, APPLIED_TOPIC, CLICKS, Library, SCRATCH};
 
 /// One fault, order or change. No item is the script of one bug: bugs come from their overlaps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,8 +34,10 @@ pub(crate) enum Item {
     AddNode,
     /// `node remove` empties a node, which is then switched off.
     RemoveNode { pick: usize },
-    /// A removed machine boots once more.
+    /// A removed machine boots once more, and must stay removed.
     BootRemovedNode,
+    /// A removed machine boots, and becomes a member again.
+    ReturnRemovedNode { way: WayBack },
     /// A node loses its disk, and `join replace` brings it back.
     ReplaceNode { pick: usize },
     /// A node restarts after SIGTERM.
@@ -87,6 +89,8 @@ pub(crate) enum Item {
     NoteLosses { topic: String },
     /// `offset remove` of the absent consumer group.
     RemoveOffsets { topic: String },
+    /// `apply` of a file with one topic and one consumer group.
+    Apply { queues: u32, tries: u32 },
 
     /// A consumer stops, and returns.
     StopService { service: String },
@@ -121,6 +125,16 @@ impl Victims {
             Victims::AllOf(_) | Victims::Everyone => 3,
         }
     }
+}
+
+/// How a removal is taken back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum WayBack {
+    /// The operator runs `node keep`.
+    Keep,
+    /// The node's config has `join = "add"`, as a pod's has.
+    JoinKey,
 }
 
 /// A kind of object in the store.
@@ -193,13 +207,14 @@ impl Item {
             Item::ReplaceNode { .. } | Item::Restart { .. } | Item::SwitchProgram { .. } | Item::FinishUpgrade => {
                 "the running nodes"
             }
-            Item::RemoveNode { .. } | Item::BootRemovedNode => "the removed nodes",
+            Item::RemoveNode { .. } | Item::BootRemovedNode | Item::ReturnRemovedNode { .. } => "the removed nodes",
             Item::AddGroup | Item::RetireGroup { .. } => "the Raft groups",
             Item::MoveOrdering { .. } => "the ordering group",
             Item::Rehearse { .. } => "the spare machine",
             Item::CreateTopic { .. } | Item::DeleteTopic => SCRATCH,
             Item::PurgeTopic { topic } | Item::SpreadTopic { topic } | Item::LeaveGroup { topic, .. } => topic,
             Item::LengthenRetention => CLICKS,
+            Item::Apply { .. } => APPLIED_TOPIC,
             Item::SetSetting { key, .. } => key,
             Item::SetTries { .. } => "the retries",
             Item::ToggleUser => "the user",

@@ -8,7 +8,7 @@ use crate::item::{Item, Object};
 use crate::schedule::Shape;
 use crate::workload::{PAYMENTS, SCRATCH};
 
-/// One fault of the product that has no repair yet.
+/// One fault of the product, or of its last release.
 pub(crate) struct Known {
     pub(crate) name: &'static str,
     scope: Scope,
@@ -26,7 +26,29 @@ enum Scope {
     Moment,
 }
 
-pub(crate) const KNOWN: [Known; 8] = [
+const UNREPAIRED: [Known; 3] = [
+    Known {
+        name: "one damaged piece of the log prevents a restore",
+        scope: Scope::Run,
+        is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Piece, .. })),
+        symptoms: &[(Rule::Restore, "lacks the entries")],
+    },
+    Known {
+        name: "a Raft group that a rehearsal adds writes into the real backup",
+        scope: Scope::Run,
+        is_formed: |_, items| any(items, rehearses_a_new_group),
+        symptoms: &[(Rule::Restore, "has written into the store")],
+    },
+    Known {
+        name: "the log deletes the last copy of a damaged pack",
+        scope: Scope::Run,
+        is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Pack, .. })),
+        symptoms: &[(Rule::Unreadable, "packs/"), (Rule::Restore, "packs/")],
+    },
+];
+
+/// The faults of release 0.3.0. A cluster has them until its upgrade is finished.
+const OF_LAST_RELEASE: [Known; 5] = [
     Known {
         name: "a stalled node carries out an old order",
         scope: Scope::Moment,
@@ -50,7 +72,7 @@ pub(crate) const KNOWN: [Known; 8] = [
     Known {
         name: "a removed node that boots is a member again",
         scope: Scope::Run,
-        is_formed: |_, items| items.contains(&&Item::BootRemovedNode),
+        is_formed: |_, items| any(items, |item| matches!(item, Item::BootRemovedNode | Item::ReturnRemovedNode { .. })),
         symptoms: &[(Rule::Model, "removed")],
     },
     Known {
@@ -58,24 +80,6 @@ pub(crate) const KNOWN: [Known; 8] = [
         scope: Scope::Moment,
         is_formed: |_, items| items.contains(&&Item::DeleteTopic) && hindered_per_group(items) >= 2,
         symptoms: &[(Rule::Undeleted, SCRATCH)],
-    },
-    Known {
-        name: "one damaged piece of the log prevents a restore",
-        scope: Scope::Run,
-        is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Piece, .. })),
-        symptoms: &[(Rule::Restore, "lacks the entries")],
-    },
-    Known {
-        name: "a Raft group that a rehearsal adds writes into the real backup",
-        scope: Scope::Run,
-        is_formed: |_, items| any(items, rehearses_a_new_group),
-        symptoms: &[(Rule::Restore, "has written into the store")],
-    },
-    Known {
-        name: "the log deletes the last copy of a damaged pack",
-        scope: Scope::Run,
-        is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Pack, .. })),
-        symptoms: &[(Rule::Unreadable, "packs/"), (Rule::Restore, "packs/")],
     },
 ];
 
@@ -104,12 +108,21 @@ fn rehearses_a_new_group(item: &Item) -> bool {
     matches!(item, Item::Rehearse { commands } if commands.iter().any(|command| command == "group add"))
 }
 
-/// Returns the known failures that the items of a whole schedule invite.
-pub(crate) fn in_run<'a>(shape: &'a Shape, items: &'a [&Item]) -> impl Iterator<Item = &'static Known> + 'a {
-    KNOWN.iter().filter(move |known| known.scope == Scope::Run && (known.is_formed)(shape, items))
+/// Returns the known failures of a cluster. `is_old` says that its upgrade is not finished.
+pub(crate) fn all(is_old: bool) -> impl Iterator<Item = &'static Known> {
+    UNREPAIRED.iter().chain(OF_LAST_RELEASE.iter().filter(move |_| is_old))
 }
 
-/// Returns the known failures that these items invite if they overlap.
-pub(crate) fn in_moment<'a>(shape: &'a Shape, items: &'a [&Item]) -> impl Iterator<Item = &'static Known> + 'a {
-    KNOWN.iter().filter(move |known| known.scope == Scope::Moment && (known.is_formed)(shape, items))
+/// Returns the known failures that the items of a whole schedule invite.
+pub(crate) fn in_run<'a>(shape: &'a Shape, items: &'a [&Item]) -> impl Iterator<Item = &'static Known> + 'a {
+    all(shape.begins_on_release).filter(move |known| known.scope == Scope::Run && (known.is_formed)(shape, items))
+}
+
+/// Returns the known failures that these items invite if they overlap. `is_old` is as for [`all`].
+pub(crate) fn in_moment<'a>(
+    shape: &'a Shape,
+    is_old: bool,
+    items: &'a [&Item],
+) -> impl Iterator<Item = &'static Known> + 'a {
+    all(is_old).filter(move |known| known.scope == Scope::Moment && (known.is_formed)(shape, items))
 }

@@ -15,6 +15,8 @@ pub(crate) enum Fact {
     Topic { topic: String, group: String },
     /// The number of retries of the idle consumer group.
     Tries,
+    /// The number of retries of the consumer group in the operator's file.
+    AppliedTries,
     /// The offset of the idle consumer group.
     Offset,
     /// Whether the absent consumer group has its account in a topic.
@@ -51,6 +53,8 @@ pub(crate) struct Model {
     possible: BTreeMap<Fact, Vec<String>>,
     /// When the short retention was lengthened, CLOCK_MONOTONIC in ns.
     pub(crate) lengthened_at: Option<u64>,
+    /// Whether the last `apply` has succeeded.
+    pub(crate) is_applied: bool,
     /// Since when all Raft groups keep accounts, CLOCK_MONOTONIC in ns.
     pub(crate) counts_since: Option<u64>,
     /// Number of the absent consumer group's losses that the operator has surely noted, by topic.

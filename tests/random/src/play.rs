@@ -1,5 +1,6 @@
 //! Plays a schedule. Each step has a thread of its own, so the steps overlap.
 
+pub(crate) mod apply;
 pub(crate) mod changes;
 mod faults;
 pub(crate) mod orders;
@@ -75,6 +76,7 @@ fn one(scene: &Scene, clients: &Clients, step: &Step, copies: &Mutex<Vec<Copy>>)
         Item::AddNode => orders::add_node(scene),
         Item::RemoveNode { pick } => orders::remove_node(scene, *pick),
         Item::BootRemovedNode => orders::boot_removed_node(scene, time),
+        Item::ReturnRemovedNode { way } => orders::return_removed_node(scene, *way),
         Item::ReplaceNode { pick } => orders::replace_node(scene, *pick),
         Item::Restart { pick } => orders::restart(scene, *pick),
         Item::SwitchProgram { pick } => orders::switch_program(scene, *pick),
@@ -106,6 +108,7 @@ fn one(scene: &Scene, clients: &Clients, step: &Step, copies: &Mutex<Vec<Copy>>)
         Item::SkipMessages { offset } => changes::skip_messages(scene, *offset),
         Item::NoteLosses { topic } => changes::note_losses(scene, topic),
         Item::RemoveOffsets { topic } => changes::remove_offsets(scene, topic),
+        Item::Apply { queues, tries } => apply::write_and_apply(scene, *queues, *tries),
 
         Item::StopService { service } => {
             let service = service_named(service)?;

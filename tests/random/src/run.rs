@@ -91,6 +91,7 @@ fn play_and_judge(scene: &Scene, schedule: &Schedule) -> Result<String> {
     judge::note(scene, Rule::Unreadable, messages::read_expiring(scene));
     judge::note(scene, Rule::Health, health::await_rest(scene));
     judge::note(scene, Rule::Model, facts::await_match(scene));
+    judge::note(scene, Rule::Model, facts::check_file(scene));
     copies.extend(judge::note(scene, Rule::Restore, restores::rehearse_last(scene, last_send_ms)));
     messages::record_retirements(scene);
     messages::await_consumers(scene);

@@ -9,9 +9,8 @@ use ledgermq_tests::program;
 use parking_lot::Mutex;
 
 use crate::finding::{Finding, Rule, Verdict};
-use crate::known::KNOWN;
 use crate::schedule::Schedule;
-use crate::{run, say};
+use crate::{known, run, say};
 
 pub(crate) const SCHEDULE_FILE: &str = "schedule.json";
 
@@ -97,7 +96,7 @@ pub(crate) fn run_in(folder: &Path, release: Option<PathBuf>) -> Result<()> {
 
 /// Returns the known failures that a run has invited, and that can explain `finding`.
 pub(crate) fn suspects(verdict: &Verdict, finding: &Finding) -> Vec<&'static str> {
-    let invited = KNOWN.iter().filter(|known| verdict.invited.contains(known.name));
+    let invited = known::all(true).filter(|known| verdict.invited.contains(known.name));
     invited.filter(|known| finding.is_among(known.symptoms)).map(|known| known.name).collect()
 }
 

@@ -9,7 +9,7 @@ use ledgermq_tests::user::User;
 use crate::model::{ABSENT, Fact, topic_value};
 use crate::operator::list;
 use crate::play::changes::PRESENT;
-use crate::play::orders::{self, MEMBER, SERVING};
+use crate::play::orders::{self, JOIN_LINE, MEMBER, SERVING};
 use crate::scene::{APP, IDLE_GROUP, PARTNER, Scene, must_ask, persist};
 use crate::servers::Program;
 use crate::workload::{
@@ -50,7 +50,7 @@ pub(crate) fn found_cluster(scene: &Scene) -> Result<()> {
     scene.site.await_whole()?;
     // The first moves then run beside the rest of the set-up.
     for _ in SEEDS.len()..scene.shape.node_count.into() {
-        orders::start_empty_node(scene, program, "join = 'add'")?;
+        orders::start_empty_node(scene, program, JOIN_LINE)?;
     }
     persist(2 * PATIENCE, || {
         let nodes = must_ask(&scene.site, "node list")?;

@@ -22,6 +22,10 @@ pub(crate) const CLICKS: &str = "Clicks";
 /// The topic that the operator deletes and creates.
 pub(crate) const SCRATCH: &str = "Scratch";
 
+/// The topic and the consumer group in the operator's file. No application uses them.
+pub(crate) const APPLIED_TOPIC: &str = "Invoices";
+pub(crate) const APPLIED_GROUP: &str = "invoicing";
+
 pub(crate) const CLICKS_RETENTION_S: u64 = 10;
 
 /// A topic as the operator creates it.

@@ -6,11 +6,12 @@ use serde_json::Value;
 
 use crate::model::{ABSENT, Fact, Sighting, topic_value};
 use crate::operator::{list, text};
+use crate::play::apply;
 use crate::play::changes::PRESENT;
 use crate::play::orders::{MEMBER, REMOVED, RETIRING, SERVING};
 use crate::scene::{APP, GUEST, IDLE_GROUP, LAST_MEMBER, PARTNER, Scene, must_ask, persist};
 use crate::set_up::SETTINGS;
-use crate::workload::{GROUPS, PAYMENTS, TOPICS};
+use crate::workload::{APPLIED_GROUP, APPLIED_TOPIC, GROUPS, PAYMENTS, TOPICS};
 
 const WHOLE_CLUSTER: &str = "the cluster";
 
@@ -22,12 +23,24 @@ pub(crate) fn await_match(scene: &Scene) -> Result<()> {
         let groups = survey.groups()?;
         survey.topics(&groups)?;
         survey.settings(&groups)?;
-        survey.idle_group(&groups)?;
+        survey.consumer_groups(&groups)?;
+        survey.idle_offset()?;
         survey.access()?;
         let differences = scene.model.lock().differences(&survey.sightings);
         ensure!(differences.is_empty(), "{}", differences.join("; "));
         Ok(())
     })
+}
+
+/// Checks that a second `apply` of the operator's last file finds no difference.
+pub(crate) fn check_file(scene: &Scene) -> Result<()> {
+    if !scene.model.lock().is_applied {
+        return Ok(());
+    }
+    // A dry run is safe to repeat: it cannot end the difference that it should find.
+    let plan = persist(PATIENCE / 2, || must_ask(&scene.site, &format!("apply {} --dry-run", apply::FILE)))?;
+    ensure!(plan["changes"].as_array().is_some_and(Vec::is_empty), "a second `apply` finds a difference: {plan}");
+    Ok(())
 }
 
 struct Survey<'a> {
@@ -71,9 +84,9 @@ impl Survey<'_> {
 
     fn topics(&mut self, groups: &[&str]) -> Result<()> {
         let names = self.ask("topic list")?;
-        for topic in &TOPICS {
-            let exists = list(&names).contains(&topic.name.into());
-            let shown = if exists { self.ask(&format!("topic show {}", topic.name))? } else { Value::Null };
+        for topic in TOPICS.iter().map(|topic| topic.name).chain([APPLIED_TOPIC]) {
+            let exists = list(&names).contains(&topic.into());
+            let shown = if exists { self.ask(&format!("topic show {topic}"))? } else { Value::Null };
             for group in groups {
                 let value = find(&shown["brokers"], "broker_name", group).map(|copy| {
                     let attributes = &copy["attributes"];
@@ -86,7 +99,7 @@ impl Survey<'_> {
                         attributes["dedup"] == "true",
                     )
                 });
-                self.see(Fact::topic(topic.name, group), group, value);
+                self.see(Fact::topic(topic, group), group, value);
             }
         }
         Ok(())
@@ -102,14 +115,20 @@ impl Survey<'_> {
         Ok(())
     }
 
-    fn idle_group(&mut self, groups: &[&str]) -> Result<()> {
+    fn consumer_groups(&mut self, groups: &[&str]) -> Result<()> {
         // The list has one row for each set of Raft groups with equal settings.
         let rows = self.ask("subscription list")?;
         for group in groups {
-            let is_its_row =
-                |row: &&Value| row["group"] == IDLE_GROUP && list(&row["brokers"]).contains(&(*group).into());
-            self.see(Fact::Tries, group, list(&rows).iter().find(is_its_row).map(|row| &row["tries"]));
+            for (fact, name) in [(Fact::Tries, IDLE_GROUP), (Fact::AppliedTries, APPLIED_GROUP)] {
+                let is_its_row =
+                    |row: &&Value| row["group"] == name && list(&row["brokers"]).contains(&(*group).into());
+                self.see(fact, group, list(&rows).iter().find(is_its_row).map(|row| &row["tries"]));
+            }
         }
+        Ok(())
+    }
+
+    fn idle_offset(&mut self) -> Result<()> {
         let offsets = self.scene.ask(&format!("offset show -g {IDLE_GROUP}"))?.json();
         let first_queue =
             list(&offsets["queues"]).iter().find(|queue| queue["topic"] == PAYMENTS && queue["queue"] == 0);

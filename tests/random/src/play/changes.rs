@@ -17,7 +17,10 @@ pub(crate) const PRESENT: &str = "present";
 /// The words of a deletion that has found nothing, and so has ordered nothing.
 const NO_SUCH_TOPIC: &str = "does not exist";
 
-/// A Raft group that is down during a deletion takes the messages of this time along.
+/// The words of a command that a Raft group will carry out when it returns.
+const GROUP_IS_DOWN: &str = "is down";
+
+/// Below level 4, a Raft group that is down during a deletion takes this time's messages along.
 const LATE_DELETION_NS: u64 = 5_000_000_000;
 
 /// Runs a command that gives one fact a value.
@@ -125,22 +128,31 @@ fn note_queues(scene: &Scene, topic: &str, queues: u32, reply: &Reply, named: &[
 }
 
 pub(super) fn delete_topic(scene: &Scene) -> Result<Effect> {
+    let is_old = scene.board.lock().is_old();
     let reply = scene.order(&format!("topic delete {SCRATCH}"))?;
     if reply.is_refusal() && reply.remarks.contains(NO_SUCH_TOPIC) {
         return Ok(Effect::Skipped);
     }
+    // A returning group keeps the topic for the messages that it takes before it learns of this.
+    let is_late = reply.remarks.contains(GROUP_IS_DOWN);
     for group in GROUPS {
-        scene.model.lock().order(Fact::topic(SCRATCH, group), ABSENT, reply.is_certain());
+        scene.model.lock().order(Fact::topic(SCRATCH, group), ABSENT, reply.is_certain() && !is_late);
     }
     allow_automatic_topic(scene, SCRATCH, &GROUPS);
     let until = match reply.exit_code {
-        Some(0) if !reply.remarks.contains("is down") => reply.ended,
+        Some(0) if !(is_late && is_old) => reply.ended,
         Some(0 | 1) => reply.ended + LATE_DELETION_NS,
         // A command without an answer may happen at any time.
         _ => u64::MAX,
     };
-    let reach = if reply.is_certain() { Reach::All } else { Reach::Any };
+    let reach = if reply.is_certain() && !is_late { Reach::All } else { Reach::Any };
     record_deletion(scene, SCRATCH, None, &reply, until, reach);
+    if reply.is_certain() && is_late {
+        // A late deletion spares the messages that a group has taken without a lease.
+        let t = scene.board.lock().last_leased(reply.began);
+        let deletion = Deletion { t, until, topic: SCRATCH.to_owned(), broker: None, reach: Reach::All };
+        scene.journal.record([Event::Deletion(deletion)]);
+    }
     Ok(reply.effect())
 }
 
@@ -171,12 +183,15 @@ pub(super) fn purge_topic(scene: &Scene, topic: &str) -> Result<Effect> {
 }
 
 pub(super) fn leave_group(scene: &Scene, topic: &str, group: &str) -> Result<Effect> {
+    let is_old = scene.board.lock().is_old();
     let reply = scene.order(&format!("topic leave {topic} --broker {group} --wait 20s"))?;
     if reply.is_refusal() {
         return Ok(Effect::Failed);
     }
     scene.model.lock().order(Fact::topic(topic, group), ABSENT, reply.is_certain());
-    allow_automatic_topic(scene, topic, &[group]);
+    if is_old {
+        allow_automatic_topic(scene, topic, &[group]);
+    }
     // The command may delete consumed messages. It may delete a history only if it says so.
     if !scene.shape.keeps_for_ever(topic) || reply.remarks.contains("history") {
         let until = if reply.is_success() { reply.ended } else { u64::MAX };

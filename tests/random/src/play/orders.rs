@@ -9,8 +9,9 @@ use ledgermq_tests::site::Service;
 use rustix::process::Signal;
 
 use crate::finding::{Effect, Rule};
+use crate::item::WayBack;
 use crate::model::{ABSENT, Fact};
-use crate::operator::list;
+use crate::operator::{list, text};
 use crate::scene::{LAST_MEMBER, Scene, must_ask, persist};
 use crate::servers::{Program, Unit};
 use crate::workload::GROUPS;
@@ -24,11 +25,14 @@ pub(crate) const SERVING: &str = "serving";
 pub(crate) const RETIRING: &str = "draining or retired";
 
 /// Maximum wait for an order that faults can hold up.
-const ORDER_PATIENCE: Duration = Duration::from_secs(180);
+pub(super) const ORDER_PATIENCE: Duration = Duration::from_secs(180);
 
 /// Pause between two servers of an upgrade. Another step's fault may keep a server down, so the
 /// upgrade does not wait for its start.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The line of a config by which a node joins without an operator.
+pub(crate) const JOIN_LINE: &str = "join = 'add'";
 
 /// Starts a node on the next unused machine, and returns that machine.
 pub(crate) fn start_empty_node(scene: &Scene, program: Program, lines: &str) -> Result<u8> {
@@ -104,18 +108,58 @@ pub(super) fn remove_node(scene: &Scene, pick: usize) -> Result<Effect> {
 }
 
 fn check_is_empty(scene: &Scene, machine: u8) -> Result<()> {
+    check_state(scene, machine, |state| state.is_none_or(|state| state == REMOVED))
+}
+
+/// Checks a node's state in `node list`. A node that is not listed has none.
+fn check_state(scene: &Scene, machine: u8, is_wanted: fn(Option<&str>) -> bool) -> Result<()> {
     let nodes = must_ask(&scene.site, "node list")?;
     let node = list(&nodes).iter().find(|node| node["name"] == format!("mq-{machine}"));
-    ensure!(node.is_none_or(|node| node["state"] == "removed"), "the node is not empty: {node:?}");
+    ensure!(is_wanted(node.map(|node| text(&node["state"])).as_deref()), "`node list` shows {node:?}");
     Ok(())
 }
 
+/// The model keeps the removal, so the judge finds a node that has become a member again.
 pub(super) fn boot_removed_node(scene: &Scene, pause: Duration) -> Result<Effect> {
     let Some(machine) = scene.roster.lock().removed.pop() else { return Ok(Effect::Skipped) };
     scene.servers.await_down((machine, Service::Node))?;
     std::thread::sleep(pause);
-    scene.servers.release((machine, Service::Node))?;
+    boot(scene, machine, "")?;
     Ok(Effect::Done)
+}
+
+/// Starts a removed node. Its config gets these `lines`, and loses any earlier [`JOIN_LINE`].
+fn boot(scene: &Scene, machine: u8, lines: &str) -> Result<()> {
+    scene.site.configure(machine, &format!("{lines}\n{}", scene.config_lines(machine)))?;
+    scene.servers.release((machine, Service::Node))
+}
+
+pub(super) fn return_removed_node(scene: &Scene, way: WayBack) -> Result<Effect> {
+    let Some(machine) = scene.roster.lock().removed.pop() else { return Ok(Effect::Skipped) };
+    scene.servers.await_down((machine, Service::Node))?;
+    let returned = take_back(scene, machine, way);
+    scene.model.lock().order(Fact::Node(machine), MEMBER, returned.is_ok());
+    if let Err(error) = returned {
+        scene.find(Rule::Health, format!("the removed machine {machine} does not return by {way:?}: {error:#}"));
+        return Ok(Effect::Failed);
+    }
+    scene.roster.lock().members.push(machine);
+    Ok(Effect::Done)
+}
+
+fn take_back(scene: &Scene, machine: u8, way: WayBack) -> Result<()> {
+    let await_state = |is_wanted| persist(ORDER_PATIENCE, || check_state(scene, machine, is_wanted));
+    // The key takes a removal back only after the node has left the list.
+    await_state(|state| state.is_none())?;
+    match way {
+        WayBack::JoinKey => boot(scene, machine, JOIN_LINE)?,
+        WayBack::Keep => {
+            boot(scene, machine, "")?;
+            await_state(|state| state == Some(REMOVED))?;
+            persist(ORDER_PATIENCE, || scene.must_order(&format!("node keep mq-{machine}")))?;
+        }
+    }
+    await_state(|state| state.is_some_and(|state| state != REMOVED))
 }
 
 pub(super) fn replace_node(scene: &Scene, pick: usize) -> Result<Effect> {
