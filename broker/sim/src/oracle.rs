@@ -207,7 +207,11 @@ impl Oracle {
             Command::SetGrpc(set) => self.grpc.take(set),
             Command::InheritBooks(_) => return Err("no simulated group is retired".to_owned()),
             Command::SetRequestMode(_) | Command::SetStart(_) | Command::SetMemberFilters(_) => {}
-            Command::SetCatalogue(_) | Command::NotedChange(_) | Command::SetLink(_) | Command::Booked(_) => {
+            Command::NotedChange(noted) => match noted.change() {
+                Some(Command::PutTopic(put)) => self.put(index, put.topic, &put.settings, put.replace),
+                _ => return Err("only a send's creation of its topic has a note".to_owned()),
+            },
+            Command::SetCatalogue(_) | Command::SetLink(_) | Command::Booked(_) => {
                 return Err("no host proposes this".to_owned());
             }
             Command::PutSubscriptionGroup(_) | Command::DeleteSubscriptionGroup(_) | Command::MarkGroups(_) => {}

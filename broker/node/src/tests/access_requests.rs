@@ -55,9 +55,10 @@ async fn a_change_at_any_member_is_made_once_and_holds_on_all() {
     let cluster = Cluster::start_secured(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let versions = || cluster.nodes.iter().map(|node| node.replicas[0].guard.version().number).collect::<Vec<_>>();
-    for node in [follower, 0, 1, 2] {
+    // A repeat changes no user. Its version outdates the older changes that are still on their way.
+    for (version, node) in (2..).zip([follower, 0, 1, 2]) {
         cluster.admin(node).await.change(create_user_request("orders", PASSWORD, "Normal")).await;
-        assert_eq!(versions(), [2; 3]);
+        assert_eq!(versions(), [version; 3]);
     }
     let mut orders = cluster.client(leader).await.signing_as("orders", PASSWORD);
     assert_eq!(orders.ask(send_request("T", 0, b"m", "")).await.code, ResponseCode::NO_PERMISSION);
@@ -74,7 +75,7 @@ async fn a_change_at_any_member_is_made_once_and_holds_on_all() {
     assert_eq!(orders.ask(send_request("T", 0, b"m", "")).await.code, ResponseCode::NO_PERMISSION);
 
     let trail = cluster.configs[leader].data_dir.join("audit/changes.jsonl");
-    let is_recorded = |line: &str| line.contains("\"user\":\"operator\"") && line.contains("1.6@broker-a");
+    let is_recorded = |line: &str| line.contains("\"user\":\"operator\"") && line.contains("1.9@broker-a");
     await_that("the deletion is in the audit trail", || {
         std::fs::read_to_string(&trail).is_ok_and(|lines| lines.lines().any(is_recorded))
     })
