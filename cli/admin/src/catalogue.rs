@@ -15,6 +15,7 @@ use std::time::Duration;
 use ledgermq_catalogue::Planned;
 pub use ledgermq_catalogue::{Entry, Item, Order, Outcome, Refused, Value};
 use ledgermq_client::{CallError, Cause};
+use ledgermq_net::wait::Wait;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
@@ -35,6 +36,9 @@ pub(crate) const PLANS_MAX: usize = 32;
 /// Number of deletions in one order. Each order may wait for the lease of a silent Raft group.
 const DELETIONS_MAX: usize = 1_000;
 
+/// Time for which a reader waits for the catalogue of a new cluster.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Pause before an order is sent or planned again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
@@ -45,7 +49,14 @@ pub async fn topic(cluster: &Cluster, name: &str) -> Result<Option<BTreeMap<Stri
 
 /// Returns all entries of the catalogue. None of them is older than the survey.
 pub async fn entries(cluster: &Cluster) -> Result<(Survey, BTreeMap<Item, Entry>)> {
-    let survey = survey(cluster, &[]).await?;
+    let mut wait = Wait::up_to(FOUNDING_TIMEOUT, "the catalogue");
+    let survey = loop {
+        let survey = survey(cluster, &[]).await?;
+        // A new cluster serves a moment before it has founded its catalogue.
+        if survey.topics.is_some() || !survey.checks_orders() || wait.pause().await.is_err() {
+            break survey;
+        }
+    };
     let Some(node) = survey.node.as_deref().filter(|_| survey.topics.is_some()) else { return Err(Error::NoCatalogue) };
     let (mut entries, mut next) = (BTreeMap::new(), Some(String::new()));
     while let Some(after) = next {

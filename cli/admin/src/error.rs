@@ -120,7 +120,7 @@ pub enum Error {
          health`, and run the command again when one of them is back"
     )]
     Missed(String),
-    #[error("the cluster has no catalogue yet: upgrade all nodes, then run `ledgermq admin upgrade finish`")]
+    #[error("the cluster has no catalogue yet: see `ledgermq admin health` and `ledgermq admin upgrade`")]
     NoCatalogue,
 
     // Settings and metrics.
