@@ -18,7 +18,6 @@ use ledgermq_placement::{LAYOUT_LEVEL, Request, next_group_names};
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::raft_status::RaftStatus;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use serde_json::Value;
 
 pub use self::follow::{Goal, Pending, follow};
 pub use self::rows::{GroupRow, NodeRow, NodeState, groups, nodes};
@@ -88,7 +87,7 @@ async fn await_holdings(cluster: &Cluster, order: &Order) -> Result<()> {
 /// The overview has no reports if the node reaches no balancer.
 pub async fn glance(checkup: &Checkup, address: &str) -> Option<Overview> {
     let request = Request { accepts_copy: true, ..Request::default() };
-    serde_json::from_value(checkup.nodes.placement(address, &body(&request)).await.ok()?).ok()
+    serde_json::from_value(checkup.nodes.placement(address, &catalogue::json(&request)).await.ok()?).ok()
 }
 
 /// Like [`glance`], for a caller that has the addresses and statuses of the replicas. It asks only
@@ -128,10 +127,6 @@ pub fn surplus_voters(layout: &Layout) -> usize {
     voters.map(|count| count.saturating_sub(layout.settings.voters)).sum()
 }
 
-fn body(request: &Request) -> Value {
-    serde_json::to_value(request).expect("a request has only text keys")
-}
-
 /// Sends the request until a balancer answers. An order that another one has overtaken is planned
 /// again, because the balancer checks it against the newest layout.
 async fn ask(cluster: &Cluster, request: &Request) -> Result<Overview> {
@@ -154,7 +149,8 @@ fn changes(request: &Request) -> bool {
 async fn ask_members(cluster: &Cluster, request: &Request, survey: Option<Survey>) -> Result<Option<Overview>> {
     let mut for_balancer = Wait::up_to(BALANCER_TIMEOUT, "a balancer");
     let mut for_broker = Wait::up_to(2 * BALANCER_TIMEOUT, "a listed broker");
-    let (body, planned) = (body(request), survey.as_ref().and_then(Survey::new_plan).map(|it| catalogue::json(&it)));
+    let (body, planned) =
+        (catalogue::json(request), survey.as_ref().and_then(Survey::new_plan).map(|it| catalogue::json(&it)));
     let (awake, mut doubt) = (survey.and_then(|survey| survey.node), None::<CallError>);
     loop {
         let mut listed: Vec<_> = cluster.brokers().await?.into_values().flat_map(|it| it.broker_addrs).collect();

@@ -19,7 +19,9 @@ use ledgermq_protocol::route::BrokerData;
 use ledgermq_protocol::stats::TopicOffset;
 use serde::Serialize;
 
+pub(crate) use self::change::QUEUES;
 pub use self::change::{Change, Plan, Saved, Unreached};
+pub(crate) use self::copies::deduplicates;
 pub use self::key_moves::{KeyMoves, key_moves};
 pub use self::leave::Leave;
 pub use self::purge::Purge;

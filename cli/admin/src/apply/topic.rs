@@ -14,10 +14,9 @@ use super::keys::{self, Values, set_of, small};
 use super::state::{Copies, State};
 use super::step::{Action, KeyChange, Kind, Step, Work};
 use crate::error::Error;
-use crate::topics::Retention;
+use crate::topics::{QUEUES, Retention, deduplicates};
 
 /// The defaults of `admin topic create`.
-const QUEUES: i32 = 8;
 const DEDUP_WINDOW_MS: i64 = 600_000;
 const DEDUP_WINDOW_BYTES: i64 = 64 << 20;
 
@@ -50,10 +49,6 @@ pub(super) fn retention_of(copy: &TopicConfig) -> Retention {
         Some(FOREVER_MS) => Retention::Forever,
         Some(ms) => Retention::Ms(ms),
     }
-}
-
-fn deduplicates(copy: &TopicConfig) -> bool {
-    copy.attributes.get("dedup").is_some_and(|value| value == "true")
 }
 
 /// Returns the memory that a copy's deduplication may take.

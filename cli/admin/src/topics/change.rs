@@ -23,7 +23,7 @@ use crate::error::{Error, Result};
 use crate::losses::Loss;
 
 /// Default number of queues per broker name for a new topic.
-const QUEUES: i32 = 8;
+pub(crate) const QUEUES: i32 = 8;
 
 /// The settings of a new topic, or the changes to an existing one. What is not set stays as it is.
 #[derive(Debug, Clone, Default)]

@@ -28,7 +28,7 @@ pub(super) fn message_type(copy: &TopicConfig) -> &str {
     copy.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str)
 }
 
-pub(super) fn deduplicates(copy: &TopicConfig) -> bool {
+pub(crate) fn deduplicates(copy: &TopicConfig) -> bool {
     copy.attributes.get(DEDUP).is_some_and(|value| value == "true")
 }
 
