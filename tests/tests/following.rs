@@ -1,5 +1,5 @@
 //! Tests how fast unchanged official clients follow a new leader, in each set-up of
-//! docs/failover.md. The drills fail if a gap is much longer than that page says.
+//! docs/failover.md. The drills fail if a gap is much longer than docs/failover-gaps.md says.
 //! `scripts/measure.sh --times 10 following` gives the page's figures.
 
 mod applications;

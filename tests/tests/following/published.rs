@@ -10,7 +10,7 @@ use super::Fault;
 use super::applications::ROLES;
 use crate::repository::in_repository;
 
-const MANUAL: &str = "docs/failover.md";
+const MANUAL: &str = "docs/failover-gaps.md";
 const README: &str = "README.md";
 
 /// A gap may exceed the worst published one by this time. The drills run an unoptimised program
