@@ -1,7 +1,8 @@
 //! The reference pages of the manual agree with the program.
 //!
-//! Tables of docs/configuration.md, docs/metrics.md and docs/migration.md are generated. They lie
-//! between two marker lines, and the text around them is written by hand. [`REWRITE`] updates all.
+//! Tables of docs/configuration.md, docs/metrics.md and docs/rocketmq-compatibility.md are
+//! generated. They lie between two marker lines, and the text around them is written by hand.
+//! [`REWRITE`] updates all.
 
 mod keys;
 mod metrics;
@@ -96,7 +97,7 @@ fn the_metrics_page_has_every_metric() {
 
 /// The manual must list RocketMQ's settings as the program knows them.
 #[test]
-fn the_migration_page_has_every_setting_of_rocketmq() {
+fn the_compatibility_page_has_every_setting_of_rocketmq() {
     let mut names_by_text = Vec::<(String, Vec<String>)>::new();
     for setting in SETTINGS {
         let text = match setting.counterpart {
@@ -112,7 +113,7 @@ fn the_migration_page_has_every_setting_of_rocketmq() {
         }
     }
     let rows = String::from_iter(names_by_text.iter().map(|(text, names)| row(&[&names.join(", "), text])));
-    check_or_rewrite("docs/migration.md", &format!("\n| RocketMQ | LedgerMQ |\n|---|---|\n{rows}\n"));
+    check_or_rewrite("docs/rocketmq-compatibility.md", &format!("\n| RocketMQ | LedgerMQ |\n|---|---|\n{rows}\n"));
 }
 
 /// Every metric and config key that the manual names must exist: an alert on a misspelt metric
