@@ -1,7 +1,8 @@
 #!/bin/sh
 # `docker/files.sh PROGRAM FOLDER` collects the files of the image. It copies the program, its
 # libraries and their licences into FOLDER/files, and creates empty folders for volumes in
-# FOLDER/volumes. The Dockerfile and scripts/compose-test.sh run it.
+# FOLDER/volumes. A program from a package or a tarball also brings the manual's site.
+# The Dockerfile and the scripts that make an image run it.
 set -eu
 program=$1
 files=$2/files
@@ -24,11 +25,13 @@ add_licence() {
 
 mkdir -p "$files/usr/local/bin" "$files/etc" "$doc/ledgermq"
 cp "$repository/LICENSE" "$doc/ledgermq"
-# A program from a package brings its notices, which may be of another release than these sources.
-packaged=$(dirname "$(realpath "$program")")/../share/doc/ledgermq/THIRD-PARTY-NOTICES
+# A program from a package brings its site and its notices, which may be of another release than
+# these sources.
+packaged=$(dirname "$(realpath "$program")")/../share/doc/ledgermq
+if [ -d "$packaged/html" ]; then cp -R "$packaged/html" "$doc/ledgermq"; fi
 notices=$doc/ledgermq/THIRD-PARTY-NOTICES
-if [ -f "$packaged" ]; then
-    cat "$packaged" >"$notices"
+if [ -f "$packaged/THIRD-PARTY-NOTICES" ]; then
+    cat "$packaged/THIRD-PARTY-NOTICES" >"$notices"
 else
     "$repository/scripts/notices.py" >"$notices" || {
         # Only missing tools are excused.
@@ -38,9 +41,23 @@ else
     }
 fi
 
+case $(LC_ALL=C readelf --file-header "$program") in
+    *AArch64*) processor=aarch64 ;;
+    *X86-64*) processor=x86_64 ;;
+    *) processor=$(uname -m) ;;
+esac
+if [ "$processor" = "$(uname -m)" ]; then
+    tool_prefix=
+    libraries=$(ldd "$program") || true # A static program has none.
+else
+    # scripts/lib/architecture.sh installs these tools and the libraries.
+    tool_prefix=$processor-linux-gnu-
+    libraries=$("qemu-$processor-static" -E LD_TRACE_LOADED_OBJECTS=1 "$program")
+fi
+
 # Keep the symbols for backtraces. Strip the line numbers, which would be most of the image.
-strip --strip-debug -o "$files/usr/local/bin/ledgermq" "$program"
-for library in $(ldd "$program" | grep -o '/[^ ]*'); do
+"${tool_prefix}strip" --strip-debug -o "$files/usr/local/bin/ledgermq" "$program"
+for library in $(echo "$libraries" | grep -o '/[^ ]*'); do
     mkdir -p "$files$(dirname "$library")"
     cp -L "$library" "$files$library"
     add_licence "$library" || echo "warning: add the licence of $library before you pass the image on" >&2

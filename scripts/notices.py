@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the licence texts of all third-party code that the program ledgermq links.
 
-    scripts/notices.py [WORKSPACE]
+    scripts/notices.py [--target TUPLE] [WORKSPACE]
 
 The texts come from the sources that cargo has fetched. Exit status 1 if a crate has no text, and
 127 if Rust is missing. The shell gives 127 too, if Python is missing.
@@ -85,13 +85,13 @@ def run(workspace: Path, *command: str) -> str:
         raise NoticeError(f"the notices need the sources of the crates: {error}") from error
 
 
-def linked_crates(workspace: Path) -> list[Crate]:
+def linked_crates(workspace: Path, target: str | None) -> list[Crate]:
     """Asks `cargo tree`, because `cargo metadata` also counts the features that only tests turn on."""
     tree = "cargo tree --locked --package ledgermq --edges normal,no-proc-macro --prefix none --color never"
-    linked = {tuple(line.split()[:2]) for line in run(workspace, *tree.split()).splitlines()}
-    host = run(workspace, "rustc", "--print", "host-tuple").strip()
+    target = target or run(workspace, "rustc", "--print", "host-tuple").strip()
+    linked = {tuple(line.split()[:2]) for line in run(workspace, *tree.split(), "--target", target).splitlines()}
     metadata = json.loads(
-        run(workspace, "cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", host)
+        run(workspace, "cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", target)
     )
     return [
         Crate(
@@ -180,8 +180,8 @@ def standard_library_texts(workspace: Path) -> list[str]:
     return texts
 
 
-def notices(workspace: Path) -> str:
-    crates = linked_crates(workspace)
+def notices(workspace: Path, target: str | None) -> str:
+    crates = linked_crates(workspace, target)
     parts = [(describe(crate), licence_texts(crate, crates)) for crate in crates]
     parts.append((ROCKETMQ, [read_licence(REPO / "LICENSE")]))
     parts.append(("The Rust standard library\n    Licence: MIT OR Apache-2.0", standard_library_texts(workspace)))
@@ -205,8 +205,10 @@ def notices(workspace: Path) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("workspace", nargs="?", type=Path, default=REPO, help="the folder of the Cargo workspace")
+    parser.add_argument("--target", metavar="TUPLE", help="Rust's name of the program's platform (this machine's)")
+    options = parser.parse_args()
     try:
-        sys.stdout.buffer.write(notices(parser.parse_args().workspace).encode())
+        sys.stdout.buffer.write(notices(options.workspace, options.target).encode())
     except NoticeError as error:
         print(f"error: {error}", file=sys.stderr)
         sys.exit(error.exit_status)

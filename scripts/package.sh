@@ -2,23 +2,26 @@
 # Packs one program three ways: a tar archive, a Debian package and, if a container engine answers,
 # the image ledgermq:VERSION. The last line of the output is the path of the Debian package.
 #
-#   scripts/package.sh [--out DIR] [--revision N] [--no-image]
+#   scripts/package.sh [--out DIR] [--revision N] [--no-image] [--arch amd64|arm64]
 #
 #   --out DIR      folder for the archive and the package ($CARGO_TARGET_DIR/packages)
 #   --revision N   the number after the program's version in the package's version (1)
 #   --no-image     do not ask for a container engine
+#   --arch NAME    the architecture of the packages (this machine's). Another one needs --no-image
 #
 # LEDGERMQ_BIN names an existing program of these sources, and skips the release build. Without cargo
-# and Python 3, the packages then lack the third-party notices. The packages need the C library of this
-# machine or a newer one, so build them on the oldest system that you run.
+# and Python 3, the packages then lack the third-party notices and the manual's site. The packages need
+# the C library of this machine or a newer one, so build them on the oldest system that you run.
+# scripts/release.sh makes all files of a release.
 set -euo pipefail
 caller=$PWD
 cd "$(dirname "$0")/.."
 . scripts/lib/setup.sh
+. scripts/lib/architecture.sh
 
 from_caller() { (cd "$caller" && realpath -m -- "$1"); }
 
-out="$CARGO_TARGET_DIR/packages" revision=1 image=yes
+out="$CARGO_TARGET_DIR/packages" revision=1 image=yes wanted=''
 while [ $# -gt 0 ]; do
     case "$1" in
         --out)
@@ -31,6 +34,11 @@ while [ $# -gt 0 ]; do
             revision=$2
             shift
             ;;
+        --arch)
+            [ -n "${2:-}" ] || fail "--arch needs amd64 or arm64"
+            wanted=$2
+            shift
+            ;;
         --no-image) image=no ;;
         -h | --help)
             usage scripts/package.sh
@@ -41,6 +49,8 @@ while [ $# -gt 0 ]; do
     shift
 done
 
+use_architecture "${wanted:-$(own_architecture)}"
+[ "$image" = no ] || [ -z "$tool_prefix" ] || fail "--arch $architecture needs --no-image: scripts/release.sh makes that image"
 need_command dpkg-shlibdeps dpkg-dev
 need_command strip binutils
 [ -n "${LEDGERMQ_BIN:-}" ] || need_command python3 python3
@@ -49,9 +59,7 @@ if [ -n "${LEDGERMQ_BIN:-}" ]; then
     built=$(from_caller "$LEDGERMQ_BIN")
     [[ -f $built && -x $built ]] || fail "LEDGERMQ_BIN names $built, which is not a program"
 else
-    setup_build
-    cargo build --locked --profile packaged -p ledgermq
-    built="$CARGO_TARGET_DIR/packaged/ledgermq"
+    build_for_architecture packaged
 fi
 
 umask 022
@@ -61,9 +69,10 @@ root="$work/debian/ledgermq"
 program="$root/usr/bin/ledgermq"
 mkdir -p "$out" "$root/usr/bin"
 # Keep the symbols for backtraces. The line numbers would be most of the package.
-strip --strip-debug -o "$program" "$built"
+"${tool_prefix}strip" --strip-debug -o "$program" "$built" || fail "$built is not a program for $architecture"
+ledgermq() { "${emulator[@]}" "$program" "$@"; }
 
-read -r _ version remark < <("$program" --version)
+read -r _ version remark < <(ledgermq --version)
 if [[ $remark == *planted-bugs* ]]; then
     say "warning: this program has planted bugs, so its packages are only for tests"
     version+="~test"
@@ -78,7 +87,7 @@ put() { install -D -m "${2:-644}" /dev/stdin "$root/$1"; }
 # describe WORD...: prints the man page's sections for this command and its subcommands.
 describe() {
     local help subcommand
-    help=$("$program" "$@" --help)
+    help=$(ledgermq "$@" --help)
     awk -v command="ledgermq${*:+ $*}" -f deploy/package/man.awk <<<"$help"
     sed -n '/^Commands:$/,/^$/s/^  \([a-z][a-z-]*\) .*/\1/p' <<<"$help" | while read -r subcommand; do
         [ "$subcommand" = help ] || describe "$@" "$subcommand"
@@ -100,15 +109,20 @@ add_files() {
     put usr/libexec/ledgermq/start 755 <deploy/package/start
     put usr/lib/sysusers.d/ledgermq.conf <deploy/package/sysusers.conf
     put usr/lib/tmpfiles.d/ledgermq.conf <deploy/package/tmpfiles.conf
-    "$program" completions bash | put usr/share/bash-completion/completions/ledgermq
-    "$program" completions zsh | put usr/share/zsh/vendor-completions/_ledgermq
-    "$program" completions fish | put usr/share/fish/vendor_completions.d/ledgermq.fish
+    ledgermq completions bash | put usr/share/bash-completion/completions/ledgermq
+    ledgermq completions zsh | put usr/share/zsh/vendor-completions/_ledgermq
+    ledgermq completions fish | put usr/share/fish/vendor_completions.d/ledgermq.fish
     man_page | gzip -9n | put usr/share/man/man1/ledgermq.1.gz
     put usr/share/doc/ledgermq/copyright <deploy/package/debian/copyright
-    for file in LICENSE ./*.md docs/*.{md,png,svg} docs/internals/*.md; do
+    for file in LICENSE ./*.md docs/*.{md,png,svg} docs/*/*.md; do
         put "usr/share/doc/ledgermq/$file" <"$file"
     done
-    if scripts/notices.py >"$work/notices"; then
+    if scripts/site.sh --out "$work/site" >&2; then
+        cp -R --no-preserve=mode "$work/site" "$root/usr/share/doc/ledgermq/html"
+    else
+        say "warning: the packages have the manual only as Markdown, because its site cannot be built" >&2
+    fi
+    if scripts/notices.py ${rust_target:+"--target=$rust_target"} >"$work/notices"; then
         put usr/share/doc/ledgermq/THIRD-PARTY-NOTICES <"$work/notices"
     elif [ "$?" -eq 127 ]; then
         say "warning: the packages lack the third-party notices, so do not pass them on" >&2
@@ -126,7 +140,7 @@ add_files() {
 # The archive has no /etc, so that unpacking a new release never overwrites a config.
 make_archive() {
     local name
-    name="ledgermq-$version-linux-$(uname -m)"
+    name="ledgermq-$version-linux-$processor"
     tar -C "$root" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
         --transform "s,^,$name/,S" -c usr | gzip -n >"$out/$name.tar.gz"
     say "$out/$name.tar.gz"
@@ -144,9 +158,8 @@ make_image() {
 }
 
 make_debian_package() {
-    local maintainer architecture libraries control file
+    local maintainer libraries control file
     maintainer=$(git log -1 --format='%an <%ae>' 2>/dev/null) || maintainer="LedgerMQ <$(id -un)@$(uname -n)>"
-    architecture=$(dpkg --print-architecture)
     put etc/ledgermq/ledgermq.toml <deploy/package/ledgermq.toml
     put etc/needrestart/conf.d/ledgermq.conf <deploy/package/needrestart.conf
     put usr/share/lintian/overrides/ledgermq <deploy/package/debian/lintian-overrides
@@ -157,7 +170,7 @@ make_debian_package() {
     # dpkg-shlibdeps runs only in a source package, and finds the package's root by DEBIAN.
     mkdir "$root/DEBIAN"
     touch "$work/debian/control"
-    libraries=$(cd "$work" && dpkg-shlibdeps -O "$program")
+    libraries=$(cd "$work" && dpkg-architecture --host-arch "$architecture" --command dpkg-shlibdeps -O "$program")
     control=$(<deploy/package/debian/control)
     control=${control/@VERSION@/"$version-$revision"}
     control=${control/@ARCHITECTURE@/"$architecture"}

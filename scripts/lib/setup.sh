@@ -39,6 +39,8 @@ need_file() {
     missing+=("$1")
 }
 
+as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
+
 install_missing() {
     [ "${#missing[@]}" -eq 0 ] && return
     local line packages=()
@@ -48,14 +50,11 @@ install_missing() {
         fail "install these, then run this script again"
     fi
     for line in "${missing[@]}"; do packages+=("${line#*|}"); done
-    local as_root=()
-    if [ "$(id -u)" -ne 0 ]; then
-        command -v sudo >/dev/null 2>&1 || fail "run as root, or install by hand: apt-get install ${packages[*]}"
-        as_root=(sudo)
-    fi
+    [ "$(id -u)" -eq 0 ] || command -v sudo >/dev/null 2>&1 ||
+        fail "run as root, or install by hand: apt-get install ${packages[*]}"
     say "installing Debian packages: ${packages[*]}"
-    "${as_root[@]}" apt-get update -qq
-    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" \
+    as_root apt-get update -qq
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" \
         >/dev/null || fail "apt could not install: ${packages[*]}"
     missing=()
 }
@@ -68,7 +67,8 @@ setup_rust() {
         fail "Rust $have is too old: $RUST_VERSION_MIN or later is needed (rustup update)"
 }
 
-# setup_build [optimised|quick]: `quick` is for scripts that never build a release. See setup_rocksdb.
+# setup_build [optimised|quick] [TOOL_PREFIX]: `quick` is for scripts that never build a release.
+# See setup_rocksdb.
 setup_build() {
     [ "$(uname -s)" = Linux ] ||
         fail "the program compiles only on Linux: use \`docker compose up\`, whose image also has the tools (docs/containers.md)"
@@ -125,13 +125,15 @@ ROCKSDB_UNUSED+='|transactions/(lock|optimistic|pessimistic|transaction|write)))
 # step is skipped if ROCKSDB_LIB_DIR is set.
 #
 # With the argument `quick`, a lightly optimised library is enough, which takes two minutes. The
-# optimised library serves both purposes once it exists.
+# optimised library serves both purposes once it exists. A second argument, such as
+# aarch64-linux-gnu-, names a cross compiler.
 setup_rocksdb() {
     [ -z "${ROCKSDB_LIB_DIR:-}" ] || return 0
-    local sources lz4 library work
+    local sources lz4 library work tool_prefix=${2:-} compiler=${CXX:-c++}
+    [ -z "$tool_prefix" ] || compiler="${tool_prefix}g++"
     cargo fetch --locked --quiet || fail "cargo could not fetch the dependencies"
     sources=$(crate_source librocksdb-sys) && lz4=$(crate_source lz4-sys) || exit
-    library="$CARGO_TARGET_DIR/$(basename "$sources")"
+    library="$CARGO_TARGET_DIR/$tool_prefix$(basename "$sources")"
     local optimise=(-O2) minutes=four
     if [ "${1:-}" = quick ] && [ ! -e "$library/librocksdb.a" ]; then
         # At this level, GCC cannot inline all that xxHash asks for.
@@ -152,9 +154,9 @@ setup_rocksdb() {
         local units=("$work"/unit*.cc)
         # shellcheck disable=SC2016 # The inner shell expands its own arguments.
         (set -o pipefail && printf '%s\0' "${units[@]}" |
-            xargs -0 -P "$(nproc)" -I{} sh -c '"$@" -c "$0" -o "$0.o" && echo' {} "${CXX:-c++}" "${flags[@]}" |
+            xargs -0 -P "$(nproc)" -I{} sh -c '"$@" -c "$0" -o "$0.o" && echo' {} "$compiler" "${flags[@]}" |
             show_progress RocksDB "${#units[@]}") || fail "RocksDB does not compile; its units are in $work"
-        ar crs "$work/librocksdb.a" "$work"/*.o
+        "${tool_prefix}ar" crs "$work/librocksdb.a" "$work"/*.o
         rm "$work"/unit*
         # Install the library atomically. If another clone was faster, its library is used.
         mv -T "$work" "$library" 2>/dev/null || rm -rf "$work"
