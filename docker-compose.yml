@@ -1,6 +1,6 @@
 # A name server, three brokers and the web console, each in its own container:
 #
-#   docker compose up                 the first start compiles LedgerMQ: 20 minutes on two cores
+#   docker compose up                 starts the cluster
 #   docker compose run --rm drill     hands leaderships over under load, and counts lost messages
 #   docker compose run --rm drill --kill-by-hand    also tells you which container to kill
 #   docker compose --profile haproxy up             adds stable addresses: see docs/failover.md
@@ -18,12 +18,16 @@
 #
 # This cluster has no users, and serves only this host. docker/public.yml has the two lines that
 # make it serve other machines, with users and TLS. More: docs/containers.md.
+# Only in a clone:
+#
+# The first start compiles LedgerMQ, which takes 20 minutes on two cores. LEDGERMQ_IMAGE names a
+# release's image instead (docs/install.md). Change the default tag, also in docker/public.yml, when
+# this file no longer works with an older program.
+# End of the part for a clone.
 
 x-ledgermq: &ledgermq
-  # `docker compose up` builds only a missing image. Change the tag, also in docker/public.yml,
-  # when this file no longer works with an older program.
-  image: ledgermq:console
-  # No registry has this image. The service `namesrv` builds it for all services.
+  image: ${LEDGERMQ_IMAGE:-ledgermq:console}
+  # No registry has this image.
   pull_policy: never
   # The program writes only to its volumes, and needs no privileges.
   read_only: true
@@ -33,7 +37,7 @@ x-ledgermq: &ledgermq
 x-broker: &broker
   <<: *ledgermq
   command: broker --insecure --config /node.toml
-  # The dependency also makes a command for one broker build the image.
+  # In a clone, the dependency also makes a command for one broker build the image.
   depends_on:
     namesrv: { condition: service_started }
   restart: unless-stopped
@@ -51,8 +55,10 @@ x-broker: &broker
 services:
   namesrv:
     <<: *ledgermq
-    # Only one service may build the image: parallel exports of one tag can fail.
+    # Only in a clone: this service builds a missing image for all services. Parallel exports of one
+    # tag can fail.
     build: .
+    # End of the part for a clone.
     # `--insecure`: this cluster has no users, so any client that reaches a port has full access.
     # All `ports` below are therefore bound to this host's loopback address.
     command: namesrv --insecure --listen 0.0.0.0:9876 --listener external=0.0.0.0:19876

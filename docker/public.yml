@@ -28,7 +28,7 @@ x-broker-variables: &broker-variables
   LEDGERMQ_BROKER_TLS_KEY: /nodes/secrets/tls/server.key
 
 x-one-off: &one-off
-  image: ledgermq:console
+  image: ${LEDGERMQ_IMAGE:-ledgermq:console}
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
