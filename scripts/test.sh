@@ -68,7 +68,7 @@ every_test_file_is_a_module() {
 
 # The Python clients' packages have no type information, hence --ignore-missing-imports.
 python_lints() {
-    local typed=(tests/python tests/grpc/python scripts/{draw-texts,alerts-test,notices,lib/targets}.py)
+    local typed=(tests/python tests/grpc/python scripts/{draw-texts,alerts-test,notices,bill-of-materials,lib/targets}.py)
     typed+=(scripts/{measure,clusters}.py scripts/measuring)
     typed+=(scripts/{compare,shapes,grpc-compare,java-failover}.py scripts/{console,migration,history}-bench.py)
     setup_python_linters &&

@@ -105,6 +105,33 @@ fn the_packaged_cluster_loses_nothing() {
     report(&format!("drill: {}", words.lines().rfind(|line| line.ends_with(" lost")).unwrap()));
 }
 
+/// A user with only the folder of a release must get a cluster from its tarball, its package and
+/// its image.
+#[test]
+#[ignore = "release: packs the release build, and starts a Docker engine"]
+fn the_files_of_a_release_run_the_main_job() {
+    let _alone = alone::share().unwrap();
+    let program = program::ledgermq().unwrap();
+    let parent = tempfile::tempdir().unwrap();
+    let folder = parent.path().join("a release");
+    let folder = folder.to_str().unwrap();
+    let (is_made, words) = run("release.sh", &program, &["--program", program.to_str().unwrap(), "--out", folder]);
+    assert!(is_made, "{words}");
+    let (is_green, words) = run("release-test.sh", &program, &[folder]);
+    assert!(is_green, "{words}");
+}
+
+/// A second run would mix two releases in one folder, under one list of checksums.
+#[test]
+fn a_release_refuses_a_folder_with_files() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("old.deb"), "old").unwrap();
+    let (is_made, words) =
+        run("release.sh", &program::ledgermq().unwrap(), &["--out", folder.path().to_str().unwrap()]);
+    assert!(!is_made && words.contains("is not empty"), "{words}");
+    assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+}
+
 /// The Helm chart must found, upgrade and repair a cluster on a real Kubernetes.
 #[test]
 #[ignore = "release: runs a Kubernetes cluster for some minutes"]
