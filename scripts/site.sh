@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# Builds the manual as a site with a search, and installs the generator first. Open index.html in a
+# browser, or serve the folder under any path.
+#
+#   scripts/site.sh --out FOLDER [--strict]
+#
+#   --out FOLDER   a new or empty folder, or an earlier site, which is replaced
+#   --strict       fail on a warning, such as a dead link or a page that docs/README.md does not list
+#
+# More: docs/internals/manual.md.
+set -euo pipefail
+caller=$PWD
+cd "$(dirname "$0")/.."
+. scripts/lib/setup.sh
+. scripts/lib/site.sh
+
+out='' options=()
+while [ "$#" -gt 0 ]; do
+    case "$1" in
+        --out)
+            [ -n "${2:-}" ] || fail "--out needs a folder"
+            out=$(cd "$caller" && realpath -m -- "$2")
+            shift
+            ;;
+        --strict) options+=(--strict) ;;
+        -h | --help)
+            usage scripts/site.sh
+            exit 0
+            ;;
+        *) fail "unknown option $1 (see --help)" ;;
+    esac
+    shift
+done
+[ -n "$out" ] || fail "name the site's folder with --out FOLDER"
+if [ -e "$out" ] && [ ! -e "$out/_static/search-sections.js" ]; then
+    [ -d "$out" ] && [ -z "$(ls -A "$out")" ] || fail "$out exists and is no site: name a new or an empty folder"
+fi
+
+setup_site_generator
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+# -S hides the machine's own Python packages, so that only the pinned ones take part.
+PYTHONPATH=$site_generator python3 -B -S scripts/manual/build_site.py "${options[@]}" "$work"
+mkdir -p "$out"
+find "$out" -mindepth 1 -delete
+cp -R "$work/site/." "$out"
+chmod -R a+rX "$out"
+say "the manual is at $out/index.html"
