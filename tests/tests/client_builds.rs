@@ -24,7 +24,7 @@ struct Package {
 }
 
 impl Package {
-    /// Packs and unpacks both crates as docs/getting-started.md says. The folder `name` keeps the
+    /// Packs and unpacks both crates as docs/rust-client.md says. The folder `name` keeps the
     /// built dependencies for the next run.
     fn beside_the_packed_client(name: &str) -> Package {
         let dir = alone::build_dir().unwrap().join(name);
