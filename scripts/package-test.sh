@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Runs the commands of docs/deployment.md on three fresh Debian machines with systemd: install the
-# package, write six lines, start, send. Then it renews a certificate, upgrades the package under
-# load, reboots, cuts the power with late disks, replaces a machine, adds a group and purges the
-# package. Exit status 0 only if each step works, and every acknowledged message can be read after it.
+# package, write the config, start, send. With the commands of other pages, it then renews a
+# certificate, upgrades the package under load, reboots, cuts the power with late disks, replaces a
+# machine, adds a group and purges the package. Exit status 0 only if each step works, and every
+# acknowledged message can be read after it.
 #
 #   scripts/package-test.sh [--late SECONDS] [--kill] [--birth-only]
 #
@@ -59,7 +60,8 @@ if [ -z "$work" ]; then
     trap 'exit 143' TERM
     scripts/package.sh --no-image --out "$work/first"
     [ "$birth_only" = yes ] || scripts/package.sh --no-image --out "$work/second" --revision 2 >/dev/null
-    cp docs/deployment.md "$work/page"
+    mkdir "$work/pages"
+    cp docs/*.md "$work/pages"
     unshare --net --mount --cgroup --pid --fork --kill-child --mount-proc "$script" --inside "$work" "${options[@]}" &
     inside=$!
     status=0
@@ -85,24 +87,24 @@ finish() {
     exit "$status"
 }
 
-# page HEADING [N]: prints the N-th shell block under this heading of the manual.
+# page PAGE HEADING: prints the first shell block under this heading of a page of the manual.
 page() {
-    awk -v heading="$1" -v wanted="${2:-1}" '
-        /^```/ { fenced = !fenced; printing = here && $0 == "```sh" && ++seen == wanted; next }
+    awk -v heading="$2" '
+        /^```/ { fenced = !fenced; printing = here && $0 == "```sh" && ++seen == 1; next }
         !fenced && /^#/ { sub(/^#+ /, ""); here = $0 == heading }
         printing { print; found = 1 }
-        END { exit !found }' "$work/page" || fail "docs/deployment.md has no commands under \"$1\""
+        END { exit !found }' "$work/pages/$1" || fail "docs/$1 has no commands under \"$2\""
 }
 
-# follow N HEADING [SED]: runs the manual's commands on machine N. SED fills in the machine's values.
+# follow N PAGE HEADING [SED]: runs the manual's commands on machine N. SED fills in the machine's values.
 follow() {
     local commands
-    commands=$(page "$2" | sed -e "${3:-}")
+    commands=$(page "$2" "$3" | sed -e "${4:-}")
     on "$1" "$commands"
 }
 
-# operate N COMMANDS: like `on`, with the variables of the manual's step 5.
-operate() { on "$1" "$(page "5. Send a message" | grep '^export')"$'\n'"$2"; }
+# operate N COMMANDS: like `on`, with the variables of the deployment's step 5.
+operate() { on "$1" "$(page deployment.md "5. Send a message" | grep '^export')"$'\n'"$2"; }
 
 # give N FILE: copies a file into root's home on machine N.
 give() { cp "$2" "$work/$1/root/root/"; }
@@ -119,8 +121,10 @@ copy_secrets() {
         on 1 "cat /etc/ledgermq/$file" | on "$1" "umask 077; cat >/etc/ledgermq/$file"
     done
 }
-configure() { follow "$1" "3. Write six lines" "s/mq-1/mq-$1/"; }
-start() { follow "$1" "4. Start the servers" 2>"$work/start.log" || fail "machine $1: $(cat "$work/start.log")"; }
+configure() { follow "$1" deployment.md "3. Write the config" "s/mq-1/mq-$1/"; }
+start() {
+    follow "$1" deployment.md "4. Start the servers" 2>"$work/start.log" || fail "machine $1: $(cat "$work/start.log")"
+}
 
 # Runs a tool as an application on a fourth machine would.
 client() {
@@ -154,11 +158,11 @@ birth() {
     local n from=$SECONDS
     for n in 1 2 3; do
         give "$n" "$work"/first/*.deb
-        follow "$n" "1. Install the program" >"$work/apt.log" 2>&1 || fail "$(cat "$work/apt.log")"
+        follow "$n" deployment.md "1. Install the program" >"$work/apt.log" 2>&1 || fail "$(cat "$work/apt.log")"
     done
     on 3 'systemctl start ledgermq' 2>/dev/null && fail "a node has started with the sample config"
     unit_is 3 ActiveState failed || fail "a node with an invalid config is restarted"
-    follow 1 "2. Draw two secrets"
+    follow 1 deployment.md "2. Create two secrets"
     copy_secrets 2
     copy_secrets 3
     for n in 1 2 3; do configure "$n"; done
@@ -176,7 +180,7 @@ birth() {
     if [ "$kills" = yes ]; then
         until_done "the kill of node 2" has_logged 2 ledgermq 'status=9/KILL'
     fi
-    follow 1 "5. Send a message" | tee "$work/first-message"
+    follow 1 deployment.md "5. Send a message" | tee "$work/first-message"
     grep -q 'order 42 paid' "$work/first-message" || fail "the first message was not read"
     say "first message $((SECONDS - from)) s after the first installation, $((SECONDS - last)) s after the last start"
     founded=$(identity 1)
@@ -196,7 +200,7 @@ create_user() {
 
 start_console() {
     local url=http://10.0.0.1:9885
-    follow 1 "The web console" 2>"$work/start.log" || fail "the console: $(cat "$work/start.log")"
+    follow 1 packages.md "The web console" 2>"$work/start.log" || fail "the console: $(cat "$work/start.log")"
     until_done "the console to ask for a user" console_answers 401 "$url"
     until_done "the console to serve a user" console_answers 200 "$url" \
         --user "admin:$(on 1 'cat /etc/ledgermq/admin-password')"
@@ -222,7 +226,7 @@ renew_certificate() {
         systemctl restart ledgermq-namesrv ledgermq"
     for port in 9876 10911; do until_done "the first certificate at port $port" shows_certificate "$port" first; done
     before=$(node_pid 1)
-    on 1 "RENEWED_LINEAGE=second; $(page "Renew a certificate")"
+    on 1 "RENEWED_LINEAGE=second; $(page tls.md "Renew a certificate")"
     for port in 9876 10911; do until_done "the second certificate at port $port" shows_certificate "$port" second; done
     on 1 'echo damaged >/etc/ledgermq/server.key; systemctl reload ledgermq' 2>/dev/null &&
         fail "a reload has accepted a damaged key"
@@ -292,10 +296,11 @@ upgrade() {
         on "$n" 'rm ledgermq_*.deb'
         give "$n" "$work"/second/*.deb
         before=$(node_pid "$n")
-        operate "$n" "$(page "Upgrade the package" | head -n 1)" >"$work/apt.log" 2>&1 || fail "$(cat "$work/apt.log")"
+        operate "$n" "$(page upgrading.md "With the package" | head -n 1)" >"$work/apt.log" 2>&1 ||
+            fail "$(cat "$work/apt.log")"
         [ "$(node_pid "$n")" = "$before" ] || fail "the upgrade of the package has restarted node $n"
         grep -q 'still runs the previous program' "$work/apt.log" || fail "the upgrade does not ask for a restart"
-        operate "$n" "$(page "Upgrade the package" | tail -n +2)" >/dev/null
+        operate "$n" "$(page upgrading.md "With the package" | tail -n +2)" >/dev/null
         [ "$(node_pid "$n")" != "$before" ] || fail "node $n was not restarted"
     done
     touch "$work/enough"
@@ -331,7 +336,7 @@ replace() {
     create 3
     boot 3
     give 3 "$work"/second/*.tar.gz
-    follow 3 "The packages" 2>/dev/null
+    follow 3 packages.md "Install the tarball" 2>/dev/null
     spares_servers 3 || fail "needrestart would restart the servers of the tar archive"
     copy_secrets 3
     configure 3
@@ -342,7 +347,7 @@ replace() {
 }
 
 add_group() {
-    operate 1 "$(page "Add a group")" >/dev/null
+    operate 1 "$(page add-group.md "1. Add the Raft group")" >/dev/null
     operate 1 'ledgermq admin health --all-members --wait 3m' | grep 'groups: 4' || fail "the new group is missing"
 }
 
@@ -350,7 +355,7 @@ purge_and_return() {
     on 1 'apt-get purge --yes ledgermq' | grep 'keeps its data' || fail "the purge does not say that the data stays"
     ! node_pid 1 >/dev/null || fail "the node outlives its package"
     ! on 1 'systemctl --quiet is-active ledgermq-console' || fail "the console outlives its package"
-    follow 1 "1. Install the program" >/dev/null 2>&1
+    follow 1 deployment.md "1. Install the program" >/dev/null 2>&1
     configure 1
     start 1
 }
