@@ -108,7 +108,7 @@ compose() {
 
 test_compose() (
     tar -xf "release/ledgermq-$version-compose.tar.gz"
-    cd "ledgermq-$version-compose"
+    cd ledgermq-compose
     trap 'quietly compose --profile drill down --volumes --timeout 0' EXIT
     compose up --detach >../up.log 2>&1 || { cat ../up.log; fail "compose up failed"; }
     compose run --rm -T drill --messages "$MESSAGES" >../drill.log 2>&1 || { cat ../drill.log; fail "the drill in compose has failed"; }

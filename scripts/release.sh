@@ -76,13 +76,14 @@ make_manual() {
 }
 
 # The packed files name the release's image, and leave out the lines that are about building one.
+# Compose names the volumes after the folder, so a version in its name would hide a cluster's data.
 make_compose_files() {
-    local folder="$work/ledgermq-$version-compose" file
+    local folder="$work/ledgermq-compose" file
     for file in docker-compose.yml docker/{node.toml,public.yml,apply/cluster.toml}; do
         sed -e "s/\${LEDGERMQ_IMAGE:-[^}]*}/\${LEDGERMQ_IMAGE:-ledgermq:$version}/" \
             -e '/# Only in a clone:/,/# End of the part for a clone/d' "$file" | install -D /dev/stdin "$folder/$file" -m 644
     done
-    pack "$work" "${folder##*/}" "${folder##*/}.tar.gz"
+    pack "$work" ledgermq-compose "ledgermq-$version-compose.tar.gz"
 }
 
 make_crates() {
