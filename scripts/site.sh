@@ -32,8 +32,8 @@ while [ "$#" -gt 0 ]; do
     shift
 done
 [ -n "$out" ] || fail "name the site's folder with --out FOLDER"
-if [ -e "$out" ] && [ ! -e "$out/_static/search-sections.js" ]; then
-    [ -d "$out" ] && [ -z "$(ls -A "$out")" ] || fail "$out exists and is no site: name a new or an empty folder"
+if [ -e "$out" ] && [ ! -e "$out/_static/search-sections.js" ] && [ -n "$(ls -A "$out")" ]; then
+    fail "$out exists and is no site: name a new or an empty folder"
 fi
 
 setup_site_generator

@@ -71,6 +71,7 @@ python_lints() {
     local typed=(tests/python tests/grpc/python scripts/{draw-texts,alerts-test,notices,bill-of-materials,lib/targets}.py)
     typed+=(scripts/{measure,clusters}.py scripts/measuring)
     typed+=(scripts/{compare,shapes,grpc-compare,java-failover}.py scripts/{console,migration,history}-bench.py)
+    typed+=(scripts/manual)
     setup_python_linters &&
         "$python_linters/bin/ruff" format --no-cache --line-length 120 --check "${typed[@]}" &&
         "$python_linters/bin/ruff" check --no-cache --line-length 120 --extend-select ANN "${typed[@]}" &&

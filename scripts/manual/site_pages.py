@@ -22,7 +22,7 @@ CHINESE = {
     "Skip to content": "跳到正文",
     "Licences": "许可证",
     "The search needs JavaScript.": "搜索需要启用 JavaScript。",
-    "Pages found:": "找到的页面：",
+    "The best matches:": "最相关的页面：",
     "No page has these words. Try other words.": "没有页面包含这些词。大部分页面只有英文版，请试试英文关键词。",
 }
 

@@ -2,7 +2,7 @@
 // stemmer.js defines EnglishStemmer, and search-sections.js defines PAGES.
 "use strict";
 
-/** Words that make a question, and say nothing about its subject. The manual seldom has them, so they would weigh most. */
+/** Words that say nothing about a question's subject. The manual seldom has some of them, so they would weigh most. */
 const FILLERS = new Set(
   `a about an and are as at be by can could do does for from how i if in into is it its me my of on or our should
    that the their there this to want was we what when where which why will with would you your`.split(/\s+/),
@@ -139,14 +139,15 @@ function excerpt(text, asked) {
   const starts = hits.slice(0, 100).map(({ at }) => (at < 40 ? 0 : at - 30));
   const rough = starts.reduce((best, from) => (variety(from) > variety(best) ? from : best), 0);
   // An excerpt begins with a whole word.
-  const from = rough && rough + text.slice(rough).search(/[^a-z0-9]|$/i);
+  const from = rough && rough + text.slice(rough).match(/^[!-~]{0,28} |/)[0].length;
   const parts = [from > 0 ? "…" : ""];
   let shown = from;
   for (const { at, length } of near(from)) {
     parts.push(text.slice(shown, at), element("mark", {}, text.slice(Math.max(shown, at), at + length)));
     shown = at + length;
   }
-  const end = Math.max(shown, from + EXCERPT_CHARACTERS);
+  let end = Math.max(shown, from + EXCERPT_CHARACTERS);
+  end += text.slice(end).match(/^\w{0,20}/)[0].length;
   return [...parts, text.slice(shown, end), end < text.length ? "…" : ""];
 }
 
@@ -157,7 +158,8 @@ function draw({ page, sections }, asked) {
     return element("p", {}, ...link, ...excerpt(text, asked));
   });
   const title = page.place.startsWith("internals/") ? `Internals: ${page.title}` : page.title;
-  return element("li", { lang: page.place.startsWith("zh/") ? "zh-CN" : "en" }, element("a", { href }, title), ...lines);
+  const lang = page.place.startsWith("zh/") ? "zh-CN" : "en";
+  return element("li", { lang }, element("a", { href }, title), ...lines);
 }
 
 const [box, verdict, list] = ["question", "verdict", "results"].map((id) => document.getElementById(id));
@@ -166,7 +168,7 @@ function answer() {
   const asked = understand(box.value);
   const results = search(asked);
   list.replaceChildren(...results.map((result) => draw(result, asked)));
-  const words = results.length > 0 ? `${verdict.dataset.found} ${results.length}` : verdict.dataset.none;
+  const words = results.length > 0 ? verdict.dataset.found : verdict.dataset.none;
   verdict.textContent = box.value.trim() ? words : "";
 }
 
