@@ -13,6 +13,10 @@ from markdown_it.tree import SyntaxTreeNode
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = "docs/README.md"
+CHINESE_INDEX = "docs/zh/manual.md"
+
+# A translation's place is that of its English page, below zh/. These two have other names than their English pages.
+RENAMED = {CHINESE_INDEX: "zh/index.html", "docs/zh/README.md": "zh/repository/index.html"}
 
 # Browsers show or save files of these kinds. Other files, such as LICENSE, get the suffix of plain text.
 KNOWN_SUFFIXES = (".json", ".png", ".svg", ".txt", ".yaml", ".yml")
@@ -48,6 +52,8 @@ def is_page(source: str) -> bool:
 
 
 def place_of(source: str) -> str:
+    if source in RENAMED:
+        return RENAMED[source]
     place = source.removeprefix("docs/") if source.startswith("docs/") else f"repository/{source}"
     if is_page(source):
         folder, name = posixpath.split(place.removesuffix(".md"))

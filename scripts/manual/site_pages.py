@@ -112,7 +112,7 @@ class Pages:
 
     def chinese_part(self) -> Part:
         """Lists the translations in the order of their English pages."""
-        order = ["index", *(name_of(entry.source) for entry in entries_of(self.navigation))]
+        order = ["index", "repository/index", *(name_of(entry.source) for entry in entries_of(self.navigation))]
         names = dict.fromkeys([*(f"zh/{name}" for name in order), *filter(is_chinese, self.sources)])
         sources = [self.sources[name] for name in names if name in self.sources]
         return Part("中文", [Group("", [Entry(self.title_of(source), source) for source in sources])])

@@ -3,13 +3,14 @@
 import json
 
 from docutils import nodes
-from site_map import INDEX, entries_of, place_of
+from site_map import CHINESE_INDEX, INDEX, entries_of, place_of
 from site_pages import Pages
 
 
 def weight_of(source: str) -> float:
     """Most readers ask how to do something. Lists, internals and the changelog name the same words in passing."""
-    return 0.6 if source in (INDEX, "CHANGELOG.md", "docs/commands.md") or source.startswith("docs/internals/") else 1
+    lists = (INDEX, CHINESE_INDEX, "CHANGELOG.md", "docs/commands.md")
+    return 0.6 if source in lists or source.startswith("docs/internals/") else 1
 
 
 def text_of(section: nodes.section) -> str:

@@ -1,5 +1,5 @@
 // Ranks the manual's pages for a question in English or Chinese, with BM25. A page need not have every word.
-// stemmer.js defines EnglishStemmer, and search-sections.js defines PAGES.
+// stemmer.js defines EnglishStemmer, synonyms.js defines SYNONYMS, and search-sections.js defines PAGES.
 "use strict";
 
 /** Words that say nothing about a question's subject. The manual seldom has some of them, so they would weigh most. */
@@ -12,12 +12,12 @@ const CHINESE_FILLERS = /为什么|怎么办|怎么样|怎么|怎样|如何|什�
 /** How much a term counts in each field of a page, against once in its text. */
 const [TITLE, CONTENTS, HEADING] = [12, 4, 4];
 /** How much a term of the question counts, against a word. Two neighbouring words form a pair. */
-const [PAIR, CHINESE_CHARACTER, WORD_START] = [0.5, 0.2, 0.5];
+const [NAME, PAIR, CHINESE_CHARACTER, WORD_START, SYNONYM] = [3, 0.5, 0.2, 0.5, 0.7];
 /** BM25's usual constants: how soon repetition stops counting, and how much a long text is discounted. */
 const [K1, B] = [1.2, 0.75];
 const [RESULTS_MAX, SECTIONS_MAX, EXCERPT_CHARACTERS] = [20, 2, 180];
 
-const TOKENS = /\p{Script=Han}+|[a-z0-9]+(?:[_.][a-z0-9]+)*/giu;
+const TOKENS = /\p{Script=Han}+|[a-z0-9]+(?:[_.-][a-z0-9]+)*/giu;
 const isChinese = (text) => /\p{Script=Han}/u.test(text);
 
 const stemmer = new EnglishStemmer();
@@ -30,7 +30,7 @@ function stem(word) {
 
 /**
  * Returns the terms of a text, each with its weight and position. Chinese has no spaces, so each two neighbouring
- * characters count as a word. A name such as `segment_size` counts as a whole and by its parts.
+ * characters count as a word. A name such as `data_dir` or "fail-over" counts by its parts, and as one word.
  */
 function termsOf(text) {
   const terms = [];
@@ -44,9 +44,8 @@ function termsOf(text) {
       previous = "";
       continue;
     }
-    const name = token.toLowerCase();
-    const words = name.split(/[_.]/);
-    if (words.length > 1) terms.push({ term: name, weight: 1, at, length: 0 });
+    const words = token.toLowerCase().split(/[_.-]/);
+    if (words.length > 1) terms.push({ term: stem(words.join("")), weight: NAME, at, length: 0 });
     let start = at;
     for (const word of words) {
       if (!FILLERS.has(word)) {
@@ -104,6 +103,10 @@ for (const page of PAGES) {
 function understand(question) {
   const terms = termsOf(question.normalize("NFKC").replace(CHINESE_FILLERS, " "));
   const asked = new Map(terms.map(({ term, weight }) => [term, weight]));
+  for (const [word, meaning] of Object.entries(SYNONYMS)) {
+    if (isChinese(word) ? !question.includes(word) : !asked.has(stem(word))) continue;
+    for (const { term, weight } of termsOf(meaning)) if (!asked.has(term)) asked.set(term, weight * SYNONYM);
+  }
   for (const start of question.toLowerCase().match(/[a-z]{3,}/g) ?? []) {
     if (FILLERS.has(start) || PAGES.some((page) => page.bag.counts.has(stem(start)))) continue;
     for (const [word, term] of stems) if (word.startsWith(start) && !asked.has(term)) asked.set(term, WORD_START);
