@@ -59,7 +59,7 @@ if [ -n "${LEDGERMQ_BIN:-}" ]; then
     built=$(from_caller "$LEDGERMQ_BIN")
     [[ -f $built && -x $built ]] || fail "LEDGERMQ_BIN names $built, which is not a program"
 else
-    build_for_architecture packaged
+    build_for_architecture optimised
 fi
 
 umask 022

@@ -7,7 +7,7 @@
 #
 #   --arch NAME      builds for this architecture (this machine's). Give it twice for both
 #   --out DIR        the folder, which must be new or empty ($CARGO_TARGET_DIR/ledgermq-VERSION)
-#   --quick          a trial: builds a hardly optimised program, in less than half the time
+#   --quick          a trial: builds a lightly optimised program, in less than half the time
 #   --program FILE   packs this program of these sources, instead of building one
 #
 # scripts/release-test.sh tests the folder. More: docs/internals/releasing.md.
@@ -20,7 +20,7 @@ cd "$(dirname "$0")/.."
 from_caller() { (cd "$caller" && realpath -m -- "$1"); }
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
-out="$CARGO_TARGET_DIR/ledgermq-$version" profile=packaged given='' architectures=()
+out="$CARGO_TARGET_DIR/ledgermq-$version" build=optimised given='' architectures=()
 while [ $# -gt 0 ]; do
     case "$1" in
         --arch)
@@ -38,7 +38,7 @@ while [ $# -gt 0 ]; do
             [[ -f $given && -x $given ]] || fail "--program needs an executable file, not '${2:-}'"
             shift
             ;;
-        --quick) profile=dev ;;
+        --quick) build=quick ;;
         -h | --help)
             usage scripts/release.sh
             exit 0
@@ -94,12 +94,12 @@ make_crates() {
 
 # make_image PROGRAM FOLDER: writes the archive for `docker load`. FOLDER keeps the image's files.
 make_image() {
-    local tag="ledgermq:$version" archive="$work/image.tar"
+    local archive="$work/image.tar" image
     local buildah=(buildah --root "$2/layers" --runroot "$2/state" --storage-driver vfs)
     docker/files.sh "$1" "$2/context"
-    "${buildah[@]}" build --quiet --pull-never --isolation chroot --format docker --platform "linux/$architecture" \
-        --timestamp "$SOURCE_DATE_EPOCH" --identity-label=false --target given --tag "$tag" --file Dockerfile "$2/context" >/dev/null
-    "${buildah[@]}" push --quiet "$tag" "docker-archive:$archive:$tag"
+    image=$("${buildah[@]}" build --quiet --pull-never --isolation chroot --format docker --platform "linux/$architecture" \
+        --timestamp "$SOURCE_DATE_EPOCH" --identity-label=false --target given --file Dockerfile "$2/context")
+    "${buildah[@]}" push --quiet "$image" "docker-archive:$archive:ledgermq:$version"
     "${buildah[@]}" rmi --all >/dev/null
     gzip -n <"$archive" >"$files/ledgermq-$version-image-$architecture.tar.gz"
     rm "$archive"
@@ -108,7 +108,7 @@ make_image() {
 # Makes the files of the architecture in use.
 make_programs() {
     local tarball="ledgermq-$version-linux-$processor" unpacked="$work/$architecture" built=$given said
-    [ -n "$built" ] || build_for_architecture "$profile"
+    [ -n "$built" ] || build_for_architecture "$build"
     said=$("${emulator[@]}" "$built" --version) || fail "$built is not a program for $architecture"
     [[ $said != *planted-bugs* ]] || fail "$built has planted bugs: build it without the feature planted-bugs"
     [[ "$said " == "ledgermq $version "* ]] || fail "$built is $said, but these sources are of $version"

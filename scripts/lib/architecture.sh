@@ -2,7 +2,7 @@
 # scripts/lib/setup.sh, in the repository's root:
 #
 #   use_architecture arm64
-#   build_for_architecture packaged     # sets $built
+#   build_for_architecture optimised    # sets $built
 #   "${emulator[@]}" "$built" --version
 # shellcheck shell=bash
 # shellcheck disable=SC2034,SC2154 # Its callers read its variables, and scripts/lib/setup.sh sets $missing.
@@ -42,28 +42,31 @@ use_architecture() {
     install_missing
 }
 
-# build_for_architecture dev|packaged: builds with that profile of cargo, and sets $built.
+# build_for_architecture optimised|quick: builds the program, and sets $built. An optimised program
+# has cargo's profile `packaged`.
 build_for_architecture() {
-    local profile=$1 rocksdb=optimised folder=$CARGO_TARGET_DIR
-    [ "$profile" != dev ] || rocksdb=quick
-    if [ -z "$tool_prefix" ]; then
-        (setup_build "$rocksdb" && cargo build --locked --profile "$profile" -p ledgermq) || fail "the program does not build"
-    else
-        cross_build "$profile" "$rocksdb" || fail "the program does not build for $architecture"
-        folder+="/$rust_target"
-    fi
-    built="$folder/${profile/#dev/debug}/ledgermq"
+    local folder=packaged
+    [ "$1" = optimised ] || folder=debug
+    compile_for_architecture "$1" || fail "the program does not build for $architecture"
+    built="$CARGO_TARGET_DIR/${rust_target:+$rust_target/}$folder/ledgermq"
 }
 
-# cross_build PROFILE optimised|quick
-cross_build() (
-    need_command "${tool_prefix}g++" "g++-${processor/_/-}-linux-gnu"
-    # A library that the caller has named is one for this machine.
-    unset ROCKSDB_LIB_DIR
-    setup_build "$2" "$tool_prefix"
-    if [ ! -d "$(rustc --print target-libdir --target "$rust_target")" ]; then
+# Runs in a shell of its own, so that the next architecture does not get this one's RocksDB.
+compile_for_architecture() (
+    options=()
+    if [ -n "$rust_target" ]; then
+        need_command "${tool_prefix}g++" "g++-${processor/_/-}-linux-gnu"
+        # A library that the caller has named is one for this machine.
+        unset ROCKSDB_LIB_DIR
+        options=(--target "$rust_target" --config "target.$rust_target.linker='${tool_prefix}gcc'")
+    fi
+    setup_build "$1" "$tool_prefix"
+    if [ -n "$rust_target" ] && [ ! -d "$(rustc --print target-libdir --target "$rust_target")" ]; then
         rustup target add "$rust_target" || fail "install Rust's standard library for $rust_target"
     fi
-    cargo build --locked --profile "$1" -p ledgermq --target "$rust_target" \
-        --config "target.$rust_target.linker='${tool_prefix}gcc'"
+    if [ "$1" = quick ]; then
+        build_lightly_optimised "${options[@]}"
+    else
+        cargo build --locked --profile packaged -p ledgermq "${options[@]}"
+    fi
 )

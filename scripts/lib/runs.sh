@@ -32,15 +32,10 @@ ignored_tests() {
 # chosen RUN: prints the names of the chosen tests of this run. Fails if there is none.
 chosen() { sed -n "s/^$1 //p" "$work/ignored" | grep -Ff "$work/names"; }
 
-# The crates that handle each message, and that the tests' build leaves unoptimised.
-SERVER_CRATES=(archive broker broker-clients broker-control broker-server client connection gateway namesrv net node security)
-
 # Builds the program of the drills, with the planted bugs. Its servers are lightly optimised, because
 # the drills would otherwise spend most of their time waiting for a processor.
 build_for_drills() {
-    local crate optimised=()
-    for crate in "${SERVER_CRATES[@]}"; do optimised+=(--config "profile.dev.package.ledgermq-$crate.opt-level=1"); done
-    cargo build --locked --all-features -p ledgermq "${optimised[@]}" && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$LEDGERMQ_BIN"
+    build_lightly_optimised --all-features && cp "$CARGO_TARGET_DIR/debug/ledgermq" "$LEDGERMQ_BIN"
 }
 
 # Builds with cargo's profile $cargo_profile, or else with `release`.

@@ -87,6 +87,17 @@ setup_build() {
     setup_rocksdb "$@"
 }
 
+# The crates that handle each message, and that the profile `dev` leaves unoptimised.
+SERVER_CRATES=(archive broker broker-clients broker-control broker-server client connection gateway namesrv net node security)
+
+# build_lightly_optimised CARGO_OPTION...: builds the program with the profile `dev`, but optimises
+# its servers a little.
+build_lightly_optimised() {
+    local crate optimised=()
+    for crate in "${SERVER_CRATES[@]}"; do optimised+=(--config "profile.dev.package.ledgermq-$crate.opt-level=1"); done
+    cargo build --locked -p ledgermq "${optimised[@]}" "$@"
+}
+
 # Keeps cargo from taking a build of other sources for a build of these. All sources share the target
 # folder, and cargo compares only the times of files.
 setup_clone() {
