@@ -11,7 +11,7 @@ parser = runner.parser(__doc__)
 add = parser.add_argument
 add("--program", type=executable, metavar="PATH", help="program to measure (built from this clone)")
 add("--count", type=int, metavar="N", help="number of topics, and of consumer groups (10000)")
-add("--turns", type=int, metavar="N", help="turns of each case (5)")
+add("--turns", type=int, metavar="N", help="turns of each case (3)")
 add("--seconds", dest="turn_s", type=int, help="length of a turn (40)")
 add("--dir", type=Path, help="folder for the cluster's data (/var/tmp)")
 add("--base-port", type=int, metavar="PORT", help="first of 100 ports (27000)")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs `scripts/measure.py shapes`, or some of its parts.
+"""Runs `scripts/measure.py shapes` with further parts, or only some parts.
 
 It compares LedgerMQ with itself in other shapes of the cluster and of the load. The part `backlog` needs 20 GiB
 of free disk. That part also needs root, because it limits the nodes' memory.
@@ -22,4 +22,4 @@ options = vars(parser.parse_args())
 parts = tuple(options.pop("parts"))
 if unknown := set(parts) - set(PARTS):
     parser.error(f"'{min(unknown)}' is not one of {', '.join(PARTS)}")
-runner.run(Shapes(parts=parts, **options))
+runner.run(Shapes(parts=parts or tuple(PARTS), **options))

@@ -1,7 +1,7 @@
 """The parts of scripts/measure.py.
 
-runner -> a measurement -> lab -> report -> page
-(checks)  (loads, turns)   (servers) (tables) (the result file, docs/performance.md)
+runner -> a measurement -> lab ----> report -> entries ---------> page
+(checks)  (loads, turns)   (servers) (tables)  (the result file)  (the README and the manual)
 
-The measurements are sending, shapes, failover, java_failover, console, migration, history and grpc.
+scripts/measure.py lists the measurements.
 """

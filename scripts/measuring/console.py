@@ -14,19 +14,27 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any, ClassVar
 
 import clusters
 
 from .lab import Lab
 from .measurement import Measurement
 from .processes import memory_mib, say, watch_processor
-from .report import Report, Row, median_and_range, number
-from .turns import TURNS, alternate
+from .report import Report, Row, median_and_range, number, without_range
+from .turns import alternate
 
 METHOD = """\
 A cluster of three Raft groups has users, {count:,} topics and as many consumer groups. Each consumer group lags by
 one message in a topic of its own. A browser is a thread that loads a page once a second, as the console's script
-does. {teams} teams own equal shares of the names. Each figure is the median of {turns} turns, with its range. The cases with and without browsers alternate."""
+does. {teams} teams own equal shares of the names. Each figure is the median of {turns} turns, with its range.
+The cases with and without browsers alternate."""
+
+HEADLINES = {
+    "memory": "The console's peak memory, MiB",
+    "unwatched": "Idle servers with 0 browsers, processor ms/s",
+    "watched": "Idle servers with 20 browsers, processor ms/s",
+}
 
 SEND_MESSAGE, CREATE_TOPICS, CREATE_CONSUMER_GROUPS, RESET_OFFSETS = 10, 18, 225, 91006
 NAMES_PER_REQUEST = 250
@@ -60,9 +68,11 @@ def group_name(n: int) -> str:
 @dataclass
 class Console(Measurement):
     NAME = "console"
+    REHEARSAL: ClassVar[dict[str, Any]] = {"count": 100, "turns": 1, "turn_s": 1}
 
     count: int = 10_000
-    turns: int = TURNS
+    turns: int = 3
+    # The console counts a large cluster only a few times a minute. A short turn would count by chance.
     turn_s: int = 40
 
     def measure(self, report: Report) -> None:
@@ -72,10 +82,12 @@ class Console(Measurement):
             site = Site(lab.start(3, "--secure"))
             say("filling the cluster")
             site.fill(self.count)
-            for part in (page_rows, team_rows, idle_rows, send_rows):
+            for part in (page_rows, team_rows, idle_rows):
                 say(f"measuring {part.__name__.removesuffix('_rows')}")
                 rows += part(site, self)
             rows.append(["The console's peak memory, MiB", number(site.console_peak_mib())])
+        medians = {title: without_range(cell) for title, cell in rows}
+        report.headlines = {name: medians[title] for name, title in HEADLINES.items()}
 
 
 class Site:
@@ -227,20 +239,6 @@ def idle_rows(site: Site, options: Console) -> list[Row]:
             time.sleep(options.turn_s)
             return 1000 * read_servers_s() / options.turn_s
 
-    counts = (0, 2, 20)
+    counts = (0, 20)
     costs = alternate(*(partial(cost_ms_per_s, count) for count in counts), count=options.turns)
     return [[f"Idle servers with {n} browsers, processor ms/s", median_and_range(it)] for n, it in zip(counts, costs)]
-
-
-def send_rows(site: Site, options: Console) -> list[Row]:
-    def rate(browser_count: int) -> float:
-        with open_browsers(site, browser_count):
-            return float(site.cluster.bench_window(f"produce --topic Load --duration {options.turn_s}")["per_second"])
-
-    alone, watched = alternate(partial(rate, 0), partial(rate, 20), count=options.turns)
-    figures = {
-        "Sends with 0 browsers, messages/s": alone,
-        "Sends with 20 browsers, messages/s": watched,
-        "Sends with 20 browsers, % of those with none": [100 * case / base for case, base in zip(watched, alone)],
-    }
-    return [[name, median_and_range(values)] for name, values in figures.items()]

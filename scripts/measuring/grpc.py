@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any, ClassVar
 
 import clusters
 from clusters import DEFAULT_TOPIC, LedgerMq, until
@@ -34,9 +35,8 @@ from .report import Report, Table, table
 from .rocketmq import RocketMqProxies
 
 METHOD = """\
-Each system has three nodes and one Raft group, and the official Java gRPC client drives it. A rate is the median of
-three windows. A longer warm-up may improve RocketMQ's rates.
-[The gRPC comparison](docs/internals/grpc-comparison.md) has the method."""
+The warm-up lasts {warm_up_s:g} s for LedgerMQ, and {rocketmq_warm_up_s:g} s for RocketMQ.
+A window lasts {window_s:g} s. A longer warm-up may improve RocketMQ's rates."""
 
 # The manual's rows: the title, and the case and name of the figure.
 PUBLISHED = {
@@ -44,8 +44,17 @@ PUBLISHED = {
     "The same sends through a follower": ("send via follower", "per_second"),
     "Messages/s received and acknowledged at the leader": ("receive", "per_second"),
     "The same receives through a follower": ("receive via follower", "per_second"),
+    "Sends per processor second": ("send", "per_processor_second"),
+    "Acknowledged receives per processor second": ("receive", "per_processor_second"),
+    "p99 of a send, µs": ("send", "p99_us"),
+    "p99 of a receive with its acknowledgements, µs": ("receive", "p99_us"),
+    "The JIT compilers' share of the servers' time during sends, %": ("send", "server_jit_percent"),
     "Kills of the leader": ("fail-over", "kills"),
+    "Median pause of sends after a kill, ms": ("fail-over", "median_send_gap_ms"),
     "Worst pause of sends after a kill, ms": ("fail-over", "worst_send_gap_ms"),
+    "Worst pause of receives after a kill, ms": ("fail-over", "worst_receive_gap_ms"),
+    "Receipts that are held across a kill": ("fail-over", "receipts"),
+    "Those receipts that are accepted": ("fail-over", "receipts_accepted"),
     "Lost messages": ("fail-over", "lost"),
 }
 
@@ -91,22 +100,30 @@ class Grpc(Measurement):
     """Leaves this process in a network namespace without a way out. No other measurement can build after it."""
 
     NAME = "grpc"
+    REHEARSAL: ClassVar[dict[str, Any]] = {"window_s": 0.5, "warm_up_s": 20, "kills": 2, "rocketmq_warm_up_s": 20}
 
     with_ledgermq: bool = True
     with_rocketmq: bool = True
-    window_s: float = 5
-    warm_up_s: float = 45
-    kills: int = 50
+    # The sends must leave a backlog for all windows of receives.
+    window_s: float = 3
+    warm_up_s: float = 60
+    kills: int = 20
     rocketmq_warm_up_s: float = 180
-    rocketmq_kills: int = 5
+    # Each kill of RocketMQ's leader takes minutes.
+    rocketmq_kills: int = 0
 
     def measures_ledgermq(self) -> bool:
         return self.with_ledgermq
 
-    def measure(self, report: Report) -> None:
-        build = programs.maven_build("tests/grpc/bench", "grpc-bench")
+    def prepare(self) -> None:
+        build_client()
         if self.with_rocketmq:
             programs.rocketmq()
+
+    def measure(self, report: Report) -> None:
+        # No build can download inside the namespace.
+        self.prepare()
+        build = build_client()
         enter_network_namespace()
         results: Results = {}
         # The data is the only evidence of a lost message.
@@ -117,8 +134,9 @@ class Grpc(Measurement):
             if self.with_rocketmq:
                 plan = Plan(self.rocketmq_warm_up_s, self.rocketmq_kills, calm_s=12, hold_s=180)
                 results[RocketMqProxies.name] = measure(RocketMqProxies(lab), plan, build, lab)
-            report.method = [METHOD]
+            report.method = [METHOD.format_map(vars(self))]
             report.figures = [side_by_side(results, PUBLISHED)]
+            report.headlines = headlines(results)
             report.details = [side_by_side(results, all_rows(results))]
             if self.json:
                 self.json.write_text(json.dumps(results, indent=1))
@@ -137,6 +155,10 @@ class Java(JavaConsole):
         command += ["-Drocketmq.log.level=ERROR", *class_path(build)]
         command += [f"io.ledgermq.bench.{program}", ";".join(system.access_points()), topic]
         super().__init__(command, lab.folder / f"{system.name}-{topic}.log", lab.cleanup)
+
+
+def build_client() -> Path:
+    return programs.maven_build("tests/grpc/bench", "grpc-bench")
 
 
 def await_all_nodes(system: System) -> int:
@@ -270,6 +292,18 @@ def measure(system: System, plan: Plan, build: Path, lab: Lab[Grpc]) -> dict[str
     # The figures must survive a failure of the other system.
     say(f"{system.name}: {json.dumps(results)}")
     return results
+
+
+def headlines(results: Results) -> dict[str, str]:
+    figures = {}
+    for system, cases in results.items():
+        for case in (*THREADS, *(f"{load} via follower" for load in THREADS)):
+            # A backlog that ends too soon leaves a case without figures.
+            rate = f"{cases[case]['per_second']:,.0f}" if case in cases else "-"
+            figures[f"{system}.{case}".lower().replace(" ", "-")] = rate
+    if seen := results.get(LedgerMq.name, {}).get("fail-over"):
+        figures |= {"kills": str(seen["kills"]), "worst-pause": f"{seen['worst_send_gap_ms'] / 1000:.2f}"}
+    return figures
 
 
 def all_rows(results: Results) -> dict[str, tuple[str, str]]:

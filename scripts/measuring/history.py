@@ -11,35 +11,45 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from itertools import product
+from typing import Any, ClassVar
 from xml.etree import ElementTree
 
 import clusters
 
+from . import programs
 from .lab import PORTS_PER_CLUSTER, Lab, await_start, require_running
 from .measurement import Measurement
 from .processes import Figures, memory_mib, watch_processor
 from .report import Report, Row
-from .turns import TURNS, alternate, compare_in_parts, row
+from .turns import alternate, compare_in_parts, row, sides
 
 METHOD = """\
 Each cluster has three nodes, one Raft group and no users. Its store is SeaweedFS on the same processors and the
-same disk. `ledgermq bench` sends random bodies to a topic that is kept for ever. A figure is the median of five
+same disk. `ledgermq bench` sends random bodies to a topic that is kept for ever. A figure is the median of {turns}
 alternating turns, with its range.
 
 The rows with curl show what the machine allows. There, the cluster has no store, and curl uploads as many bytes
-beside it. The machine's speed can drift between two turns by more than the store costs. Five further turns
+beside it. The machine's speed can drift between two turns by more than the store costs. As many further turns
 therefore load both clusters at once, so that the drift and the store's own work slow both down alike.
 
-Each node then starts five times at two sizes of the history. Memory leaves out the mapped log. In the end, the
+Each node then starts {turns} times at two sizes of the history. Memory leaves out the mapped log. In the end, the
 Rust client replays messages that only the store has. The base of a replay is curl, with ranged reads."""
+
+HEADLINES = {
+    "cost": ("64 × 1, both at once", "% per turn"),
+    "rate": ("64 × 1: backup and history", "messages/s"),
+    "replay": ("A replay of", "MB/s"),
+    "small-pulls": ("A replay in pulls", "MB/s"),
+}
 
 MIB = 1 << 20
 BODY_BYTES = 1024
 TOPIC = "kept"
 
-# The README's loads, with the number of messages in one turn.
 BATCHES = "--in-flight 16 --batch 32"
-LOADS = {"64 × 1": ("--in-flight 64", 220_000), "16 × 32": (BATCHES, 660_000)}
+
+# The loads of the part `cost`, with the number of messages in one turn.
+LOADS = {"64 × 1": ("--in-flight 64", 220_000)}
 
 # The default size of a segment. Smaller segments give smaller packs, and shorter reads.
 SEGMENT_MIB = 64
@@ -68,14 +78,20 @@ PIECE_BYTES, PIECES_AT_A_TIME = 8 * MIB, 4
 class History(Measurement):
     NAME = "history"
     PORT_COUNT = 3 * PORTS_PER_CLUSTER
+    REHEARSAL: ClassVar[dict[str, Any]] = {"shrink": 16, "turns": 1}
 
     only: str | None = None
     # Divides all sizes, for a trial.
     shrink: int = 1
+    turns: int = 3
+
+    def prepare(self) -> None:
+        programs.shell("setup_seaweedfs >&2 || fail 'SeaweedFS cannot be installed: put micromamba or weed into PATH'")
 
     def measure(self, report: Report) -> None:
-        report.method = [METHOD]
-        compare_in_parts(self, {name: part for name, part in PARTS.items() if self.only in (None, name)}, report)
+        report.method = [METHOD.format(turns=self.turns)]
+        parts = {name: part for name, part in PARTS.items() if self.only in (None, name)}
+        report.headlines = sides(compare_in_parts(self, parts, report), HEADLINES)
 
 
 class Bucket:
@@ -207,12 +223,13 @@ def cost(lab: Lab[History]) -> Iterator[Row]:
             partial(send, stored, load, count),
             partial(send, plain, load, count),
             partial(send_beside_uploads, plain, bucket, load, count, each_bytes),
+            count=lab.options.turns,
         )
         for figure in ("node µs", "messages/s"):
             yield row(f"{name}: backup and history, no store", figure, case, base)
             yield row(f"{name}: no store with curl's uploads, no store", figure, bound, base)
         yield row(f"{name}: uploads per message, one body", "bytes", case, [{"bytes": BODY_BYTES}])
-        pairs = [send_to_both(stored, plain, load, count) for _ in range(TURNS)]
+        pairs = [send_to_both(stored, plain, load, count) for _ in range(lab.options.turns)]
         case, base = ([pair[side] for pair in pairs] for side in (0, 1))
         for figure in ("node µs", "% per turn"):
             yield row(f"{name}, both at once: backup and history, no store", figure, case, base)
@@ -245,7 +262,7 @@ def restart(cluster: clusters.LedgerMq, number: int) -> Figures:
     }
 
 
-def fill_and_restart(both: list[clusters.LedgerMq], count: int) -> list[list[Figures]]:
+def fill_and_restart(both: list[clusters.LedgerMq], count: int, turns: int) -> list[list[Figures]]:
     """Sends to each cluster, and restarts every node several times. Returns each cluster's figures per start."""
     loaded_mib = []
     for cluster in both:
@@ -253,7 +270,7 @@ def fill_and_restart(both: list[clusters.LedgerMq], count: int) -> list[list[Fig
         loaded_mib.append([heap_mib(node) for node in cluster.node_pids()])
     starts: list[list[Figures]] = [[] for _ in both]
     # The clusters alternate, so that the machine's drift slows both down alike.
-    for _, node, side in product(range(TURNS), range(len(both[0].node_pids())), range(len(both))):
+    for _, node, side in product(range(turns), range(len(both[0].node_pids())), range(len(both))):
         starts[side].append({"MiB after the load": loaded_mib[side][node]} | restart(both[side], node + 1))
     for cluster in both:
         cluster.spread_leaders()
@@ -296,7 +313,7 @@ def growth(lab: Lab[History]) -> Iterator[Row]:
     bucket, count, log_mib = Bucket(lab), HISTORY_MESSAGES // lab.options.shrink, 2 * SEGMENT_MIB
     stored, plain = (start(lab, log_mib, store) for store in (bucket, None))
     # A node also grows without a history, until its buffers and caches are full.
-    sizes = [fill_and_restart([stored, plain], added) for added in (count, 9 * count)]
+    sizes = [fill_and_restart([stored, plain], added, lab.options.turns) for added in (count, 9 * count)]
     for name, small, large in zip(("with a history", "without a store"), *sizes):
         what, first_round = f"A node {name} after {10 * count:,} messages, after {count:,}", len(stored.node_pids())
         for figure in small[0]:
@@ -304,7 +321,7 @@ def growth(lab: Lab[History]) -> Iterator[Row]:
         yield row("The same, for each node's first start", "start ms", large[:first_round], small[:first_round])
     push_out_of_log(stored, log_mib * MIB // lab.options.shrink, 10 * count)
     replays = [partial(replay, stored, bucket, 10 * count, batch) for batch in (PULL_BATCH, SMALL_PULL_BATCH)]
-    turns, small_pulls, ranged = alternate(*replays, bucket.read_packs)
+    turns, small_pulls, ranged = alternate(*replays, bucket.read_packs, count=lab.options.turns)
     what = f"A replay of {clusters.QUEUES} queues in pulls of {PULL_BATCH}, as many concurrent reads of 4 MiB"
     yield row(what, "MB/s", turns, ranged)
     for figure, name in (("fetched", "in bytes from the store"), ("bound", "if the nodes took no processor time")):

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
+from typing import Any, ClassVar
 
 import clusters
 from clusters import LedgerMq, until
@@ -113,6 +114,7 @@ class Kill:
 @dataclass
 class JavaFailover(Measurement):
     NAME = "java-failover"
+    REHEARSAL: ClassVar[dict[str, Any]] = {"kills": 2}
 
     base_port: int = 38000
     rocketmq_script: str | None = None
@@ -126,8 +128,11 @@ class JavaFailover(Measurement):
     def measures_ledgermq(self) -> bool:
         return not self.rocketmq_script
 
+    def prepare(self) -> None:
+        build_client()
+
     def measure(self, report: Report) -> None:
-        build = programs.maven_build("tests/java", "java-failover", f"-Dclient.version={CLIENT_VERSION}")
+        build = build_client()
         with Lab(self) as lab:
             system = ScriptedRocketMq(self.rocketmq_script, lab) if self.rocketmq_script else lab.start(self.groups)
             for name in await_leaders(system, clusters.DEFAULT_TOPIC):
@@ -188,6 +193,10 @@ class JavaFailover(Measurement):
             silence = {**summary_ms, "all": [round(each) for each in silences_ms]}
             figures = {**setup, **counts, "silence_ms": silence, "first_errors": errors[:3]}
             self.json.write_text(json.dumps(figures, indent=1))
+
+
+def build_client() -> Path:
+    return programs.maven_build("tests/java", "java-failover", f"-Dclient.version={CLIENT_VERSION}")
 
 
 def await_leaders(system: System, topic: str) -> dict[str, str]:

@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass, fields
 from functools import cached_property
 from pathlib import Path
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from . import programs
 from .report import Report
@@ -18,14 +18,23 @@ class Measurement(ABC):
     NAME: ClassVar[str]
     # The number of ports that the servers use, from `base_port` on.
     PORT_COUNT: ClassVar[int] = 100
+    # The smallest options that still reach every figure.
+    REHEARSAL: ClassVar[dict[str, Any]] = {}
 
     program: Path | None = None
     # The build profile of `program`. The program itself cannot tell it.
     profile: str | None = None
     released: Path | None = None
+    # The manual shows one release, and the build of another one takes long.
+    with_released: bool = True
+    # The executable of the system tests.
+    test_program: Path | None = None
     dir: Path = Path("/var/tmp")
     base_port: int = 27000
     json: Path | None = None
+
+    def prepare(self) -> None:
+        """Builds what the measurement needs. A missing tool then ends a long run at its start."""
 
     @abstractmethod
     def measure(self, report: Report) -> None:

@@ -6,23 +6,31 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any, ClassVar
 
 import clusters
 
 from . import programs, rocketmq
 from .lab import HOST, PORTS_PER_CLUSTER, Lab
 from .measurement import Measurement
-from .processes import class_path, say, watch_processor
-from .report import Report, Row, median_and_range, number
-from .turns import TURNS
+from .processes import class_path, memory_mib, say, watch_processor
+from .report import Report, Row, median_and_range, number, without_range
 
 METHOD = """\
 One broker of RocketMQ {version} holds {count:,} messages of 1 KiB in 8 queues. The official Java push consumer and
 `admin link create` read them in turn, after one turn each that warms the source up. The target has three nodes,
 three Raft groups, users and TLS, and is new in each turn. A second target has one node, so that no further replicas
-share the processors. Each figure is the median of {turns} turns, with its range. The last two rows are single copies."""
+share the processors. Each figure is the median of {turns} turns, with its range.
+The last two rows are single copies."""
+
+HEADLINES = {
+    "copy": "Copy, messages/s",
+    "consumer": "Java consumer, messages/s",
+    "memory": "The copy's peak memory, MiB",
+}
 
 TOPIC, QUEUES = "Backlog", 8
 LARGE_BYTES, SMALL_BYTES = 1024, 100
@@ -33,9 +41,14 @@ REPLICAS, DISK_SAMPLE_MIB = 3, 1024
 class Migration(Measurement):
     NAME = "migration"
     PORT_COUNT = 2 * PORTS_PER_CLUSTER
+    REHEARSAL: ClassVar[dict[str, Any]] = {"count": 10_000, "turns": 1}
 
     count: int = 1_000_000
-    turns: int = TURNS
+    turns: int = 3
+
+    def prepare(self) -> None:
+        programs.rocketmq()
+        programs.generator()
 
     def measure(self, report: Report) -> None:
         version = programs.jar_version(programs.rocketmq(), "rocketmq-broker")
@@ -44,6 +57,8 @@ class Migration(Measurement):
         for part in (rate_rows, memory_rows):
             with Lab(self) as lab:
                 rows += part(Source(lab), self)
+        medians = {title: without_range(cell) for title, cell in rows}
+        report.headlines = {name: medians[title] for name, title in HEADLINES.items()}
 
 
 @dataclass
@@ -64,12 +79,24 @@ def measured(command: list[str], source: "Source", nodes: list[int]) -> tuple[Tu
     read_nodes_s = watch_processor(nodes)
     with tempfile.TemporaryFile() as output:
         reader = subprocess.Popen([*clusters.TIED, *command], stdout=output)
+        peak_mib = await_end(reader.pid)
         _, status, usage = os.wait4(reader.pid, 0)
         if status != 0:
             sys.exit(f"error: {' '.join(command)} has failed")
         seconds, reader_s = time.monotonic() - began, usage.ru_utime + usage.ru_stime
         output.seek(0)
-        return Turn(seconds, read_source_s(), reader_s, read_nodes_s(), usage.ru_maxrss / 1024), output.read()
+        return Turn(seconds, read_source_s(), reader_s, read_nodes_s(), peak_mib), output.read()
+
+
+def await_end(pid: int) -> float:
+    """Returns a child's peak memory. The peak of wait4(2) would include this script, which grows in a long run."""
+    peak_mib = 0.0
+    while not os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+        # A process that is ending has no memory any more.
+        with suppress(IndexError):
+            peak_mib = memory_mib(pid, "VmHWM")
+        time.sleep(0.01)
+    return peak_mib
 
 
 class Source:
@@ -160,7 +187,7 @@ def rate_rows(source: Source, options: Migration) -> list[Row]:
 
 def memory_rows(source: Source, options: Migration) -> list[Row]:
     rows = []
-    for count in (options.count, 10 * options.count):
+    for count in (options.count // 5, 2 * options.count):
         source.fill(count - source.count, SMALL_BYTES)
         peak_mib = source.copy().peak_mib
         rows.append([f"Peak memory for {count:,} messages of {SMALL_BYTES} bytes, MiB", number(peak_mib)])

@@ -18,6 +18,10 @@ Figures = dict[str, float]
 FIXED_JIT = "-XX:-UseDynamicNumberOfCompilerThreads"
 
 
+class Interrupted(SystemExit):
+    """Ends the whole run. Any other failure ends only its measurement."""
+
+
 def say(text: str) -> None:
     print(f"{time.strftime('%T')} {text}", file=sys.stderr, flush=True)
 
@@ -39,7 +43,7 @@ def unwinding_on_signals() -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        sys.exit("error: interrupted")
+        raise Interrupted("error: interrupted") from None
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"error: {error}")
 

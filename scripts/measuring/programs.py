@@ -9,11 +9,13 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import tomllib
 from functools import cache
 from pathlib import Path
 
 import clusters
+
+# The cargo profile of the packages.
+PROFILE = "packaged"
 
 NATS_VERSION = "2.15.3"
 ROCKETMQ_PROJECT = "tests/rocketmq-proxy"
@@ -23,6 +25,7 @@ def build_folder(name: str) -> Path:
     return Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/ledgermq/target")) / name
 
 
+@cache
 def maven_build(project: str, name: str, *options: str) -> Path:
     """Builds the Maven project in a folder of the repository, and returns the folder of the build."""
     build = build_folder(name)
@@ -51,23 +54,32 @@ def executable(text: str) -> Path:
 
 @cache
 def current_ledgermq() -> Path:
-    build = "setup_build >&2; cargo build --locked --release -p ledgermq"
-    return Path(shell(f'{build}; say "$CARGO_TARGET_DIR/release/ledgermq"'))
+    build = f"setup_build >&2; cargo build --locked --profile {PROFILE} -p ledgermq"
+    return Path(shell(f'{build}; say "$CARGO_TARGET_DIR/{PROFILE}/ledgermq"'))
+
+
+@cache
+def system_tests() -> Path:
+    """Builds the tests and their clients as scripts/drills.sh does, and returns the executable of tests/tests."""
+    build = "set +e -o pipefail; . scripts/lib/suite.sh; . scripts/lib/runs.sh; begin_run >&2"
+    listing = shell(f'{build}; cargo nextest list "${{everything[@]}}" --list-type binaries-only --message-format json')
+    return Path(json.loads(listing)["rust-binaries"]["ledgermq-tests::system"]["binary-path"])
 
 
 def released_ledgermq() -> Path:
     return Path(shell('setup_build >&2; release_program "$RELEASED_COMMIT" release'))
 
 
-def release_profile() -> str:
+def current_profile() -> str:
     """Describes the settings with which `current_ledgermq` builds."""
-    profile = tomllib.loads((clusters.REPO / "Cargo.toml").read_text()).get("profile", {}).get("release", {})
-    settings = [f"`{key} = {json.dumps(value)}`" for key, value in profile.items() if not isinstance(value, dict)]
-    if "package" in profile:
-        settings.append("other settings for some crates")
-    overrides = [name for name in os.environ if name == "RUSTFLAGS" or name.startswith("CARGO_PROFILE_RELEASE_")]
-    settings += [f"`{name}={os.environ[name]}`" for name in sorted(overrides)]
-    return ", ".join(["`release`", *settings])
+    prefixes = ("RUSTFLAGS", "CARGO_PROFILE_RELEASE_", "CARGO_PROFILE_PACKAGED_")
+    overrides = [f"`{name}={value}`" for name, value in sorted(os.environ.items()) if name.startswith(prefixes)]
+    return ", ".join([f"`{PROFILE}`", *overrides])
+
+
+def checksum(program: Path) -> str:
+    with program.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def version(program: Path) -> str:

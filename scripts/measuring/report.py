@@ -23,6 +23,8 @@ Block = str | Table
 class Report:
     method: list[str] = field(default_factory=list)
     figures: list[Block] = field(default_factory=list)
+    # The figures that the templates cite, by name.
+    headlines: dict[str, str] = field(default_factory=dict)
     chart: Chart | None = None
     # If set, the terminal shows these blocks instead. Only they may have figures of an earlier release.
     details: list[Block] = field(default_factory=list)
@@ -53,6 +55,15 @@ def table_markdown(cells: Table) -> str:
 def median_and_range(values: list[float]) -> str:
     spread = f" ({number(min(values))}–{number(max(values))})" if len(values) > 1 else ""
     return number(statistics.median(values)) + spread
+
+
+def without_range(cell: str) -> str:
+    return cell.split(" (")[0]
+
+
+def seconds(value: float) -> str:
+    """Shows a pause. The tenths of a long pause would be chance."""
+    return f"{value:.{1 if value < 9.95 else 0}f}"
 
 
 def number(value: float) -> str:

@@ -3,12 +3,46 @@
 import argparse
 import math
 import sys
+import time
+import traceback
 from collections.abc import Callable
 
-from . import machine, page, programs
+from . import entries, machine, page, programs
 from .measurement import Measurement
-from .processes import say, unwinding_on_signals
+from .processes import Interrupted, say, unwinding_on_signals
 from .report import Report, markdown
+
+
+def run_all(measurements: list[Measurement], is_trial: bool) -> None:
+    """Goes on after a failure, so that an unattended run loses only the failed measurement."""
+    with unwinding_on_signals():
+        # A broken template should end the run at its start.
+        page.generate()
+        for measurement in measurements:
+            check_options(measurement)
+            if not is_trial and (flaws := flaws_of_setup(measurement)):
+                sys.exit(f"error: {flaws[0]}")
+            measurement.prepare()
+    lines, failed = [], []
+    for measurement in measurements:
+        began = time.monotonic()
+        say(f"the measurement {measurement.NAME} begins")
+        try:
+            run(measurement, is_trial)
+        except Interrupted:
+            raise
+        except SystemExit as failure:
+            print(failure, file=sys.stderr)
+            failed.append(measurement.NAME)
+        except Exception:  # noqa: BLE001
+            traceback.print_exc()
+            failed.append(measurement.NAME)
+        verdict = "FAILED" if measurement.NAME in failed else "ok"
+        lines.append(f"{measurement.NAME:<20}{(time.monotonic() - began) / 60:6.1f} min   {verdict}")
+    print("", *lines, sep="\n", file=sys.stderr)
+    if failed:
+        hint = "" if is_trial else "; --resume runs only those that are not recorded"
+        sys.exit(f"error: these measurements have failed: {', '.join(failed)}{hint}")
 
 
 def run(measurement: Measurement, is_trial: bool = False) -> None:
@@ -23,15 +57,24 @@ def run(measurement: Measurement, is_trial: bool = False) -> None:
             say(f"this run is a trial, and records nothing: {objection}")
         host = machine.description(measurement.dir)
         commit = machine.commit()
+        origin = None if is_trial or objections else origin_of(measurement)
         report = Report()
         try:
             measurement.measure(report)
         finally:
-            origin = f"Measured in a clone at commit {commit}. The machine has {host}."
-            print(markdown([origin, *(report.details or [*report.method, *report.figures])]), flush=True)
+            heading = f"Measured in a clone at commit {commit}. The machine has {host}."
+            print(markdown([heading, *(report.details or [*report.method, *report.figures])]), flush=True)
         # A measurement may have left out a part that this machine cannot run.
-        if not is_trial and not objections + objections_to_recording(measurement):
-            record(measurement, report, host, commit)
+        if origin and not objections_to_recording(measurement):
+            record(measurement, report, origin, commit)
+        elif is_rehearsal(measurement):
+            page.require_headlines(measurement.NAME, report.headlines)
+
+
+def is_rehearsal(measurement: Measurement) -> bool:
+    """Whether the run must reach every published figure. The older scripts can leave out parts."""
+    changed = measurement.changed_options()
+    return all(getattr(measurement, name) == measurement.REHEARSAL.get(name) for name in changed)
 
 
 def run_leniently(measurement: Measurement) -> None:
@@ -71,19 +114,33 @@ def objections_to_recording(measurement: Measurement) -> list[str]:
     return objections
 
 
-def record(measurement: Measurement, report: Report, host: str, commit: str) -> None:
-    entry = page.Entry(
+def origin_of(measurement: Measurement) -> entries.Origin:
+    profile = measurement.profile or programs.current_profile()
+    return entries.Origin(
         program=f"LedgerMQ {programs.version(measurement.ledgermq)}",
-        profile=measurement.profile or programs.release_profile(),
-        machine=host,
-        commit=commit,
-        method=report.method,
-        figures=report.figures,
+        sha256=programs.checksum(measurement.ledgermq),
+        profile=f"`{profile}`" if profile.isidentifier() else profile,
+        machine=machine.description(measurement.dir),
+    )
+
+
+def is_recorded(measurement: Measurement) -> bool:
+    """Whether the result file has this measurement from the same program and machine."""
+    entry = entries.read().get(measurement.NAME)
+    return entry is not None and entry["origin"] == origin_of(measurement)
+
+
+def record(measurement: Measurement, report: Report, origin: entries.Origin, commit: str) -> None:
+    if origin != origin_of(measurement):
+        sys.exit(f"error: {measurement.ledgermq} has changed during the measurement: measure a copy with --program")
+    entry = entries.Entry(
+        origin=origin, commit=commit, headlines=report.headlines, method=report.method, figures=report.figures
     )
     if report.chart:
         entry["chart"] = report.chart
-    page.replace_entry(measurement.NAME, entry)
-    say(f"the entry {measurement.NAME} of {page.RESULTS} is replaced, and {page.PAGE.name} is generated again")
+    entries.replace(measurement.NAME, entry)
+    say(f"the entry {measurement.NAME} of {entries.FILE} is replaced")
+    page.write()
 
 
 def parser(description: str | None) -> argparse.ArgumentParser:

@@ -12,6 +12,7 @@ from copy import deepcopy
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any, ClassVar
 
 import clusters
 
@@ -19,16 +20,23 @@ from .disk import SlowSyncs
 from .lab import PORTS_PER_CLUSTER, Lab
 from .measurement import Measurement
 from .processes import Figures, memory_mib
-from .report import Report, Row
-from .turns import alternate, compare_in_parts, row
+from .report import Report, Row, median_and_range
+from .turns import TURNS, alternate, compare_in_parts, row, sides
 
 METHOD = """\
 Each row compares two cases. `ledgermq bench` makes the loads, and the clusters have no users. A figure is the median
-of five alternating turns, with its range. Only the five turns beside a replay follow each other. A preloaded
+of {turns} alternating turns, with its range. Only the five turns beside a replay follow each other. A preloaded
 library makes each `fdatasync` and `fsync` longer, as on a cloud's network disk. The other rows have three Raft
 groups. Server µs is the processor time of all servers per message."""
 
 IDLE_CASES = "An idle node: this program, the last release"
+
+HEADLINES = {
+    "slow-syncs": ("Syncs 2 ms longer", "messages/s"),
+    "replay": ("beside a replay", "p99 ms"),
+    "idle-time": ("An idle node", "processor ms/s"),
+    "idle-memory": ("An idle node", "resident MiB"),
+}
 
 SEND_MESSAGE = 310
 
@@ -40,19 +48,26 @@ SMALL_LOGS = ("--segment-mib", "16", "--set", f"retention_bytes={48 << 20}")
 class Shapes(Measurement):
     NAME = "shapes"
     PORT_COUNT = 2 * PORTS_PER_CLUSTER
+    REHEARSAL: ClassVar[dict[str, Any]] = {"turns": 1, "backlog_gib": 1}
 
-    # Without a name, all parts run.
-    parts: tuple[str, ...] = ()
+    # The manual leaves out the other parts, which matter only for the design.
+    parts: tuple[str, ...] = ("idle", "slow-syncs", "backlog")
+    turns: int = TURNS
+    backlog_gib: int = 2
 
     def measure(self, report: Report) -> None:
-        parts = {name: PARTS[name] for name in self.parts or PARTS}
+        parts = {name: PARTS[name] for name in self.parts}
         if "backlog" in parts and os.geteuid() != 0:
             sys.exit("error: the part backlog needs root: name the other parts after scripts/shapes.py")
-        report.method = [METHOD]
+        report.method = [METHOD.format(turns=self.turns)]
         rows = compare_in_parts(self, parts, report)
         report.details = [*report.method, *deepcopy(report.figures)]
         # The manual shows one release.
         rows[:] = [["An idle node", *cells[1:3], "", ""] if cells[0] == IDLE_CASES else cells for cells in rows]
+        report.headlines = sides(rows, HEADLINES)
+
+    def alternate(self, *cases: Callable[[], Figures]) -> list[list[Figures]]:
+        return alternate(*cases, count=self.turns)
 
 
 def start_warm(lab: Lab[Shapes], groups: int, *options: str) -> clusters.LedgerMq:
@@ -89,10 +104,11 @@ def slow_syncs(lab: Lab[Shapes]) -> Iterator[Row]:
     both = [start_warm(lab, groups, *disk.dev_options()) for groups in (6, 1)]
     disk.set_delay(0.002)
     for name, options, figure in (("64 × 1", "", "messages/s"), ("3,000/s", "--rate 3000", "p50 ms")):
-        turns = alternate(*(partial(load, cluster, "produce -t slow --queues 3", options) for cluster in both))
+        cases = [partial(load, cluster, "produce -t slow --queues 3", options) for cluster in both]
+        turns = lab.options.alternate(*cases)
         if any(turn["p50 ms"] < 2 for case in turns for turn in case):
             sys.exit("error: the preloaded library has not delayed the syncs")
-        yield row(f"Syncs 2 ms longer, {name}: six groups, one group", figure, *turns)
+        yield row(f"Syncs 2 ms longer, {name}: six Raft groups, one", figure, *turns)
 
 
 def takes_send(cluster: clusters.LedgerMq, group: str) -> bool:
@@ -150,21 +166,24 @@ def slow_failover(lab: Lab[Shapes]) -> Iterator[Row]:
         cluster.restart(1)
         return {"fail-over s": seconds}
 
-    yield row("Syncs 500 ms longer: eight groups, one group", "fail-over s", *alternate(prepare(8), prepare(1)))
+    turns = lab.options.alternate(prepare(8), prepare(1))
+    yield row("Syncs 500 ms longer: eight Raft groups, one", "fail-over s", *turns)
 
 
 def grpc(lab: Lab[Shapes]) -> Iterator[Row]:
     cluster = start_warm(lab, 3)
     for name, options in (("64 × 1", ""), ("5,000/s", "--rate 5000")):
         ways = ("-t grpc --grpc", "-t grpc --grpc --via-follower", "-t remoting")
-        *turns, remoting = alternate(*(partial(load, cluster, "produce --queues 3", options, way) for way in ways))
+        cases = [partial(load, cluster, "produce --queues 3", options, way) for way in ways]
+        *turns, remoting = lab.options.alternate(*cases)
         for where, over_grpc in zip(("at the leader", "through a follower"), turns, strict=True):
             yield row(f"{name}: gRPC {where}, Remoting", "server µs", over_grpc, remoting)
 
 
 def queues(lab: Lab[Shapes]) -> Iterator[Row]:
-    turns = alternate(*(partial(load, start_warm(lab, 3), f"produce -t many --queues {count}") for count in (1000, 8)))
-    yield row("64 × 1: 1,000 queues per group, 8 queues", "server µs", *turns)
+    cases = [partial(load, start_warm(lab, 3), f"produce -t many --queues {count}") for count in (1000, 8)]
+    turns = lab.options.alternate(*cases)
+    yield row("64 × 1: 1,000 queues per Raft group, 8 queues", "server µs", *turns)
 
 
 def consumer_groups(lab: Lab[Shapes]) -> Iterator[Row]:
@@ -172,7 +191,7 @@ def consumer_groups(lab: Lab[Shapes]) -> Iterator[Row]:
     # The turns are long, because the kernel reports processor time in steps of 10 ms.
     light_load = partial(load, cluster, seconds=4)
     benches = [f"end-to-end -t g{count} --consumer-groups {count}" for count in (100, 10)] + ["produce -t unread"]
-    *read, unread = alternate(*(partial(light_load, words, "--queues 3 --rate 100") for words in benches))
+    *read, unread = lab.options.alternate(*(partial(light_load, words, "--queues 3 --rate 100") for words in benches))
     # Without this, the case with more consumer groups would win by sharing the cost of each send.
     send_us = statistics.median(turn["server µs"] for turn in unread)
     for turns, count in zip(read, (100, 10), strict=True):
@@ -182,17 +201,18 @@ def consumer_groups(lab: Lab[Shapes]) -> Iterator[Row]:
 
 
 def backlog(lab: Lab[Shapes]) -> Iterator[Row]:
-    report = lab.start_spread(3, *limit_memory(lab, 512 << 20)).bench("backlog --gib 2 --duration 2")
+    gib = lab.options.backlog_gib
+    report = lab.start_spread(3, *limit_memory(lab, 512 << 20)).bench(f"backlog --gib {gib} --duration 2")
     alone, beside, stand_in = (
         [{"p99 ms": report[f"send_{case}"]["p99_us"] / 1000}] for case in ("alone", "beside", "beside_stand_in")
     )
-    replay = f"a replay of over 2 GiB at {report['read_beside_mb_s']:.0f} MB/s"
+    replay = f"a replay of over {gib} GiB at {report['read_beside_mb_s']:.0f} MB/s"
     yield row(f"1,000/s on nodes with 512 MiB: beside {replay}, alone", "p99 ms", beside, alone)
     yield row("The same beside as much disk and processor load without a broker, alone", "p99 ms", stand_in, alone)
 
 
 def idle(lab: Lab[Shapes]) -> Iterator[Row]:
-    both = [lab.options.ledgermq, lab.options.released_ledgermq]
+    compared = [lab.options.ledgermq, *([lab.options.released_ledgermq] if lab.options.with_released else [])]
 
     def turn(program: Path) -> Figures:
         # Each turn has a new cluster, because the phases of the nodes' timers change the result.
@@ -205,9 +225,10 @@ def idle(lab: Lab[Shapes]) -> Iterator[Row]:
             resident_mib = statistics.mean(memory_mib(node, "VmRSS") for node in nodes)
             return {"processor ms/s": spent_ns / 3e6 / len(nodes), "resident MiB": resident_mib}
 
-    turns = alternate(*(partial(turn, program) for program in both))
-    for figure in turns[0][0]:
-        yield row(IDLE_CASES, figure, *turns)
+    own, *released = lab.options.alternate(*(partial(turn, program) for program in compared))
+    for figure in own[0]:
+        alone = ["An idle node", figure, median_and_range([figures[figure] for figures in own]), "", ""]
+        yield row(IDLE_CASES, figure, own, *released) if released else alone
 
 
 def processor_ns(pids: list[int]) -> dict[Path, int]:

@@ -8,7 +8,7 @@ from . import machine
 from .lab import Lab
 from .measurement import Measurement
 from .processes import Figures, say
-from .report import Report, Row, median_and_range
+from .report import Report, Row, median_and_range, without_range
 
 TURNS = 5
 
@@ -26,9 +26,19 @@ def alternate(*cases: Callable[[], T], count: int = TURNS) -> list[list[T]]:
 
 
 def row(what: str, figure: str, case: list[Figures], base: list[Figures]) -> Row:
-    sides = [[turn[figure] for turn in turns] for turns in (case, base)]
-    medians = [statistics.median(values) for values in sides]
-    return [what, figure, *map(median_and_range, sides), f"{medians[0] / medians[1]:.2f}"]
+    both = [[turn[figure] for turn in turns] for turns in (case, base)]
+    medians = [statistics.median(values) for values in both]
+    return [what, figure, *map(median_and_range, both), f"{medians[0] / medians[1]:.2f}"]
+
+
+def sides(rows: list[Row], places: Mapping[str, tuple[str, str]]) -> dict[str, str]:
+    """Returns the medians of some rows as headlines. A place is a part of a row's title, and the row's figure."""
+    headlines: dict[str, str] = {}
+    for name, (words, figure) in places.items():
+        # A run of some parts lacks the rows of the others.
+        if cells := next((cells for cells in rows if words in cells[0] and cells[1] == figure), None):
+            headlines |= {name: without_range(cells[2]), f"{name}.base": without_range(cells[3])}
+    return headlines
 
 
 def compare_in_parts(options: M, parts: Mapping[str, Callable[[Lab[M]], Iterator[Row]]], report: Report) -> list[Row]:

@@ -5,7 +5,9 @@ import os
 import sys
 import time
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
+from typing import Any, ClassVar
 
 from .. import chart, machine, programs
 from ..lab import PORTS_PER_CLUSTER, Lab
@@ -47,6 +49,14 @@ RATES = (
 class Sending(Measurement):
     NAME = "sending"
     PORT_COUNT = PORTS_PER_CLUSTER * len(SYSTEMS)
+    REHEARSAL: ClassVar[dict[str, Any]] = {
+        "rates": (1000,),
+        "turns": 1,
+        "window_s": 1,
+        "warm_up_s": 1,
+        "jvm_warm_up_s": 4,
+        "segment_mib": 8,
+    }
 
     base_port: int = 26000
     json: Path = Path("target/compare.json")
@@ -67,8 +77,16 @@ class Sending(Measurement):
         has_all_shown = {*self.systems, "released"} == set(SYSTEMS)
         return [name for name in super().changed_options() if not (name == "systems" and has_all_shown)]
 
-    def measure(self, report: Report) -> None:
+    @cached_property
+    def built(self) -> dict[str, System]:
         programs.require_commands("java", "mvn", "setpriv")
+        return {key: self.build(key) for key in self.systems if key != "released" or self.with_released}
+
+    def prepare(self) -> None:
+        say(f"{len(self.built)} systems are ready")
+
+    def measure(self, report: Report) -> None:
+        systems = self.built
         self.json.parent.mkdir(parents=True, exist_ok=True)
         if CATCH_UP in self.loads and os.geteuid() != 0:
             say(f"this run leaves out {CATCH_UP}, which needs root to empty the page cache, and records nothing")
@@ -83,7 +101,6 @@ class Sending(Measurement):
         )
         host = f"{machine.description(self.dir)}, Java {machine.java_version()}"
         run = Run(date=time.strftime("%F"), commit=machine.commit(), machine=host, limits=None, plan=plan, systems={})
-        systems = {key: self.build(key) for key in self.systems}
         # Our own servers cost almost nothing while idle, so they can alternate. An idle JVM would disturb.
         ours: dict[str, System] = {key: it for key, it in systems.items() if isinstance(it, LedgerMq | Bare)}
         peers = [{key: system} for key, system in systems.items() if key not in ours]
@@ -97,6 +114,7 @@ class Sending(Measurement):
         run["systems"].pop("released", None)
         report.method = [tables.method(run)]
         report.figures = tables.for_the_manual(run)
+        report.headlines = tables.headlines(run)
         report.chart = latency_chart(run)
         if not report.chart and not self.changed_options():
             sys.exit("error: no system has kept up with the ladder, so the manual would lack its chart")

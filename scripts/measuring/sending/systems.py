@@ -1,6 +1,5 @@
 """Starts each system with three replicas on loopback, and describes the system for the report."""
 
-import hashlib
 import json
 import subprocess
 import time
@@ -86,7 +85,7 @@ class LedgerMq(System):
     def __init__(self, name: str, program: Path, segment_mib: int) -> None:
         self.program = program
         self.segment_mib = segment_mib
-        digest = hashlib.sha256(program.read_bytes()).hexdigest()[:8]
+        digest = programs.checksum(program)[:8]
         setup = (
             f"`ledgermq dev`: {self.GROUPS} Raft groups, {QUEUES} queues in all. Each group keeps "
             f"{self.SEGMENTS_KEPT} segments of {segment_mib} MiB. The program's SHA-256 begins with {digest}"

@@ -76,7 +76,26 @@ def for_the_manual(run: Run) -> list[Block]:
         parts += [f"**{HEADINGS[load]}**", load_table(run, load)]
     for heading, cells in further_tables(run).items():
         parts += [f"**{heading}**", cells]
-    return [*parts, "![The p50 and p99 of single sends over the rate, for each system](docs/latency.svg)"]
+    return parts
+
+
+def headlines(run: Run) -> dict[str, str]:
+    """Returns the medians that the README and the short page cite, by names such as `kafka.64x1`."""
+    figures = {}
+    for key in ("ledgermq", *PEERS):
+        if not (result := run["systems"].get(key)):
+            continue
+        figures[key] = title(result)
+        rates = result["loads"] | {"highest": fastest_step(result)}
+        figures |= {f"{key}.{load}": number(median(turns, "per_second")) for load, turns in rates.items() if turns}
+        # The first protocol is the system's usual one.
+        for cases in list(result.get("deliveries", {}).values())[:1]:
+            figures[f"{key}.delivery"] = percentiles(cases[delivery_case(*DELIVERY_CASES[0])])
+        if reads := result.get("catch_up"):
+            figures[f"{key}.catch-up"] = number(statistics.median(turn["per_second"] for turn in reads))
+    if run["limits"]:
+        figures["sync"] = str(run["limits"]["sync_4_kib_us"])
+    return figures
 
 
 def further_tables(run: Run) -> dict[str, Table]:
