@@ -28,7 +28,7 @@ pub(super) struct Published {
 }
 
 impl Published {
-    /// Returns the figures of one program, or `None` if the table has no row for the fault.
+    /// Returns the figures of one program, or `None` if the table cannot bound that program's gap.
     ///
     /// # Panics
     /// If the table has lost a row or changed its columns. The drills would then check nothing.
@@ -37,6 +37,8 @@ impl Published {
             (Fault::Kill, Setup::Direct) => "| The process is killed | none |",
             (Fault::Vanish, Setup::Direct) => "| The machine vanishes | none |",
             (Fault::Vanish, Setup::Haproxy) => "| The machine vanishes | HAProxy |",
+            // Such a consumer often waits for a timer, which the table's few faults may miss.
+            (Fault::Vanish, Setup::Keepalived) if role != ROLES[0] => return None,
             (Fault::Vanish, Setup::Keepalived) => "| The machine vanishes | keepalived |",
             (Fault::Terminate | Fault::HandOver, Setup::Direct) => "| SIGTERM or a hand-over | none |",
             (Fault::Terminate | Fault::HandOver, Setup::Haproxy) => "| SIGTERM or a hand-over | HAProxy |",
