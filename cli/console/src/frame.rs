@@ -100,6 +100,7 @@ impl Frame<'_> {
                         input name="find" type="search" aria-label=(label) placeholder=(label);
                     }
                 }
+                a.manual href=(l.t("/manual/", "/manual/zh/")) { (l.t("Manual", "手册")) }
                 form.prefer method="post" action="/prefer" {
                     input type="hidden" name="next" value=(self.here);
                     button.small name="lang" value=(l.t("zh", "en")) lang=(l.t("zh-Hans", "en")) {

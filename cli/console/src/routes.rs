@@ -4,6 +4,7 @@
 mod actions;
 mod call;
 mod guard;
+mod manual;
 mod openapi;
 mod pages;
 mod proxy;
@@ -22,12 +23,11 @@ use self::call::Call;
 pub(crate) use self::call::Peer;
 use self::openapi::Description;
 use self::runs::Runs;
-use crate::failure::{Failure, FailureKind};
+use crate::failure::FailureKind;
 use crate::forms::{cluster, groups, messages, settings, topics, users};
 use crate::pages as views;
 use crate::view::{Download, Form, Page};
 use crate::visit::Shared;
-use crate::words::words;
 
 /// The prefix of the JSON API.
 const API: &str = "/api/v1";
@@ -106,6 +106,7 @@ pub(crate) fn router(shared: Arc<Shared>) -> Router {
         .route("/sign-in", get(sign_in::form).post(sign_in::sign_in))
         .route("/sign-out", post(sign_in::sign_out))
         .route("/prefer", post(sign_in::prefer))
+        .merge(manual::router())
         .fallback(not_found)
         .layer(Extension(Arc::new(Runs::default())))
         .layer(middleware::from_fn(proxy::add_prefix))
@@ -124,8 +125,7 @@ async fn home(State(shared): State<Arc<Shared>>, request: Request) -> Response {
 }
 
 async fn not_found(State(shared): State<Arc<Shared>>, request: Request) -> impl IntoResponse {
-    let failure = Failure::new(FailureKind::Missing, words!("the console has no such page", "控制台没有这个页面"));
-    Call::new(shared, request.into_parts().0).refuse(None, &failure)
+    Call::new(shared, request.into_parts().0).refuse_unknown_path()
 }
 
 struct Table {

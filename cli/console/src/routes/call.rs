@@ -220,6 +220,11 @@ impl Call {
         self.refuse_in(self.frame(visit), failure, html! {})
     }
 
+    pub(super) fn refuse_unknown_path(&self) -> Response {
+        let words = words!("the console has no such page", "控制台没有这个页面");
+        self.refuse(None, &Failure::new(FailureKind::Missing, words))
+    }
+
     /// Like [`Self::refuse`]. A page shows `more` below the failure.
     pub(super) fn refuse_in(&self, mut frame: Frame<'_>, failure: &Failure, more: Markup) -> Response {
         if self.is_api() {

@@ -37,8 +37,9 @@ pub(super) async fn check(State(shared): State<Arc<Shared>>, request: Request, n
     } else {
         next.run(request).await
     };
+    // The manual's files bring a policy of their own.
     for (name, value) in HEADERS {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }
     response
 }
