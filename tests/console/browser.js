@@ -1,4 +1,4 @@
-// Drives headless Chromium for tour.js and teams.js, and checks every page that it shows.
+// Drives headless Chromium for the other scripts here, and checks every page that it shows.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -99,7 +99,7 @@ export async function run(steps) {
       process.exitCode = 1;
       console.log(`FAILED: ${name}\n${error.stack}`);
       for (const page of browser.contexts().flatMap((context) => context.pages())) {
-        console.log(`${page.url()} shows: ${(await page.innerText("main").catch(String)).slice(0, 1500)}`);
+        console.log(`${page.url()} shows: ${(await page.innerText("main, [role=main]").catch(String)).slice(0, 1500)}`);
       }
     }
     await Promise.all(browser.contexts().map((context) => context.close()));

@@ -1,6 +1,7 @@
 //! The web console, in headless Chromium and as a server. `tests/console/tour.js` has the steps.
 
 mod letters;
+mod manual;
 mod proxy;
 mod repeats;
 mod team;
