@@ -10,7 +10,7 @@ from importlib import metadata
 from pathlib import Path
 
 import sphinx
-from site_map import ROOT, find_sources, is_page, place_of, read_navigation
+from site_map import ROOT, find_sources, is_page, place_of
 from site_pages import Pages
 from site_search import sections_script
 from sphinx.application import Sphinx
@@ -56,7 +56,7 @@ def generate(pages: Pages, work: Path) -> str:
     """Runs Sphinx, and returns its warnings."""
     for name, source in pages.sources.items():
         write(work / f"pages/{name}.md", (ROOT / source).read_text(encoding="utf-8"))
-    searches = {f"{folder}search": "search.html" for folder in ("", "zh/") if f"{folder}index" in pages.sources}
+    searches = {f"{folder}search": "search.html" for folder in ("", "zh/")}
     settings = SETTINGS | {"html_additional_pages": searches}
     nocolor()
     warnings = io.StringIO()
@@ -101,7 +101,7 @@ def main() -> None:
     parser.add_argument("work", type=Path)
     arguments = parser.parse_args()
     site, sources = arguments.work / "site", find_sources()
-    pages = Pages(sources, read_navigation())
+    pages = Pages(sources)
     warnings = generate(pages, arguments.work)
     sys.stderr.write(warnings)
     prune(site)

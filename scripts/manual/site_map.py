@@ -24,16 +24,16 @@ KNOWN_SUFFIXES = (".json", ".png", ".svg", ".txt", ".yaml", ".yml")
 
 @dataclass
 class Entry:
-    """A row of a table in the index."""
+    """A row of a table in an index."""
 
     title: str
     source: str
-    contents: str = ""
+    contents: str
 
 
 @dataclass
 class Group:
-    """A `###` heading of the index. The rows directly below a `##` heading form a group without a title."""
+    """A `###` heading of an index. The rows directly below a `##` heading form a group without a title."""
 
     title: str
     entries: list[Entry] = field(default_factory=list)
@@ -41,7 +41,7 @@ class Group:
 
 @dataclass
 class Part:
-    """A `##` heading of the index."""
+    """A `##` heading of an index."""
 
     title: str
     groups: list[Group]
@@ -100,18 +100,17 @@ def find_sources() -> list[str]:
     return sorted(sources)
 
 
-def read_navigation() -> list[Part]:
+def read_navigation(index: str) -> list[Part]:
     parts: list[Part] = []
-    for node in parse(INDEX).walk():
+    for node in parse(index).walk():
         if node.type == "heading" and node.tag == "h2":
             parts.append(Part(text_of(node), [Group("")]))
         elif node.type == "heading" and node.tag == "h3" and parts:
             parts[-1].groups.append(Group(text_of(node)))
         elif node.type == "tr" and parts:
             first, *others = node.children
-            for link in (child for child in first.walk() if child.type == "link"):
-                for page in filter(is_page, linked_files(INDEX, link)):
-                    parts[-1].groups[-1].entries.append(Entry(text_of(link), page, " ".join(map(text_of, others))))
+            for page in filter(is_page, linked_files(index, first)[:1]):
+                parts[-1].groups[-1].entries.append(Entry(text_of(first), page, " ".join(map(text_of, others))))
     for part in parts:
         part.groups = [group for group in part.groups if group.entries]
     return [part for part in parts if part.groups]

@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import quote
 
 from docutils import nodes
-from site_map import ROOT, Entry, Group, Part, entries_of, is_file, is_page, place_of, target_of
+from site_map import CHINESE_INDEX, INDEX, ROOT, entries_of, is_file, is_page, place_of, read_navigation, target_of
 from sphinx.application import Sphinx
 from sphinx.util import logging
 
@@ -66,9 +66,9 @@ def tidy_text(document: nodes.document) -> None:
 class Pages:
     """The handlers of Sphinx's events, and what they have learnt about the pages."""
 
-    def __init__(self, sources: list[str], navigation: list[Part]) -> None:
+    def __init__(self, sources: list[str]) -> None:
         self.sources = {name_of(source): source for source in sources if is_page(source)}
-        self.navigation = navigation
+        self.navigations = {index: read_navigation(index) for index in (INDEX, CHINESE_INDEX)}
         self.documents: dict[str, nodes.document] = {}
         self.anchors: dict[str, set[str]] = {}
         self.links: list[tuple[str, str, str]] = []
@@ -105,24 +105,16 @@ class Pages:
                 log.warning(f"{source}: a link names {target}, which is no file")
             elif anchor and anchor not in self.anchors.get(target, ()):
                 log.warning(f"{source}: a link names #{anchor}, which is no heading of {target}")
-        listed = {entry.source for entry in entries_of(self.navigation)}
+        listed = {entry.source for entry in entries_of(self.navigations[INDEX])}
         for name, source in self.sources.items():
             if source.startswith("docs/") and source not in listed and name != "index" and not is_chinese(name):
                 log.warning(f"{source}: add the page to a table of docs/README.md")
 
-    def chinese_part(self) -> Part:
-        """Lists the translations in the order of their English pages."""
-        order = ["index", "repository/index", *(name_of(entry.source) for entry in entries_of(self.navigation))]
-        names = dict.fromkeys([*(f"zh/{name}" for name in order), *filter(is_chinese, self.sources)])
-        sources = [self.sources[name] for name in names if name in self.sources]
-        return Part("中文", [Group("", [Entry(self.title_of(source), source) for source in sources])])
-
     def fill_template(self, _app: Sphinx, name: str, _template: str, context: dict[str, Any], _tree: object) -> None:
-        context.update(navigation=self.navigation, name_of=name_of, source=self.sources.get(name), folder="")
+        context.update(navigation=self.navigations[INDEX], name_of=name_of, source=self.sources.get(name), folder="")
         if is_chinese(name):
-            english = [part for part in self.navigation if not is_chinese(name_of(entries_of([part])[0].source))]
-            context.update(language="zh-CN", folder="zh/", navigation=[self.chinese_part(), *english])
+            context.update(navigation=self.navigations[CHINESE_INDEX], language="zh-CN", folder="zh/")
             context["_"] = context["gettext"] = lambda words: CHINESE.get(words, words)
             context.update(docstitle=CHINESE[context["docstitle"]], master_doc="zh/index")
-        choices = [name.removeprefix("zh/"), "index"] if is_chinese(name) else [f"zh/{name}", "zh/index"]
-        context["translation"] = next((choice for choice in choices if choice in self.sources), None)
+        twin, start = (name.removeprefix("zh/"), "index") if is_chinese(name) else (f"zh/{name}", "zh/index")
+        context["translation"] = twin if twin in self.sources else start

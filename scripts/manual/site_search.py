@@ -9,8 +9,9 @@ from site_pages import Pages
 
 def weight_of(source: str) -> float:
     """Most readers ask how to do something. Lists, internals and the changelog name the same words in passing."""
-    lists = (INDEX, CHINESE_INDEX, "CHANGELOG.md", "docs/commands.md")
-    return 0.6 if source in lists or source.startswith("docs/internals/") else 1
+    if source in (INDEX, CHINESE_INDEX):
+        return 0.3
+    return 0.6 if source in ("CHANGELOG.md", "docs/commands.md") or source.startswith("docs/internals/") else 1
 
 
 def text_of(section: nodes.section) -> str:
@@ -21,12 +22,12 @@ def text_of(section: nodes.section) -> str:
 
 def sections_script(pages: Pages) -> str:
     """Returns a script, because a page that is opened as a file may not fetch JSON."""
-    contents = {entry.source: f"{entry.title}. {entry.contents}" for entry in entries_of(pages.navigation)}
+    entries = [entry for navigation in pages.navigations.values() for entry in entries_of(navigation)]
     data = [
         {
             "place": place_of(source),
             "title": pages.title_of(source),
-            "contents": contents.get(source, ""),
+            "contents": ". ".join(f"{entry.title}. {entry.contents}" for entry in entries if entry.source == source),
             "weight": weight_of(source),
             "sections": [
                 {"anchor": section["ids"][0], "heading": section[0].astext(), "text": text_of(section)}

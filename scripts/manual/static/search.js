@@ -64,10 +64,12 @@ function termsOf(text) {
 class Bag {
   counts = new Map();
   size = 0;
+  isChinese = false;
 
   add(terms, times) {
     for (const { term } of terms) this.counts.set(term, (this.counts.get(term) ?? 0) + times);
     this.size += terms.length;
+    this.isChinese ||= terms.some(({ term }) => isChinese(term));
     return this;
   }
 }
@@ -76,8 +78,10 @@ class Bag {
 function scorer(bags, asked) {
   const meanSize = bags.reduce((sum, bag) => sum + bag.size, 0) / bags.length;
   const worths = [...asked].map(([term, weight]) => {
-    const holders = bags.filter((bag) => bag.counts.has(term)).length;
-    return [term, weight * Math.log(1 + (bags.length - holders + 0.5) / (holders + 0.5))];
+    // Among all sections, every Chinese word would seem rare.
+    const peers = isChinese(term) ? bags.filter((bag) => bag.isChinese) : bags;
+    const holders = peers.filter((bag) => bag.counts.has(term)).length;
+    return [term, weight * Math.log(1 + (peers.length - holders + 0.5) / (holders + 0.5))];
   });
   return (bag) => {
     const damping = K1 * (1 - B + (B * bag.size) / meanSize);
