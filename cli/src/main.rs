@@ -22,6 +22,8 @@ mod broker;
 mod console;
 mod examples;
 mod hold;
+#[cfg(test)]
+mod manual;
 mod namesrv;
 mod node;
 mod open_files;
@@ -74,7 +76,7 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Read messages
     Consume(consume::ConsumeArgs),
-    /// Measure a running cluster: throughput, latency, resource use, failover time
+    /// Measure a running cluster: throughput, latency, resource use, fail-over time
     Bench(bench::BenchArgs),
     /// Inspect and manage a running cluster
     Admin(admin::AdminArgs),
