@@ -4,6 +4,8 @@
 //! Each lint is a function from a tree of files to a list of problems. One test runs it on the
 //! repository, and another shows on a small tree that it can fail.
 
+mod manual;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
