@@ -90,4 +90,5 @@ mod standalone;
 mod store;
 mod topics;
 mod transactions;
+mod tutorial;
 mod vip_channel;
