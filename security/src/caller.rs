@@ -97,10 +97,12 @@ impl Caller {
         if !is_plain(name) || !is_plain(account.name()) {
             return None;
         }
-        let weakest = match need {
-            Need::Route(_) => Action::Sub,
-            _ if actions.contains(&Action::List) => Action::List,
-            _ => *actions.first()?,
+        let (weakest, or_else) = match (need, actions) {
+            (Need::Route(_), _) => (Action::Sub, "  # or Pub, to send"),
+            // `List` would let this request of a consumer pass, but not its next one.
+            (_, [Action::Sub, .., Action::List]) => (Action::Sub, "  # or List, only to watch"),
+            (_, [.., Action::List]) => (Action::List, ""),
+            _ => (*actions.first()?, ""),
         };
         // The command replaces the user's entry for the resource, so it must repeat that entry.
         let custom = account.policies.iter().filter(|(policy_type, _)| *policy_type == PolicyType::Custom);
@@ -116,7 +118,6 @@ impl Caller {
         sources.extend(old.filter(|old| !old.admits(address)).map(|_| address.to_string()));
         let from = if sources.is_empty() { String::new() } else { format!(" --from {}", sources.join(",")) };
         let (user, resource) = (quoted(account.name()), quoted(&format!("{kind}:{name}")));
-        let or_else = if matches!(need, Need::Route(_)) { "  # or Pub, to send" } else { "" };
         Some(format!("ledgermq admin acl allow {user} {} {resource}{from}{or_else}", words.join(",")))
     }
 

@@ -21,7 +21,8 @@ pub enum Need<'a> {
     /// refuses it, even if a broader entry allows `Get`.
     ///
     /// `List` must be the last of the actions. It counts only if no entry has any of the others,
-    /// so that an entry for `List` never takes away what `Get` allows.
+    /// so that an entry for `List` never takes away what `Get` allows. `Sub` is the first in the
+    /// requests of consumers, so that a refusal suggests it.
     Right {
         /// The kind of the resource on which the right is needed, such as a topic.
         kind: ResourceKind,

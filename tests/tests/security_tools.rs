@@ -82,12 +82,15 @@ fn users_get_only_the_rights_that_they_are_granted(shell: &Shell) {
     let is_left = shell.0.dir().join("again.toml").try_exists().unwrap();
     assert!(!is_left, "a file with a password that does not work is misleading");
     shell.fails("orders", "produce -t Orders first", "User:orders has no permission to access Topic:Orders");
+    shell.fails("orders", "produce -t Orders first", "acl allow orders Pub Topic:Orders");
 
     shell.ok(ADMIN, "admin acl allow orders Pub Topic:Orders --from 127.0.0.0/8");
     shell.ok(ADMIN, "admin acl allow billing Sub Topic:Orders");
     shell.ok("orders", "produce -t Orders --order k paid");
     let as_member = "consume -t Orders -g billing --follow --max 1";
     shell.fails("billing", as_member, "no permission to access Group:billing");
+    shell.fails("billing", "consume -t Orders -g billing", "acl allow billing Sub Group:billing");
+    shell.fails("billing", "admin topic purge Orders --yes", "acl allow billing Sub,Delete,Get Topic:Orders");
     shell.ok(ADMIN, "admin acl allow billing Sub Group:billing");
     assert!(shell.ok("billing", as_member).contains("paid"));
     assert!(shell.ok("billing", "consume -t Orders").contains("paid"));

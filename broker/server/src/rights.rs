@@ -176,7 +176,7 @@ impl Needs<'_> {
     fn figures<'n>(&mut self, on: fn(&'n str, &'n [Action]) -> Need<'n>, name: &'n str) -> Verdict {
         let watcher = on(name, &[Get, List]);
         let is_watcher = self.responder.caller().holds(watcher, self.responder.client().ip());
-        self.add(if is_watcher { watcher } else { on(name, &[Sub, Get, List]) })
+        self.add(if is_watcher { watcher } else { on(name, &[Get, Sub, List]) })
     }
 }
 
@@ -246,7 +246,7 @@ pub(super) fn send_back(request: &RemotingCommand, needs: &mut Needs<'_>) -> Ver
 }
 
 pub(super) fn polling_info(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
-    needs.topic_and_group(field(request, "topic"), field(request, "consumerGroup"), &[Sub, Get, List])
+    needs.topic_and_group(field(request, "topic"), field(request, "consumerGroup"), &[Get, Sub, List])
 }
 
 pub(super) fn batch_ack(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {

@@ -68,12 +68,13 @@ impl From<ConfigError> for Failure {
 /// Some ACL actions on one resource. Its text is as in `Update,Get on Group:billing`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Right {
-    actions: &'static str,
-    resource: String,
+    pub(crate) actions: &'static str,
+    pub(crate) resource: String,
 }
 
 impl Right {
-    pub(crate) fn topic(actions: &'static str, name: &str) -> Right {
+    /// Returns a right on a topic. A retry topic has the rights of its consumer group.
+    pub fn topic(actions: &'static str, name: &str) -> Right {
         match ledgermq_protocol::names::retry_topic_group(name) {
             Some(group) => Right::group(actions, group),
             None => Right { actions, resource: format!("Topic:{name}") },

@@ -18,6 +18,7 @@
 //! topic_values      a topic's settings before and after a change
 //! effect, losses    old and new values; what a deletion loses
 //! action            what an action is
+//! remedy            the command that gives a refused user the rights for an action
 //! command, phrase   the equal command line; a text in both languages
 //! ```
 
@@ -34,6 +35,7 @@ pub mod messages;
 pub mod offsets;
 mod phrase;
 pub mod quotas;
+pub mod remedy;
 pub mod settings;
 mod topic_values;
 pub mod topics;

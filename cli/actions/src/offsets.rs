@@ -12,7 +12,8 @@ use crate::command::{Command, time_argument};
 use crate::{losses, phrase};
 
 fn rights_on(group: &str, topic: &str) -> Vec<Right> {
-    vec![Right::group("Update,Get", group), Right::topic("Update,Get", topic)]
+    // `Get` on the topic would suffice too, but it shows the consumer groups of other teams.
+    vec![Right::group("Update,Get", group), Right::topic("Update,Sub", topic)]
 }
 
 /// Moves a consumer group's offsets in one topic.

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use anyhow::Result;
-use ledgermq_actions::{Action, Asked, Event, Failure, Phrase, Question, Report};
+use ledgermq_actions::{Action, Asked, Event, Failure, Phrase, Question, Report, remedy};
 use ledgermq_admin::Cluster;
 
 use crate::terminal::{confirm, confirm_if_attended, is_attended, note, say, table};
@@ -100,10 +100,11 @@ fn explain(Question { remarks, columns, rows, .. }: &Question) {
 /// Keeps the library's error in the chain, because the exit status depends on it.
 pub(super) fn error_of(action: &impl Action, failure: Failure) -> anyhow::Error {
     match failure {
-        Failure::Cluster(error) => {
+        Failure::Cluster(mut error) => {
             if error.is_denied() && error.with_sources().contains("has no permission to access") {
                 let rights = Vec::from_iter(action.rights().iter().map(ToString::to_string));
                 note(format_args!("note: this command needs {}", rights.join(" and ")));
+                remedy::complete(&mut error, &action.rights());
             }
             error.into()
         }

@@ -7,8 +7,10 @@
 use std::collections::VecDeque;
 
 use anyhow::{Context, Result};
+use ledgermq_actions::{Right, remedy};
 use ledgermq_admin::extract::queue_for;
 use ledgermq_client::{CallError, Message, MessageError, MessageQueue, Producer, SendError, SendReceipt};
+use ledgermq_protocol::names;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -156,7 +158,7 @@ async fn send(producer: Producer, batch: Vec<Entry>) -> Outcomes {
     let (messages, _room): (Vec<Message>, Vec<_>) = batch.into_iter().map(|entry| (entry.message, entry.room)).unzip();
     let way = match Way::of(&producer, order, messages[0].topic()).await {
         Ok(way) => way,
-        Err(error) => return vec![(numbers[0], Err(error))],
+        Err(error) => return vec![(numbers[0], Err(with_remedy(error, messages[0].topic())))],
     };
     if messages.len() > 1 {
         let sent = match &way {
@@ -180,12 +182,20 @@ async fn send(producer: Producer, batch: Vec<Entry>) -> Outcomes {
             Way::To(queue) => producer.send_to(message, queue).await,
         };
         let has_failed = outcome.is_err();
-        outcomes.push((number, outcome));
+        outcomes.push((number, outcome.map_err(|error| with_remedy(error, message.topic()))));
         if has_failed {
             break;
         }
     }
     outcomes
+}
+
+/// Makes a refusal suggest `Pub`. A name server cannot know why a client asks for a route.
+fn with_remedy(mut error: SendError, topic: &str) -> SendError {
+    if let SendError::Call(call) = &mut error {
+        remedy::complete_call(call, &[Right::topic(if names::is_retry_topic(topic) { "Sub" } else { "Pub" }, topic)]);
+    }
+    error
 }
 
 /// Derives a receipt for each message from the receipt of its batch.

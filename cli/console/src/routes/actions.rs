@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use ledgermq_actions::{Action, Asked, Report};
+use ledgermq_actions::{Action, Asked, Report, Right, remedy};
 use maud::html;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -80,7 +80,8 @@ pub(super) async fn action<F: Form>(
         Err(failure) => return call.refuse_in(frame, &failure, way_back),
     };
     let command = action.command().line(&visit.writer().namesrvs);
-    let rights = Vec::from_iter(action.rights().iter().map(ToString::to_string));
+    let needed = action.rights();
+    let rights = Vec::from_iter(needed.iter().map(ToString::to_string));
     let token = call.query(F::PATH).get("token").to_owned();
     let order = Order {
         user: visit.account.user().map(str::to_owned),
@@ -105,18 +106,20 @@ pub(super) async fn action<F: Form>(
         Ok((done, id)) => Redirect::to(&done.next.with("done", id).to_string()).into_response(),
         Err(failure) => {
             let more = html! { (widgets::command(l, &command)) (way_back) };
-            call.refuse_in(frame, &with_rights(failure, &rights), more)
+            call.refuse_in(frame, &with_rights(failure, &needed), more)
         }
     }
 }
 
 /// A broker names only the first right that is missing, so a refusal also gets all that suffice.
-fn with_rights(failure: Failure, rights: &[String]) -> Failure {
+fn with_rights(failure: Failure, needed: &[Right]) -> Failure {
     if failure.kind != FailureKind::Denied {
         return failure;
     }
-    let (Words { english, chinese }, rights) = (&failure.reason, rights.join(", "));
-    let reason = [format!("This action needs {rights}.\n{english}"), format!("此操作需要：{rights}。\n{chinese}")];
+    let Words { english, chinese } = &failure.reason;
+    let rights = Vec::from_iter(needed.iter().map(ToString::to_string)).join(", ");
+    let mut reason = [format!("This action needs {rights}.\n{english}"), format!("此操作需要：{rights}。\n{chinese}")];
+    reason.iter_mut().for_each(|text| remedy::complete_text(text, needed));
     Failure::new(FailureKind::Denied, reason.into())
 }
 
