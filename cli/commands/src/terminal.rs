@@ -151,6 +151,9 @@ fn has_colours() -> bool {
     std::io::stdout().is_terminal() && !is_set("NO_COLOR") && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
+/// Headings of the columns with free text. A number in them stays at the left, like its neighbours.
+const TEXT_COLUMNS: [&str; 4] = ["VALUE", "BODY", "KEYS", "TAG"];
+
 const BOLD: &str = "1";
 const RED: &str = "31";
 const GREEN: &str = "32";
@@ -175,26 +178,28 @@ fn widths(heading: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
 
 fn render_table(heading: &[&str], rows: &[Vec<String>], coloured: bool) -> String {
     let widths = widths(heading, rows);
-    let mut lines = vec![line(heading.iter().copied(), &widths, |_| coloured.then_some(BOLD))];
+    let columns = Vec::from_iter(widths.into_iter().zip(heading.iter().map(|name| TEXT_COLUMNS.contains(name))));
+    let mut lines = vec![line(heading.iter().copied(), &columns, |_| coloured.then_some(BOLD))];
     let of_row = |row: &Vec<String>| {
-        line(row.iter().map(String::as_str), &widths, |cell| if coloured { colour(cell) } else { None })
+        line(row.iter().map(String::as_str), &columns, |cell| if coloured { colour(cell) } else { None })
     };
     lines.extend(rows.iter().map(of_row));
     lines.join("\n")
 }
 
+/// Formats one row. `columns` has each column's width, and whether the column is free text.
 fn line<'a>(
     cells: impl Iterator<Item = &'a str>,
-    widths: &[usize],
+    columns: &[(usize, bool)],
     colour: impl Fn(&str) -> Option<&'static str>,
 ) -> String {
     let mut text = String::new();
     // Defer the padding until the next cell, so that lines have no trailing spaces.
     let mut blanks = 0;
-    for (cell, column_width) in cells.map(cell::escaped).zip(widths) {
+    for (cell, (column_width, is_text)) in cells.map(cell::escaped).zip(columns) {
         let missing = column_width - width(&cell);
         let numeric = !cell.is_empty() && cell.chars().all(|c| c.is_ascii_digit() || c == ',' || c == '.');
-        let (before, behind) = if numeric { (missing, 0) } else { (0, missing) };
+        let (before, behind) = if numeric && !is_text { (missing, 0) } else { (0, missing) };
         if !cell.is_empty() {
             text.extend(std::iter::repeat_n(' ', blanks + before));
             blanks = 0;
@@ -217,6 +222,7 @@ mod tests {
     fn columns_line_up_and_numbers_stand_to_the_right() {
         let rows = vec![vec!["broker-a".into(), "7".into()], vec!["b".into(), "1,234".into()]];
         assert_eq!(table(&["NAME", "COUNT"], &rows), "NAME      COUNT\nbroker-a      7\nb         1,234");
+        assert_eq!(table(&["NAME", "VALUE"], &rows), "NAME      VALUE\nbroker-a  7\nb         1,234");
     }
 
     #[test]
