@@ -22,7 +22,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 
 pub use self::follow::{Goal, Pending, follow};
 pub use self::rows::{GroupRow, NodeRow, NodeState, groups, nodes};
-pub use self::sites::{LossRow, StandbyRow, losses, site_lag, standbys};
+pub use self::sites::{LossRow, StandbyRow, is_failing_over, losses, site_lag, standbys};
 use crate::catalogue::{self, Survey};
 use crate::checkup::{Checkup, Group};
 use crate::cluster::Cluster;

@@ -78,6 +78,14 @@ pub fn standbys(Overview { layout, reports, .. }: &Overview) -> Vec<StandbyRow> 
     rows.collect()
 }
 
+/// Whether a fail-over has moved all voters to the standby site. The balancer exchanges the sites'
+/// roles only after it has waited for the old nodes.
+pub fn is_failing_over(Overview { layout, .. }: &Overview) -> bool {
+    let groups = || layout.groups.values().filter(|it| it.state != GroupState::Retired);
+    let mut voters = groups().flat_map(|group| &group.members).filter(|it| it.votes);
+    groups().any(|group| group.awaits_standby) && voters.all(|voter| layout.is_at_standby_site(&voter.node))
+}
+
 /// Returns the greatest lag of the standby site, if each Raft group has a leader.
 pub fn site_lag(overview: &Overview) -> Option<SiteLag> {
     let lags: Option<Vec<_>> = standbys(overview).iter().map(StandbyRow::lag).collect();

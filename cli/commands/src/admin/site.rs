@@ -101,7 +101,15 @@ fn show(session: &Session, overview: &Overview) {
     match sites {
         None => say("the cluster has one site: let nodes with another `site` in their configs join, to get standbys"),
         Some(sites) => {
-            say(summary(sites, layout.standbys_wanted()));
+            if placement::is_failing_over(overview) {
+                say(format_args!(
+                    "site {} has all voters after a fail-over, and counts as active once the balancer finds no voter \
+                     running at site {}",
+                    sites.standby, sites.active
+                ));
+            } else {
+                say(summary(sites, layout.standbys_wanted()));
+            }
             show_table(&["GROUP", "VOTERS", "STANDBYS", "BEHIND", "TO COPY"], &Vec::from_iter(rows.iter().map(cells)));
         }
     }
