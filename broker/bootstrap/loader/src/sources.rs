@@ -98,7 +98,9 @@ impl Sources {
             let right = server.variable("tls.cert");
             self.warnings.push(format!("the variable LEDGERMQ_TLS_CERT is for the tools: a node reads {right}"));
         }
-        if server == Server::Broker && set.contains_key("NAMESRV_ADDR") && !self.has("namesrv") {
+        // RocketMQ's broker reads this variable. A node without seeds would silently use loopback.
+        let knows_namesrvs = self.has("namesrv") || self.has("seeds");
+        if server == Server::Broker && set.contains_key("NAMESRV_ADDR") && !knows_namesrvs {
             let right = server.variable("namesrv");
             self.warnings.push(format!("the variable NAMESRV_ADDR is for the tools: a node reads {right}"));
         }

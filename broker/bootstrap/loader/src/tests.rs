@@ -242,6 +242,8 @@ fn only_a_misspelt_variable_gets_a_warning() {
             [format!("the variable {name} has no effect: did you mean {meant}?")]
         );
     }
+    let tools = [("NAMESRV_ADDR", "10.0.0.1:9876")];
+    assert_eq!((load("", &tools).warnings.len(), load(SEEDED, &tools).warnings.len()), (1, 0));
     let others = "HOST BIN TOOLS TEST_KEEP SIM_SEEDS DRILL_ROUNDS USER PASSWORD_FILE TLS_CA PORT \
                   SERVICE_HOST NAMESRV_PORT NAMESRV_PORT_9876_TCP_ADDR NAMESRV_LISTEN CONFIG";
     for name in others.split(' ') {
