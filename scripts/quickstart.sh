@@ -166,7 +166,7 @@ if [ "$keep" = yes ] && [ "$secure" = yes ]; then
     cat <<END
 
 The cluster goes on. Stop it with:  kill $dev_pid
-It requires a user and TLS. docs/security.md shows the settings of each client. From a shell:
+It requires a user and TLS. docs/teams.md and docs/tls.md show the settings of each client. From a shell:
     export NAMESRV_ADDR=127.0.0.1:$base_port LEDGERMQ_CREDENTIALS=$dir/credentials.toml
     $ledgermq produce --topic MyTopic hello
     $ledgermq consume --topic MyTopic

@@ -95,7 +95,7 @@ impl StoredNode {
         let NodeSettings::Seeded(seeded) = load_settings(config_file, true)? else {
             bail!(
                 "this config lists its groups: run `ledgermq admin raft unsafe-recover` for each group instead, as \
-                 \"Configs without seeds\" in the manual's page on recovery explains"
+                 \"Configs without seeds\" in docs/lost-majority.md explains"
             );
         };
         let data_dir = &seeded.shared.data_dir;

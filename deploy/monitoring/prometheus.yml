@@ -1,5 +1,5 @@
 # A Prometheus that watches three machines, each with a node and a name server. Replace the
-# addresses. The alerts and the dashboard need the two job names. See docs/metrics.md.
+# addresses. The alerts and the dashboard need the two job names. See docs/monitoring.md.
 global:
   # The alerts wait 15 s, which should span several scrapes.
   scrape_interval: 5s

@@ -51,7 +51,7 @@ pub(crate) struct Report {
 pub(crate) enum Outranked {
     #[error(
         "a recovery has replaced its Raft group by the group {by}: stop this node, and see \"Old machines \
-         return\" in the manual"
+         return\" in docs/recovery.md"
     )]
     Replaced {
         by: Uuid,
@@ -60,7 +60,7 @@ pub(crate) enum Outranked {
     },
     #[error(
         "a recovery has made two Raft groups from one, and the other group, {by}, is newer: stop this node, \
-         and see \"Old machines return\" in the manual"
+         and see \"Old machines return\" in docs/recovery.md"
     )]
     Older { by: Uuid },
     #[error("its Raft group is a copy of the running group {of}: give the copy name servers of its own")]

@@ -133,7 +133,7 @@ pub enum Trouble {
 }
 
 const SEE_LOG: &str = "that node's log says why it cannot register";
-const SEE_BACKUP: &str = "see \"The backup lags\" in the manual";
+const SEE_BACKUP: &str = "see \"The backup lags\" in docs/store.md";
 
 fn backup_age(seconds: Option<u64>) -> String {
     seconds.map_or("no running member has made a backup".to_owned(), |it| format!("the newest backup is {it} s old"))
@@ -150,7 +150,7 @@ fn member(raft_id: Option<u64>, address: &str) -> String {
 }
 
 fn rivalry(kind: &str) -> String {
-    let mend = "see \"Old machines return\" in the manual";
+    let mend = "see \"Old machines return\" in docs/recovery.md";
     match kind {
         rival::STOPPED => format!("keeps a stopped replica of the group that a recovery has replaced: {mend}"),
         rival::REPLACED => format!("still runs the group that a recovery has replaced: stop it, and {mend}"),

@@ -51,7 +51,7 @@ pub(crate) fn fail_over(args: &FailOverArgs) -> Result<()> {
     let site = stored.seeded.site.as_deref().unwrap_or(DEFAULT_SITE);
     ensure!(
         offer.holders.keys().any(|other| other != site) || !args.survivors.is_empty(),
-        "this node knows no replica at another site than {site}: see \"A lost majority\" in the manual"
+        "this node knows no replica at another site than {site}: see docs/lost-majority.md"
     );
     let mut elsewhere = offer.holders.iter().filter(|(other, _)| *other != site).flat_map(|(_, nodes)| nodes);
     if let Some(node) = elsewhere.find(|node| offer.survivors.contains(node)) {

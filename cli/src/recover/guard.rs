@@ -35,7 +35,7 @@ pub(super) async fn running_owner(store: &Store, name: &str, held: &Held) -> Res
     }
     Ok(Some(format!(
         "{name} is not lost: it owns the store under the id {id}, and has written to it in the last 30 s. If these \
-         are old machines, see \"Old machines return\" in the manual. For a copy beside that cluster, pass \
+         are old machines, see \"Old machines return\" in docs/recovery.md. For a copy beside that cluster, pass \
          --rehearsal. To replace that cluster, stop it first"
     )))
 }

@@ -158,7 +158,7 @@ impl Plan {
 pub(super) fn leader_refusal(name: &str, leader: &str) -> String {
     format!(
         "{name} is not lost, because its leader serves at {leader}. To change the sites without a loss, run \
-         `ledgermq admin site switch`. If only some groups have no leader, see \"A lost majority\" in the manual"
+         `ledgermq admin site switch`. If only some groups have no leader, see docs/lost-majority.md"
     )
 }
 

@@ -272,7 +272,7 @@ impl<S: Stamper> GroupCore<S> {
         }
         tracing::error!(group = %self.group, raft_id = self.raft_id, %by,
             "a recovery has replaced this replica's group, so the replica has stopped serving and keeps its data: \
-             see \"Old machines return\" in the manual");
+             see \"Old machines return\" in docs/recovery.md");
         let term = self.raft.raft.term;
         self.raft.raft.become_follower(term, 0);
         self.alone_since = Some(self.clock.mono);

@@ -1,4 +1,4 @@
-//! Restores the backup on the spare machine, as docs/backup.md describes a rehearsal.
+//! Restores the backup on the spare machine, as docs/rehearsal.md describes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -68,7 +68,7 @@ fn await_voters(site: &Site, groups: usize, count: usize) -> Result<()> {
     await_that(&format!("each group has {count} voters"), PATIENCE * 2, is_reached).map(drop)
 }
 
-/// Follows "A lost majority" and "Old machines return" in docs/recovery.md.
+/// Follows docs/lost-majority.md, and "Old machines return" in docs/recovery.md.
 #[test]
 fn two_survivors_of_five_share_the_better_log_and_get_more_voters() -> Result<()> {
     let site = empty()?.with_seeds(&[1, 2, 3, 4, 5]);

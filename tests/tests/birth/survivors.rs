@@ -55,7 +55,7 @@ fn members_that_are_no_seeds_keep_an_empty_seed_from_founding_and_let_it_join() 
     site.await_leaders("voters", json!([[2, 3, 4], [2, 3, 4], [2, 3, 4]]))?;
     site.await_whole()?;
 
-    // "A lost majority": the survivor is no seed, and its groups no longer have the seed's address.
+    // A lost majority: the survivor is no seed, and its groups no longer have the seed's address.
     site.lose_disk(1)?;
     site.lose_disk(2)?;
     site.kill_node(3)?;

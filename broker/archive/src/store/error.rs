@@ -59,7 +59,7 @@ pub enum ClaimError {
     Foreign { store: String, owner: Uuid },
     #[error(
         "the store {store} lacks the object `cluster`, which marks it as this cluster's: mount the folder, or see \
-         \"A lost store\" in the manual"
+         \"A lost store\" in docs/store.md"
     )]
     Unclaimed { store: String },
 }

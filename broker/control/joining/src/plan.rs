@@ -197,7 +197,7 @@ impl Joining {
         if let Some(namesrv) = self.only_namesrv {
             tracing::warn!(
                 "new clients find this cluster only while the name server {namesrv} runs: run a name server on three \
-                 machines, as \"Grow from one seed\" in the manual says"
+                 machines, as \"Grow from one seed\" in docs/growing.md says"
             );
         }
         match JoinFile::Plan.remove(&self.data_dir).map_err(anyhow::Error::from) {

@@ -142,7 +142,7 @@ impl Survey {
             bail!("no member answers on its client port{}", failure.map(|it| format!(" ({it})")).unwrap_or_default());
         }
         if let Some(name) = names.iter().find(|name| !survey.groups.contains_key(*name)) {
-            bail!("{name} has no leader: start its other members, or see \"A lost majority\" in the manual");
+            bail!("{name} has no leader: start its other members, or see docs/lost-majority.md");
         }
         Ok(survey)
     }

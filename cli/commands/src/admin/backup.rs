@@ -81,6 +81,9 @@ pub fn show(reports: &BTreeMap<String, DatedReport>, as_json: bool) -> Result<()
             verified_ms => say(format_args!("a restore would work: last verified at {} UTC", time(verified_ms))),
         }
     }
-    ensure!(is_restorable, "the check has found problems: if objects are lost, see \"A damaged backup\" in the manual");
+    ensure!(
+        is_restorable,
+        "the check has found problems: if objects are lost, see \"A damaged backup\" in docs/restore.md"
+    );
     Ok(())
 }

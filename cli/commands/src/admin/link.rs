@@ -227,7 +227,7 @@ async fn check(session: &Session, from: &SourceArgs) -> Result<Report> {
         && let Err(error) = placement::preview(&session.cluster, Order::AddGroups(missing.clone())).await
     {
         let problem = format!("the cluster cannot found the Raft groups {}: {error}", missing.join(", "));
-        let remedy = "create them by hand (docs/by-hand.md), or use a cluster that can grow (docs/growing.md)";
+        let remedy = "create them by hand (docs/by-hand.md), or use a cluster that can grow (docs/add-group.md)";
         let remedy = remedy.to_owned();
         report.obstacles.push(Obstacle { blocks: true, problem, remedy, ..Obstacle::default() });
     }

@@ -123,7 +123,7 @@ impl CutOver<'_> {
             Ok(answer) => {
                 let problem =
                     format!("LedgerMQ refuses the client {client_id:?}: {}", answer.remark.unwrap_or_default());
-                Err(LinkError::stopped(problem, "give its user the rights (docs/security.md)"))
+                Err(LinkError::stopped(problem, "give its user the rights (docs/rights.md)"))
             }
             Err(error) => {
                 let problem = format!("the relay cannot pass clients on to {leader}: {error}");

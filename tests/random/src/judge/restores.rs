@@ -15,7 +15,7 @@ use crate::rehearsal::{self, Copy, Trial};
 use crate::scene::{Scene, must_ask, persist};
 use crate::workload::{REMINDERS, TRANSFERS};
 
-/// docs/backup.md: a restore may lack the last 250 ms before its time.
+/// docs/restore.md: a restore may lack the last 250 ms before its time.
 pub(crate) const IMPRECISION_MS: u64 = 250;
 
 /// Waits until no object of the store is damaged or missing. The last release mends none.

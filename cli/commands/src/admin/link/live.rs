@@ -74,7 +74,10 @@ pub(super) async fn migrate(session: &Session, args: &MoveArgs) -> Result<()> {
     }
     let report = super::shown_check(session, from).await?;
     let blocking = report.obstacles.iter().filter(|obstacle| obstacle.blocks_relay).count();
-    ensure!(blocking == 0, "obstacles that prevent the relay: {blocking}. docs/migration.md has a way without it");
+    ensure!(
+        blocking == 0,
+        "obstacles that prevent the relay: {blocking}. docs/migration-stopped.md has a way without it"
+    );
     ensure!(!report.brokers.is_empty(), "every broker name is promoted already");
     import_users(session, from).await?;
     let (links, options) = (super::found_groups(session, from, &report).await?, from.copy_options(rate, false));
