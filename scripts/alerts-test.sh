@@ -2,7 +2,12 @@
 # Lets a real Prometheus with the rules of deploy/monitoring watch a local cluster during
 # `ledgermq drill all`. Prints each fault with its alert and the seconds until it fired. Exit status
 # 0 only if every fault raised its alert, and no alert fired without its fault.
-# It takes about ten minutes, and needs a quiet machine.
+# A query of the dashboard that finds no data fails the run too. The table FAULTS in
+# scripts/alerts-test.py names the alert that each fault must raise, and those that it may raise.
+#
+# The run takes about ten minutes, and needs a quiet machine: overload causes real elections, which
+# count as false alarms. Each drill lasts less than a minute, so only `promtool` tests the alerts with
+# longer waits.
 #
 #   scripts/alerts-test.sh [--base-port PORT] [--dir FOLDER]
 #

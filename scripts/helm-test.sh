@@ -5,6 +5,9 @@
 # web console.
 # Exit status 0 only if every step works, and no acknowledged message is lost.
 #
+# The test uses Kubernetes 1.34 and Helm 4, with a real kubelet, kube-proxy and CoreDNS, under the Pod
+# Security Standard `restricted`. The clients also send through node ports and through HAProxy.
+#
 #   scripts/helm-test.sh
 #
 # The cluster runs in private namespaces and ends with the script. No image is pulled: the program
