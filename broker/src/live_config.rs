@@ -155,7 +155,7 @@ impl LiveConfig {
     /// An error text that names the invalid value and the allowed ones.
     pub(crate) fn change(&self, changes: &BTreeMap<&'static str, String>) -> Result<PutTopic, String> {
         let topic = names::AUTO_CREATE_TOPIC.to_owned();
-        let template = self.tables.topic(&topic).ok_or("the group is not initialized yet: try again")?;
+        let template = self.tables.topic(&topic).ok_or("the Raft group is not initialized yet: try again")?;
         let mut settings = template.settings().clone();
         for (key, value) in changes {
             let name = format!("{ATTRIBUTE_PREFIX}{key}");

@@ -62,11 +62,11 @@ struct Cli {
 enum Command {
     /// Run a name server
     Namesrv(namesrv::NamesrvArgs),
-    /// Run a broker node
+    /// Run a node, which stores messages and serves clients
     Broker(broker::BrokerArgs),
     /// Run the web console
     Console(console::ConsoleArgs),
-    /// Run a name server, a broker and the console in one process, for a laptop or a test
+    /// Run a name server, a node and the console in one process, for a laptop or a test
     Standalone(standalone::StandaloneArgs),
     /// Run a cluster on this machine, with each node and name server as a child process
     Dev(dev::DevArgs),

@@ -38,7 +38,7 @@ pub(crate) struct NamesrvArgs {
     #[arg(long, value_name = "IP:PORT")]
     http_listen: Option<SocketAddr>,
     /// Additional address to listen on, as NAME=ADDRESS. In the routes sent to clients of this
-    /// address, each broker appears with the address of its own listener NAME. Overrides the entry
+    /// address, each node appears with the address of its own listener NAME. Overrides the entry
     /// NAME of `listeners` in the config
     #[arg(long = "listener", value_name = "NAME=ADDRESS", value_parser = parse_listener)]
     listeners: Vec<(String, SocketAddr)>,

@@ -41,11 +41,11 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "RAFT_ADDRESS", value_delimiter = ',')]
     survivors: Vec<String>,
     /// Recover each Raft group that has lost its majority. Messages that no survivor has are lost,
-    /// and the other members stop serving for good
+    /// and the other replicas stop serving for good
     #[arg(long, group = "purpose")]
     take_over: bool,
-    /// Make a copy of all Raft groups from copied data folders. The copy never writes to the store,
-    /// and stops no node
+    /// Make a copy of all Raft groups from copied data folders. The copy never writes to the object
+    /// store, and stops no node
     #[arg(long, group = "purpose", conflicts_with = "ignore_backup")]
     rehearsal: bool,
     #[command(flatten)]
@@ -55,10 +55,11 @@ pub(crate) struct RecoverArgs {
 /// What the operator gives up to get the groups back.
 #[derive(Debug, Clone, Copy, Args)]
 struct Choices {
-    /// Recover a group even if its backup has messages that no survivor has
+    /// Recover a Raft group even if its backup has messages that no survivor has
     #[arg(long)]
     ignore_backup: bool,
-    /// Recover a group even if a replica without a state has later entries that it cannot pass on
+    /// Recover a Raft group even if a replica without a state has later entries that it cannot pass
+    /// on
     #[arg(long)]
     ignore_stateless: bool,
     /// Keep the consumers' offsets in the other Raft groups. Fewer messages come again, but a

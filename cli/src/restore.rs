@@ -39,15 +39,16 @@ use self::plan::{Plan, with_advice};
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("purpose").required(true).multiple(true))]
 pub(crate) struct RestoreArgs {
-    /// Config file of this node, with the new `seeds`, and with the store, the name and the secret
-    /// of the old cluster [env: LEDGERMQ_CONFIG]
+    /// Config file of this node, with the new `seeds`, and with the object store, the name and the
+    /// secret of the old cluster [env: LEDGERMQ_CONFIG]
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Replace the old cluster, which must be stopped or lost. The restored cluster continues the
     /// backup
     #[arg(long, group = "purpose", conflicts_with = "rehearsal")]
     take_over: bool,
-    /// Make a copy beside the old cluster. The copy never writes to the store, and stops no node
+    /// Make a copy beside the old cluster. The copy never writes to the object store, and stops no
+    /// node
     #[arg(long, group = "purpose")]
     rehearsal: bool,
     /// Show whether a restore would work, and change nothing. Needs no other node
@@ -57,7 +58,7 @@ pub(crate) struct RestoreArgs {
     /// 2026-12-18T16:00:00
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
-    /// Leave out these Raft groups, such as a group that was added after --time. A group's id
+    /// Leave out these Raft groups, such as a group that was added after --time. A Raft group's id
     /// leaves out only the backup under that id
     #[arg(long, value_name = "BROKER_NAME", value_delimiter = ',')]
     without: Vec<String>,
@@ -90,7 +91,8 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<()> {
     // The command opens no port for clients, so unprotected addresses in the config do no harm.
     let settings = load_settings(args.config.as_deref(), true)?;
     let store = settings.shared().store.as_ref();
-    let store = Store::open(store.context("the config names no store: copy the [store] table of the old cluster")?)?;
+    let store =
+        Store::open(store.context("the config names no object store: copy the [store] table of the old cluster")?)?;
     let time = args.time.as_deref().map(|time| times::read("--time", time)).transpose()?;
     let (time_ms, now_ms) = (time.as_ref().map(|time| time.ms), moment::now_ms());
     ensure!(time_ms <= Some(now_ms), "--time is in the future: it is {} now, in UTC", moment::written(now_ms));

@@ -10,7 +10,7 @@ use ledgermq_state::command::TRAIL_LEVEL;
 pub(crate) fn require_trail(level: u32) -> Result<()> {
     ensure!(
         level >= TRAIL_LEVEL,
-        "this cluster is at format level {level}, where the other groups cannot take their consumers back by \
+        "this cluster is at format level {level}, where the other Raft groups cannot take their consumers back by \
          themselves. A message there may count as consumed although its results are lost. Pass --keep-offsets to go \
          on, and then move such consumers back with `ledgermq admin offset reset`"
     );
@@ -21,10 +21,12 @@ pub(crate) fn require_trail(level: u32) -> Result<()> {
 pub(crate) fn announce(name: &str, rewind_to_ms: Option<u64>) {
     match rewind_to_ms {
         Some(to_ms) => say(format_args!(
-            "{name} may lack results from after {} UTC, so the consumers of the other groups will go back at \
+            "{name} may lack results from after {} UTC, so the consumers in the other Raft groups will go back at \
              least that far",
             moment::written(to_ms.cast_signed())
         )),
-        None => say(format_args!("the other groups keep their offsets, although {name} may lack their results")),
+        None => say(format_args!(
+            "the other Raft groups keep their consumer offsets, although {name} may lack their results"
+        )),
     }
 }

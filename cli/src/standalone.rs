@@ -45,7 +45,7 @@ pub(crate) struct StandaloneArgs {
     /// File for `admin apply`, with topics and consumer groups. It is applied at each start
     #[arg(long, value_name = "FILE")]
     apply: Option<PathBuf>,
-    /// Address at which Remoting clients reach the broker [default: 127.0.0.1:10911]
+    /// Address at which Remoting clients reach the node [default: 127.0.0.1:10911]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = parse_address)]
     advertise: Option<HostPort>,
     /// Folder for the data [default: ledgermq-data, or /nodes/standalone in the image]
@@ -66,9 +66,9 @@ pub(crate) struct StandaloneArgs {
 
 #[derive(Debug, Subcommand)]
 enum Order {
-    /// Tell the running broker the address of its mapped port. It counts until the broker stops
+    /// Tell the running node the address of its mapped port. It counts until the node stops
     Advertise {
-        /// Address at which Remoting clients reach the broker
+        /// Address at which Remoting clients reach the node
         #[arg(value_name = "HOST[:PORT]", value_parser = parse_address)]
         address: HostPort,
     },

@@ -173,7 +173,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: c, broker_name: a, member: "2" }
             exp_annotations:
-              summary: "Member 2 of a lacks over 256 MiB of the log."
+              summary: "Replica 2 of a lacks over 256 MiB of the log."
               runbook_url: docs/operations.md#a-replica-lags
 
   - name: One unplanned election shows for two minutes, and hand-overs never show

@@ -95,7 +95,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Member {{ $labels.member }} of {{ $labels.broker_name }} lacks over 256 MiB of the log."
+          summary: "Replica {{ $labels.member }} of {{ $labels.broker_name }} lacks over 256 MiB of the log."
           runbook_url: "{{ $externalLabels.ledgermq_manual }}docs/operations.md#a-replica-lags"
 
       # A counter catches a fault that is over before the next scrape. Hand-overs do not count.

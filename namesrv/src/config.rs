@@ -22,7 +22,7 @@ pub const GUESTS_MAX: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NamesrvConfig {
-    /// Address on which the name server listens for brokers and clients. Default `127.0.0.1:9876`;
+    /// Address on which the name server listens for nodes and clients. Default `127.0.0.1:9876`;
     /// port 0 picks a free port.
     pub listen: SocketAddr,
     /// Address of the HTTP endpoints `/healthz`, `/readyz` and `/metrics`; the usual port is 9878.
@@ -30,7 +30,7 @@ pub struct NamesrvConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_listen: Option<SocketAddr>,
     /// Allows `listen` and `listeners` to use addresses other than loopback without `acl.secured`.
-    /// Anyone who can reach the name server can then redirect clients to other brokers. Default
+    /// Anyone who can reach the name server can then redirect clients to other nodes. Default
     /// false.
     pub insecure: bool,
     /// IP addresses or networks of load balancers, such as `["10.0.0.0/24"]`. A connection from
@@ -38,27 +38,27 @@ pub struct NamesrvConfig {
     /// client's address. Default: none, so every connection with such a header is closed.
     #[serde(skip_serializing_if = "TrustedProxies::is_empty")]
     pub proxy_protocol_from: TrustedProxies,
-    /// The brokers' cluster secret, by which brokers and name servers recognise each other. At
-    /// least 24 random bytes. Default: the environment variable `LEDGERMQ_CLUSTER_SECRET`.
+    /// The nodes' cluster secret, by which nodes and name servers recognise each other. At least 24
+    /// random bytes. Default: the environment variable `LEDGERMQ_CLUSTER_SECRET`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_secret: Option<Secret>,
     /// A file that holds the cluster secret, instead of `cluster_secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_secret_file: Option<PathBuf>,
-    /// Time without a heartbeat after which a LedgerMQ broker is removed from the routes, in
+    /// Time without a heartbeat after which a LedgerMQ node is removed from the routes, in
     /// milliseconds. Default 10,000; range 1,000 to 600,000. It does not apply to Apache RocketMQ
     /// brokers, which report every 30 s and get the timeout that they request, or 120,000 ms if
     /// they request none.
     pub expiry_ms: u64,
-    /// Maximum time that a newly started name server waits for all broker groups to register, in
+    /// Maximum time that a newly started name server waits for all Raft groups to register, in
     /// milliseconds from the first registration. While it waits, route requests get the error "not
     /// ready". Default 10,000; range 0 to 600,000; 0 disables the wait.
     pub ready_max_ms: u64,
     /// Minimum time after the name server's start during which a request for an unknown topic gets
     /// the error "not ready" instead of "does not exist", in milliseconds. Default 3,000 (three
-    /// heartbeats of a LedgerMQ broker); range 0 to `ready_max_ms`.
+    /// heartbeats of a LedgerMQ node); range 0 to `ready_max_ms`.
     pub ready_min_ms: u64,
-    /// Maximum number of regular connections. Brokers can still connect beyond this limit. Other
+    /// Maximum number of regular connections. Nodes can still connect beyond this limit. Other
     /// connections beyond it are served but cannot watch routes, and only the newest 256 of them
     /// stay open. Default 10,000; range 1 to 1,000,000.
     pub connections_max: usize,
@@ -76,36 +76,35 @@ pub struct NamesrvConfig {
     /// wait for a route change. Further watches are rejected with SYSTEM_BUSY. Default 100,000;
     /// range 0 to 10,000,000.
     pub watches_max: usize,
-    /// Maximum number of registered broker addresses, over all broker names. The registration of a
+    /// Maximum number of registered node addresses, over all broker names. The registration of a
     /// further address is rejected. Default 4,096; range 1 to 100,000.
     pub members_max: usize,
-    /// Maximum number of topics in the route table. A broker registration that would exceed it is
+    /// Maximum number of topics in the route table. A registration that would exceed it is
     /// rejected. Default 200,000; range 1 to 10,000,000.
     pub topics_max: usize,
     /// Additional listen addresses, by listener name. Clients that connect to one receive routes
-    /// with the brokers' addresses for the listener of the same name (`groups.listeners` in the
-    /// broker's config). Use this when clients reach brokers at other addresses than the brokers
-    /// use among themselves, for example from outside a container network. Default: none; at
-    /// most 4.
+    /// with the nodes' addresses for the listener of the same name (`groups.listeners` in the
+    /// node's config). Use this when clients reach nodes at other addresses than the nodes use
+    /// among themselves, for example from outside a container network. Default: none; at most 4.
     pub listeners: BTreeMap<String, SocketAddr>,
-    /// Reserves cluster names, as in `{ prod = "UUID" }`. A broker of that cluster name with
-    /// another cluster id is refused. Default: none, so the first seeded cluster that registers
-    /// keeps its name until the name server restarts.
+    /// Reserves cluster names, as in `{ prod = "UUID" }`. A node of that cluster name with another
+    /// cluster id is refused. Default: none, so the first seeded cluster that registers keeps its
+    /// name until the name server restarts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_ids: BTreeMap<String, Uuid>,
     /// The `[acl]` table: whether the name server authenticates its callers and checks their
     /// rights. Default: no checks.
     #[serde(skip_serializing_if = "NamesrvAclConfig::is_default")]
     pub acl: NamesrvAclConfig,
-    /// TLS for clients, with the same keys as a broker's `[tls]`. Default: only plain text.
+    /// TLS for clients, with the same keys as a node's `[tls]`. Default: only plain text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsConfig>,
-    /// The certificate with which this name server identifies itself to brokers that use
-    /// `[peer_tls]`. The table has the same settings as the brokers'. Default: a certificate that
-    /// is derived from the cluster secret.
+    /// The certificate with which this name server identifies itself to nodes that use
+    /// `[peer_tls]`. The table has the same settings as the nodes'. Default: a certificate that is
+    /// derived from the cluster secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_tls: Option<PeerTlsConfig>,
-    /// The audit trail, with the same keys as a broker's `[audit]`. A name server writes files only
+    /// The audit trail, with the same keys as a node's `[audit]`. A name server writes files only
     /// if `audit.dir` is set.
     #[serde(skip_serializing_if = "AuditConfig::is_default")]
     pub audit: AuditConfig,
@@ -116,14 +115,14 @@ pub struct NamesrvConfig {
 #[serde(deny_unknown_fields, default)]
 pub struct NamesrvAclConfig {
     /// Whether only nodes of the cluster may register, and clients are checked according to the
-    /// cluster's access control mode. Clients get the error "not ready" until a broker has sent the
+    /// cluster's access control mode. Clients get the error "not ready" until a node has sent the
     /// table of users. Needs the cluster secret or `[peer_tls]`. Default false.
     pub secured: bool,
-    /// The `cluster_id` in the brokers' config. The name server accepts users only from that
-    /// cluster. Default: the first cluster that sends its users after the name server starts.
+    /// The `cluster_id` in the nodes' config. The name server accepts users only from that cluster.
+    /// Default: the first cluster that sends its users after the name server starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<Uuid>,
-    /// A copy of the brokers' `acl.password_key_file`, if they have one. Default: a key that is
+    /// A copy of the nodes' `acl.password_key_file`, if they have one. Default: a key that is
     /// derived from the cluster secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_key_file: Option<PathBuf>,

@@ -12,7 +12,7 @@ pub const CLOSING_RANGES_MAX: usize = 1_024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LetterState {
-    /// Nobody has handled the letter.
+    /// The letter is not handled yet.
     Open,
     /// The consumer group has got the message again.
     Delivered,

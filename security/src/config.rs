@@ -136,8 +136,8 @@ impl AclConfig {
 pub struct AuditConfig {
     /// Whether the server writes the audit trail. Default true.
     pub enabled: bool,
-    /// The folder of the audit trail. Each server needs its own. A broker's default is `audit` in
-    /// its `data_dir`. A name server without this setting reports refused requests only in its log.
+    /// The folder of the audit trail. Each server needs its own. A node's default is `audit` in its
+    /// `data_dir`. A name server without this setting reports refused requests only in its log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dir: Option<PathBuf>,
     /// Maximum size of all audit files together, in bytes. Recent changes, older changes of users

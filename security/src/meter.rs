@@ -39,11 +39,11 @@ impl Direction {
 pub struct Amount {
     /// Number of messages.
     pub messages: u64,
-    /// Their size together.
+    /// The total size of the messages.
     pub bytes: u64,
 }
 
-/// What a meter has counted since the process got its quota.
+/// A meter's totals since the process got its quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
     /// All that was charged.

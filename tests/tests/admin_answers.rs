@@ -125,7 +125,7 @@ fn wrong_names_are_called_wrong() {
     check("subscription delete nope --with-messages --yes", 1, "consumer group nope does not exist");
     check("dlq list -g nope", 1, "consumer group nope does not exist");
     check("offset show -g nope", 1, "group nope does not exist or has not consumed anything");
-    check("raft history --group nope", 1, "no name server knows group nope");
+    check("raft history --group nope", 1, "no name server knows the Raft group nope");
     check("message resend nope -t Orders", 1, "topic Orders has no message with the ID nope");
     expect(ledgermq("inspect verify").arg(cluster.dir()), 1, "has no log. Name the folder of a group");
 

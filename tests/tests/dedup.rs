@@ -41,7 +41,7 @@ fn create(mqadmin: &mut Mqadmin) -> String {
     })
     .unwrap();
     assert_eq!(printed.matches("success").count(), 1, "{printed}");
-    assert!(printed.contains("it may exist in one broker group only, and broker-"), "{printed}");
+    assert!(printed.contains("it may exist in one Raft group only, and broker-"), "{printed}");
     // A tool that is unaware of deduplication must not spread the topic to other groups.
     let printed = mqadmin.print(&everywhere).unwrap();
     assert!(printed.contains("stores each message once, in broker-"), "{printed}");

@@ -116,11 +116,12 @@ fn a_node_restarts_and_serves_while_its_store_is_away() {
         store.stall().unwrap();
         // systemd starts the node only if this check passes.
         let (passes, words) = broker(&cluster, &store.table(), Some("--check-config"));
-        assert!(passes && words.contains("the store is unusable"), "{words}");
+        assert!(passes && words.contains("the object store is unusable"), "{words}");
         cluster.restart(1).unwrap();
         let leader = cluster.await_leader(None).unwrap();
         lone_send(&mut Connection::open(leader.address()).unwrap(), "orders", "1").unwrap();
-        await_that("the node warns", PATIENCE, || Ok(cluster.log(1)?.contains("the store is unusable"))).unwrap();
+        await_that("the node warns", PATIENCE, || Ok(cluster.log(1)?.contains("the object store is unusable")))
+            .unwrap();
         assert_eq!(std::fs::read_dir(store.url()).map_or(0, Iterator::count), 0, "the mount point has objects");
     }
 }

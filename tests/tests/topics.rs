@@ -130,7 +130,7 @@ fn a_result_says_what_was_created_or_changed_and_a_person_is_asked() {
     let scene = Scene::start(&[]);
     scene.expect("admin topic create T --retention 2h", 0, &["T is created"]);
     scene.expect("admin consumer-group set g", 0, &["g is created"]);
-    // Nobody is asked about a removal that the cluster would refuse.
+    // The command asks no question about a removal that the cluster would refuse.
     let seen = scene.on_terminal("admin node remove node-1", "n");
     assert!(seen.contains("add a node first") && !seen.contains("[y/N]"), "{seen}");
     scene.0.add_node().unwrap();

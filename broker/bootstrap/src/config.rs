@@ -71,29 +71,29 @@ pub struct BrokerConfig {
     /// HTTP. Default `127.0.0.1:5557`; with `seeds`, port 5557 on the IP address of `listen`.
     #[serde(default = "default_http_listen")]
     pub http_listen: SocketAddr,
-    /// Name servers, each as `host:port`. Every group on this node registers with all of them.
+    /// Name servers, each as `host:port`. Every replica on this node registers with all of them.
     /// Default `["127.0.0.1:9876"]`; with `seeds`, port 9876 on the host of each seed. At most 9.
     #[serde(default = "default_namesrv")]
     pub namesrv: Vec<String>,
     /// When a send is acknowledged. `"sync"`: once a majority of the replicas has the message on
     /// disk. `"async"`: once a majority has it in the page cache; a simultaneous power loss on a
-    /// majority can then lose the last 10 ms of messages. Applies to every group without its own
-    /// `flush` key. Default `"sync"`.
+    /// majority can then lose the last 10 ms of messages. Applies to every Raft group without its
+    /// own `flush` key. Default `"sync"`.
     #[serde(default)]
     pub flush: FlushMode,
     /// Whether a send to an unknown topic creates the topic (RocketMQ's `autoCreateTopicEnable`).
     /// If false, such a send is refused. Can be changed at run time. Default true.
     #[serde(default = "yes")]
     pub auto_create_topics: bool,
-    /// Whether a consumer's unknown group is created (RocketMQ's `autoCreateSubscriptionGroup`). If
-    /// false, such a consumer gets no message, so a misspelt name cannot read a topic twice. Can be
-    /// changed at run time. Default true.
+    /// Whether an unknown consumer group is created for its first consumer (RocketMQ's
+    /// `autoCreateSubscriptionGroup`). If false, such a consumer gets no message, so a misspelt
+    /// name cannot read a topic twice. Can be changed at run time. Default true.
     #[serde(default = "default_auto_create_groups", skip_serializing_if = "Clone::clone")]
     pub auto_create_groups: bool,
     /// Free space in bytes to keep on the disk that holds `data_dir`. With less free space, the
-    /// node hands its leaderships to members that have enough. Sends are refused unless a majority
-    /// of the members has enough. Default 0, which means two log segments per group plus 256 MiB;
-    /// otherwise 64 MiB to 1 PiB.
+    /// node hands its leaderships to replicas that have enough. Sends are refused unless a majority
+    /// of the replicas has enough. Default 0, which means two log segments per Raft group plus
+    /// 256 MiB; otherwise 64 MiB to 1 PiB.
     #[serde(default)]
     pub disk_keep_bytes: u64,
     /// Age in milliseconds after which messages are deleted, whether or not they were consumed
@@ -102,9 +102,10 @@ pub struct BrokerConfig {
     /// 259,200,000 (72 hours); 0 turns deletion by age off; otherwise at least 1,000.
     #[serde(default = "default_retention_ms")]
     pub retention_ms: u64,
-    /// Size limit of each group's log in bytes. Above it the oldest segments are deleted, whether
-    /// or not they were consumed. Pending delayed and half messages do not count towards the limit.
-    /// Can be changed at run time. Default 0, which means no limit; otherwise 1 MiB to 1 PiB.
+    /// Size limit of each Raft group's log in bytes. Above it the oldest segments are deleted,
+    /// whether or not they were consumed. Pending delayed and half messages do not count towards
+    /// the limit. Can be changed at run time. Default 0, which means no limit; otherwise 1 MiB to
+    /// 1 PiB.
     #[serde(default)]
     pub retention_bytes: u64,
     /// Whether log segments are deleted early, even unconsumed ones, when the disks of a running
@@ -138,14 +139,14 @@ pub struct BrokerConfig {
     /// 4,194,304 (4 MiB); 1,024 to 15,728,640 (15 MiB), because a request must fit a 16 MiB frame.
     #[serde(default = "default_message_max_bytes")]
     pub message_max_bytes: u64,
-    /// Time in milliseconds after which the broker first asks the producer about a half
+    /// Time in milliseconds after which the node first asks the producer about a half
     /// (transactional) message that is neither committed nor rolled back (RocketMQ's
     /// `transactionTimeOut`). The message property `CHECK_IMMUNITY_TIME_IN_SECONDS` overrides it.
     /// Default 6,000; 100 to 86,400,000 (1 day).
     #[serde(default = "default_transaction_timeout_ms")]
     pub transaction_timeout_ms: u64,
     /// Time in milliseconds between two checks of an undecided half (transactional) message. In
-    /// each check the broker asks the producer to commit or roll back. Default 30,000; 100 to
+    /// each check the node asks the producer to commit or roll back. Default 30,000; 100 to
     /// 86,400,000 (1 day).
     #[serde(default = "default_transaction_check_interval_ms")]
     pub transaction_check_interval_ms: u64,
@@ -155,19 +156,19 @@ pub struct BrokerConfig {
     /// (`transactionCheckMax`). Default 15; 1 to 1,000,000.
     #[serde(default = "default_transaction_check_max")]
     pub transaction_check_max: u32,
-    /// Maximum lag, in bytes of log, up to which retention keeps old segments for a member that is
-    /// slow or down. Beyond it the segments may be deleted, and the member then catches up from a
+    /// Maximum lag, in bytes of log, up to which retention keeps old segments for a replica that is
+    /// slow or down. Beyond it the segments may be deleted, and the replica then catches up from a
     /// snapshot. Default 21,474,836,480 (20 GiB); 0 to 1 PiB.
     #[serde(default = "default_lag_hold_bytes")]
     pub lag_hold_bytes: u64,
-    /// Maximum time in milliseconds for which retention keeps old segments for a member that is not
-    /// up to date. After it the segments may be deleted, and the member then catches up from a
+    /// Maximum time in milliseconds for which retention keeps old segments for a replica that is
+    /// not up to date. After it the segments may be deleted, and the replica then catches up from a
     /// snapshot. When disk space is short, the time is at most 3 s. Default 3,600,000 (1 hour); at
     /// least 1,000.
     #[serde(default = "default_lag_hold_ms")]
     pub lag_hold_ms: u64,
-    /// Time in milliseconds for which a snapshot is kept after the last member needed it, so that
-    /// other members can reuse it. Retention deletes no log segment while the snapshot exists.
+    /// Time in milliseconds for which a snapshot is kept after the last replica needed it, so that
+    /// other replicas can reuse it. Retention deletes no log segment while the snapshot exists.
     /// Default 30,000; 1,000 to 3,600,000.
     #[serde(default = "default_snapshot_linger_ms")]
     pub snapshot_linger_ms: u64,
@@ -227,15 +228,15 @@ pub struct BrokerConfig {
     /// The `[grpc]` table: the port for RocketMQ 5's gRPC clients. Optional.
     #[serde(default, skip_serializing_if = "GrpcConfig::is_default")]
     pub grpc: GrpcConfig,
-    /// The `[store]` table: the bucket or folder for backups and the history of topics. Set it on
-    /// all nodes or on none. Optional.
+    /// The `[store]` table: the object store, which is a bucket or folder for backups and the
+    /// history of topics. Set it on all nodes or on none. Optional.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreConfig>,
     /// The `[limits]` table: bounds on this node's memory, connections and background disk reads.
     /// Optional.
     #[serde(default)]
     pub limits: Limits,
-    /// The `[[groups]]` tables: one for each replica group of which this node holds a replica.
+    /// The `[[groups]]` tables: one for each Raft group of which this node holds a replica.
     /// Required, unless `seeds` is set; 1 to 16.
     pub groups: Vec<GroupConfig>,
     /// The `host:port` at which the other nodes reach a seeded node. Empty if the config lists its

@@ -57,11 +57,11 @@ pub enum Role {
     /// The gRPC client is a consumer. The list of subscriptions is empty if the client has not sent
     /// any.
     Consumer {
-        /// Its consumer group.
+        /// The client's consumer group.
         group: String,
         /// Whether it is a push consumer.
         is_push: bool,
-        /// Its subscriptions.
+        /// The client's subscriptions.
         subscriptions: Vec<TopicFilter>,
     },
 }

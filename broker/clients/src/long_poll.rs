@@ -47,7 +47,7 @@ pub struct QueueKey {
 pub struct Rivals {
     /// The consumer group.
     pub group: Arc<str>,
-    /// What the pops have in common.
+    /// The properties that the pops share.
     pub kind: PopKind,
 }
 

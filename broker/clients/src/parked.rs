@@ -1,4 +1,4 @@
-//! What the broker keeps of a pull or a pop while the request waits for messages.
+//! The parts of a pull or a pop that the node keeps while the request waits for messages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -115,7 +115,7 @@ pub struct ParkedPop {
     /// Whether this is a NOTIFICATION with which a node waits for all its consumers of a
     /// subscription.
     pub is_watch: bool,
-    /// What a gRPC consumer asks for beyond that header.
+    /// The options that a gRPC consumer adds to that header.
     pub options: PopOptions,
     /// Set when the pop is parked, like `filter`.
     pub kind: PopKind,

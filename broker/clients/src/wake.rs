@@ -59,7 +59,7 @@ pub struct Mailbox {
     filled: Notify,
 }
 
-/// What applied entries have changed for the parked requests.
+/// The changes by applied entries that concern the parked requests.
 #[derive(Default)]
 pub struct News {
     /// The queues that have grown.

@@ -110,9 +110,11 @@ impl Sources {
         metrics.add_single("ledgermq_crash_recovery_timestamp_seconds", help, recovered_seconds);
 
         let written = self.stores.writes();
-        let help = "Number of table files that RocksDB has created for all groups of this node since startup.";
+        let help = "Number of table files that the state database (RocksDB) has created for all Raft groups of this \
+            node since startup.";
         metrics.add_single("ledgermq_store_files_total", help, written.files);
-        let help = "Bytes that RocksDB has written to table files for all groups of this node since startup.";
+        let help = "Bytes that the state database (RocksDB) has written to table files for all Raft groups of this \
+            node since startup.";
         metrics.add_single("ledgermq_store_written_bytes_total", help, written.bytes);
 
         let guard = &self.health.guard;

@@ -87,7 +87,7 @@ fn take(replica: &Replica, step: Step) {
     }
 }
 
-/// Shows the state to the name servers and to the balancer.
+/// Shows the state to the name servers and to the load balancer.
 fn publish(replica: &Replica, address: Option<&StableAddress>, state: Option<StableState>) {
     let claim = match (&state, address) {
         (Some(StableState::Pauses), _) => Some(StableClaim::Pause),

@@ -21,7 +21,7 @@ const KNOWN_STORE_FILE: &str = "store.known";
 /// Pause between two looks at a store that was unusable at the start.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-const UNUSABLE: &str = "the store is unusable: this node can serve, but its backups and history must wait";
+const UNUSABLE: &str = "the object store is unusable: this node can serve, but its backups and history must wait";
 
 /// Checks the store for `--check-config`, and writes nothing.
 ///
@@ -77,5 +77,5 @@ async fn warn_until_usable(store: Store, cluster: Uuid) {
         tracing::warn!(%error, "{UNUSABLE}");
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    tracing::info!(store = store.address(), "the store is usable");
+    tracing::info!(store = store.address(), "the object store is usable");
 }

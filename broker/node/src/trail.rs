@@ -112,7 +112,7 @@ async fn rewind(replica: &Arc<Replica>, trail: &Arc<Mutex<Trail>>, order: Rewind
     let broker_name = &replica.identity().broker_name;
     // A new group meets the setbacks from before its birth.
     if replica.tables().offset_count() > 0 {
-        tracing::warn!(broker_name, ?order, "the consumers go back, because another group may lack their results");
+        tracing::warn!(broker_name, ?order, "the consumers go back, because another Raft group may lack their results");
     }
     let leader = Arc::clone(replica);
     let planned = on_thread(trail, move |trail| {

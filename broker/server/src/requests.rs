@@ -449,7 +449,7 @@ requests! {
     // Format of a row: request codes => advice on what to use instead
     unsupported {
         Code::UPDATE_AND_CREATE_STATIC_TOPIC =>
-            "static topics are not needed, because a broker group keeps its queues when a broker dies: use updateTopic";
+            "static topics are not needed, because a Raft group keeps its queues when a node dies: use updateTopic";
         Code::ADD_BROKER | Code::REMOVE_BROKER =>
             "a node runs the groups listed in its broker.toml: use `ledgermq admin group create`, `group join` or \
              `admin raft remove`";

@@ -323,7 +323,7 @@ pub(super) fn letter_states(request: &RemotingCommand, needs: &mut Needs<'_>) ->
     if is_reader { Ok(()) } else { needs.figures(Need::group, group) }
 }
 
-/// Whoever can deliver a dead letter to its group must be able to record that.
+/// A user who can deliver a dead letter to its consumer group must be able to record that.
 pub(super) fn close_letters(request: &RemotingCommand, needs: &mut Needs<'_>) -> Verdict {
     let Closing { group, .. } = body(request)?;
     needs.topic(&names::dlq_topic(&group), &[Sub, Update, Get])?;

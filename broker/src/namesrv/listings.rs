@@ -85,8 +85,8 @@ impl Listings {
     pub(crate) fn inherited_problems(&self) -> Vec<String> {
         let describe = |(namesrv, error)| {
             format!(
-                "clients that ask RocketMQ's name server {namesrv} miss this group's queues ({error}): mend that, or \
-                 give all clients LedgerMQ's name servers and run `ledgermq admin link finish`"
+                "clients that ask RocketMQ's name server {namesrv} miss this Raft group's queues ({error}): mend that, \
+                 or give all clients LedgerMQ's name servers and run `ledgermq admin link finish`"
             )
         };
         self.inherited_errors.lock().iter().map(describe).collect()

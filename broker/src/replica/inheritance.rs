@@ -46,9 +46,9 @@ impl Replica {
             .into_iter()
             .find(|topic| self.is_catalogued(topic.name()) && !names::is_system_topic(topic.name()))?;
         Some(format!(
-            "consumers that ask RocketMQ's name servers {} miss this group's queues, as those of topic {}, because a \
-             broker of RocketMQ may have the name {}: give them LedgerMQ's name servers, or take the topics out of this \
-             group with `ledgermq admin topic leave`",
+            "consumers that ask RocketMQ's name servers {} miss this Raft group's queues, as those of topic {}, \
+             because a broker of RocketMQ may have the name {}: give them LedgerMQ's name servers, or take the topics \
+             out of this group with `ledgermq admin topic leave`",
             closed.join(";"),
             topic.name(),
             self.identity().broker_name,

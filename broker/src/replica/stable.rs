@@ -23,7 +23,7 @@ pub struct Stable {
     clients: Mutex<HashMap<u64, Arc<Connection>>>,
     /// What the replica tells the name servers.
     pub claim: watch::Sender<Option<StableClaim>>,
-    /// What the replica tells the balancer. `None` if the group has no stable address.
+    /// The replica's answer to the load balancer. `None` if the group has no stable address.
     pub state: Mutex<Option<StableState>>,
     /// A host of the stable address that the node's certificates lack.
     pub uncertified_host: Mutex<Option<String>>,

@@ -97,7 +97,8 @@ impl fmt::Display for Right {
     }
 }
 
-/// Who must confirm an action. A program that was written before a question must not meet it.
+/// The callers that must confirm an action. A program that was written before a question must not
+/// meet it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asked {
     /// A person, at a terminal or in a browser.
@@ -111,7 +112,7 @@ pub enum Asked {
 /// What an action would do.
 #[derive(Debug, Clone)]
 pub struct Question {
-    /// Who must answer.
+    /// The callers that must answer.
     pub asked: Asked,
     /// The change, as an order such as "delete topic Orders".
     pub what: Phrase,

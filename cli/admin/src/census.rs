@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 /// A result to which some Raft groups may have added nothing.
 #[derive(Debug, Clone, Default)]
 pub struct Partial<T> {
-    /// What the other Raft groups have answered.
+    /// The answers of the other Raft groups.
     pub known: T,
     /// The Raft groups that have not answered, each with the reason.
     pub silent: BTreeMap<String, CallError>,

@@ -47,7 +47,7 @@ pub struct Member {
     pub listed_id: Option<i64>,
     /// The member's Raft id, if it is known.
     pub raft_id: Option<u64>,
-    /// What the member has answered.
+    /// The member's answer.
     pub answer: Answer,
 }
 

@@ -53,7 +53,7 @@ impl Selection {
     }
 }
 
-/// What closes a dead letter.
+/// The action that closes a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Closure {
     /// The consumer group gets the message again.

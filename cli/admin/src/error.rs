@@ -38,7 +38,7 @@ pub enum Error {
     // Raft groups and their members.
     #[error("{}", Problem::NoBroker)]
     NoBroker,
-    #[error("no name server knows group {0}")]
+    #[error("no name server knows the Raft group {0}")]
     UnknownGroup(String),
     #[error("the node at {address} has no replica of {group}")]
     NoReplica { group: String, address: String },
@@ -76,7 +76,7 @@ pub enum Error {
     Placement(#[from] ledgermq_placement::Refusal),
     #[error("a node's release cannot place replicas: upgrade all nodes, then run `ledgermq admin upgrade finish`")]
     TooOldToPlace,
-    #[error("no balancer answers: `ledgermq admin health` shows whether the ordering group has a leader")]
+    #[error("the balancer does not answer: `ledgermq admin health` shows whether the ordering group has a leader")]
     NoBalancer(#[source] CallError),
     #[error("the leader of {0} has not reported what the group holds: check `ledgermq admin health`, and try again")]
     HoldingsUnknown(String),
@@ -94,7 +94,7 @@ pub enum Error {
     PlacementStalled { work: String, waited: Duration, causes: Vec<String> },
 
     // Upgrades.
-    #[error("no group reports its format level")]
+    #[error("no Raft group reports its format level")]
     LevelUnknown,
     #[error("the upgrade cannot be finished, and nothing was changed:\n  {}", .0.join("\n  "))]
     UpgradeHeld(Vec<String>),
@@ -104,7 +104,7 @@ pub enum Error {
     LevelNotApplied(Duration),
     #[error("the new level may still be committed, so keep the new release on all nodes: {}", .0.with_sources())]
     LevelUnconfirmed(Box<Error>),
-    #[error("the format level of all groups was raised, but their status cannot be shown")]
+    #[error("the format level of all Raft groups was raised, but their status cannot be shown")]
     LevelRaised(#[source] Box<Error>),
 
     // Orders.
@@ -176,7 +176,9 @@ pub enum Error {
     TopicNotIn { topic: String, broker_name: String },
     #[error("{0} runs a release that cannot purge a topic; see `ledgermq admin upgrade`")]
     TooOldToPurge(String),
-    #[error("nothing was changed, because {broker_name} cannot report its messages (--broker chooses other groups)")]
+    #[error(
+        "nothing was changed, because {broker_name} cannot report its messages (--broker chooses other Raft groups)"
+    )]
     OldMessagesUnknown { broker_name: String, source: CallError },
     #[error("the purge stopped at {broker_name}; run it again to delete the remaining messages")]
     PurgeStopped { broker_name: String, source: CallError },
@@ -185,7 +187,7 @@ pub enum Error {
     #[error("topic {topic} stores each message once, in {home} only, so no other Raft group can get it")]
     DedupStays { topic: String, home: String },
     #[error(
-        "topic {topic} cannot use dedup in {}, because such a topic may exist in one broker group only. Name one \
+        "topic {topic} cannot use dedup in {}, because such a topic may exist in one Raft group only. Name one \
          group with --broker, and take the topic out of the others with `ledgermq admin topic leave`",
         brokers.join(", ")
     )]
@@ -196,9 +198,9 @@ pub enum Error {
         waited.as_secs()
     )]
     StillLagging { topic: String, waited: Duration, lag: String },
-    #[error("{broker} does not have topic {topic}: `ledgermq admin topic show {topic}` lists its groups")]
+    #[error("{broker} does not have topic {topic}: `ledgermq admin topic show {topic}` lists its Raft groups")]
     TopicNotInGroup { topic: String, broker: String },
-    #[error("only {broker} has topic {topic}: add it to other groups with `topic spread`, or use `topic delete`")]
+    #[error("only {broker} has topic {topic}: add it to other Raft groups with `topic spread`, or use `topic delete`")]
     LastGroupOfTopic { topic: String, broker: String },
     #[error(
         "nothing was changed, because topic {topic} would lose these messages in {broker}: {loss}. Add --wait to \
@@ -225,7 +227,7 @@ pub enum Error {
 
     // Consumer groups.
     #[error(
-        "group {group} does not exist or has not consumed anything{}",
+        "consumer group {group} does not exist or has not consumed anything{}",
         topic.as_ref().map_or(String::new(), |topic| format!(" in {topic}"))
     )]
     NoOffsets { group: String, topic: Option<String> },

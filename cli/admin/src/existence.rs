@@ -16,7 +16,7 @@ pub struct Names {
     /// The names that exist.
     pub known: Vec<String>,
     unknown: Vec<String>,
-    /// What the names stand for, as shown in error messages: "topic" or "consumer group".
+    /// The kind of the named things, as shown in error messages: "topic" or "consumer group".
     noun: &'static str,
     /// The cluster at the moment of the lookup.
     pub(crate) survey: Survey,

@@ -35,7 +35,7 @@ pub struct Selection {
     pub brokers: BTreeMap<String, Vec<OffsetRange>>,
 }
 
-/// What an extraction has found out about one broker name.
+/// An extraction's findings about one broker name.
 #[derive(Debug, Clone, Default)]
 pub struct Findings {
     /// The messages that were handed out.

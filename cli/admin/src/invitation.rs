@@ -1,4 +1,4 @@
-//! What a new replica must know of its running Raft group.
+//! The facts that a new replica needs about its running Raft group.
 
 use ledgermq_bootstrap::Blueprint;
 use ledgermq_bootstrap::config::{MemberConfig, canonical};

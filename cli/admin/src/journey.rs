@@ -25,7 +25,7 @@ const COPIES_MAX: u32 = 64;
 /// A copy in another Raft group is found if that group's clock is at most this far behind.
 const CLOCK_SKEW_MAX_MS: u64 = 3_600_000;
 
-/// What the consumer groups of a topic have done with a message.
+/// The fate of a message in the consumer groups of its topic.
 #[derive(Debug, Clone)]
 pub struct Journey {
     /// The topic of the original.

@@ -1,4 +1,5 @@
-//! What a command would lose. The leaders count it from the accounts, and [`text`] words it.
+//! The loss that a command would cause. The leaders count it from the accounts, and [`text`] words
+//! it.
 
 use std::time::Duration;
 

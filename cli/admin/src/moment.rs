@@ -30,7 +30,7 @@ pub struct Reading {
     pub ms: i64,
     /// Why the operator has probably meant another time.
     pub doubt: Option<Doubt>,
-    /// What the operator has probably meant to write. Only a doubtful time has this.
+    /// The spelling that the operator has probably meant. Only a doubtful time has this.
     pub spelling: Option<Spelling>,
 }
 

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 /// Maximum number of differences reported per name server.
 const DIFFERENCES_MAX: usize = 20;
 
-/// What one name server knows.
+/// The registrations at one name server.
 #[derive(Debug, Clone)]
 pub struct Knowledge {
     /// Number of broker names.

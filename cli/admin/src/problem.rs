@@ -1,4 +1,4 @@
-//! What can be wrong with a cluster. Each problem is data, and displays as an English sentence.
+//! The possible problems of a cluster. Each problem is data, and displays as an English sentence.
 
 use std::fmt;
 
@@ -68,9 +68,9 @@ pub enum Problem {
     // The store lacks something.
     #[error("{group}: {}: {}", backup_age(*age_seconds), reason.as_deref().unwrap_or(SEE_BACKUP))]
     BackupLags { group: String, age_seconds: Option<u64>, reason: Option<String> },
-    #[error("no expired object of {} is deleted from the store: {reason}", groups.join(", "))]
+    #[error("no expired object of {} is deleted from the object store: {reason}", groups.join(", "))]
     StoreKeepsAll { groups: Vec<String>, reason: String },
-    #[error("the nodes do not share one store: {}; check their [store] tables and mounts", nodes.join(", "))]
+    #[error("the nodes do not share one object store: {}; check their [store] tables and mounts", nodes.join(", "))]
     StoresDiffer { nodes: Vec<String> },
 
     // A Raft group has a leader, but is not sound.
@@ -97,7 +97,7 @@ pub enum Problem {
     Reported { groups: Vec<String>, text: String },
 }
 
-/// What is wrong with one member of a Raft group.
+/// A problem of one member of a Raft group.
 #[derive(Debug, Clone, thiserror::Error)]
 #[allow(missing_docs, reason = "the text of each variant describes it and its fields")]
 pub enum Trouble {

@@ -26,11 +26,11 @@ pub struct Replica {
     pub raft_id: Option<u64>,
     /// The address at which the replica was asked.
     pub address: Option<String>,
-    /// What the replica has answered.
+    /// The replica's answer.
     pub state: State,
 }
 
-/// What is known about a replica.
+/// The known state of a replica.
 #[derive(Debug, Clone)]
 pub enum State {
     /// The replica has reported its status.

@@ -70,7 +70,7 @@ pub struct Reset {
     group: String,
     topic: String,
     to: Vec<ResetTo>,
-    /// What the reset would change in each queue, at the time of the plan.
+    /// The reset's effect on each queue, at the time of the plan.
     pub preview: Vec<ResetEffect>,
 }
 

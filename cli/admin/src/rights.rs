@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::users;
 
-/// What a cluster makes of a client's user and password.
+/// A cluster's verdict on a client's user and password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     /// The cluster does not enforce rights, and so serves everybody.

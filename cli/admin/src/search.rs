@@ -86,7 +86,7 @@ pub fn first_topic(message: &ReceivedMessage) -> &str {
     first.filter(|_| names::is_group_topic(message.topic())).unwrap_or(message.topic())
 }
 
-/// What a search may use. One response or one body may exceed it.
+/// The budget of a search. One response or one body may exceed it.
 #[derive(Debug, Clone, Copy)]
 pub struct Budget {
     /// Bytes of bodies, as received and as decompressed.
@@ -223,7 +223,7 @@ impl Lane {
     }
 }
 
-/// What a search has used of its budget.
+/// The used part of a search's budget.
 struct Spending {
     budget: Budget,
     began: Instant,

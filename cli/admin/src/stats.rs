@@ -10,7 +10,7 @@ use crate::checkup::{Group, Member};
 use crate::cluster::Cluster;
 use crate::error::Result;
 
-/// What one member of a Raft group reports about itself.
+/// The report of one member of a Raft group about itself.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The name of the Raft group.
@@ -33,7 +33,7 @@ pub async fn reports(cluster: &Cluster) -> Result<Vec<Report>> {
     Ok(reports)
 }
 
-/// What one replica has counted since its start. The differences between two readings give rates.
+/// The counters of one replica since its start. The differences between two readings give rates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Time at which the replica started, in ms since 1970.

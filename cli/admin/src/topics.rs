@@ -107,7 +107,7 @@ pub async fn placements(cluster: &Cluster, name: &str) -> Result<Vec<Placement>>
     Ok(placements)
 }
 
-/// What a topic holds, on all broker names.
+/// The contents of a topic, on all broker names.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// The offsets at both ends of each queue.

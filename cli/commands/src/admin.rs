@@ -143,13 +143,14 @@ enum AdminCommand {
     /// Check the cluster and list its problems. Exits with status 0 if the cluster can serve
     /// clients
     Health(HealthArgs),
-    /// Show the members and the leader of each Raft group
+    /// Show the replicas and the leader of each Raft group
     Cluster,
-    /// Show which brokers and topics each name server knows. Fails if the name servers disagree
+    /// Show which broker names and topics each name server knows. Fails if the name servers
+    /// disagree
     Namesrv,
-    /// Show each broker's incoming and outgoing messages, log size and disk use
+    /// Show each node's incoming and outgoing messages, log size and disk use
     Stats,
-    /// Show or change broker settings. A change takes effect at once and survives restarts
+    /// Show or change the live settings. A change takes effect at once and survives restarts
     Config(config::ConfigArgs),
     /// Print the settings, topics, consumer groups, users, rights and quotas as a file for `apply`.
     /// The file has no password
@@ -213,8 +214,8 @@ enum AdminCommand {
         #[command(subcommand)]
         command: quota::QuotaCommand,
     },
-    /// Let the empty node that waits on this machine join its running cluster, as a further member
-    /// or in the place of a lost one. For nodes whose config has `seeds`
+    /// Let the empty node that waits on this machine join its running cluster, as a further node or
+    /// in the place of a lost one. For nodes whose config has `seeds`
     Join(order::OrderArgs),
     /// List the nodes, or move all replicas off one
     Node {
@@ -237,7 +238,7 @@ enum AdminCommand {
         #[command(subcommand)]
         command: GroupCommand,
     },
-    /// Show and change the members and the leader of each Raft group
+    /// Show and change the replicas and the leader of each Raft group
     Raft {
         #[command(subcommand)]
         command: RaftCommand,
@@ -332,8 +333,8 @@ enum GroupCommand {
     /// For clusters without seeds: create this node's replica of a new Raft group, and add the
     /// group to the node's config
     Create(listed::create::CreateArgs),
-    /// For members that are placed by hand: create this node's replica of a running Raft group, and
-    /// add the group to the node's config
+    /// For replicas that are placed by hand: create this node's replica of a running Raft group,
+    /// and add the group to the node's config
     Join(listed::join::JoinArgs),
 }
 
@@ -341,25 +342,25 @@ enum GroupCommand {
 enum RaftCommand {
     /// Show term, role, log positions, latencies and elections of each replica
     Status,
-    /// Show the Raft terms of each group and which member led in each term
+    /// Show the terms of each Raft group and which replica led in each term
     History(history::HistoryArgs),
-    /// Make another member the leader
+    /// Make another replica the leader
     Transfer(members::TransferArgs),
     /// Add a replica that copies the log but does not vote
     AddLearner(members::LearnerArgs),
     /// Promote learners to voters once they have caught up with the leader
     Promote(members::PromoteArgs),
-    /// Remove members permanently. Their Raft IDs are never used again
+    /// Remove replicas permanently. Their Raft IDs are never used again
     Remove(members::RemoveArgs),
-    /// Replace a member with a new one. The new member catches up first, then one membership change
-    /// swaps the two
+    /// Replace a replica with a new one. The new replica catches up first, then one change of the
+    /// Raft group swaps the two
     Replace(members::ReplaceArgs),
-    /// Change the addresses of a member
+    /// Change the addresses of a replica
     Move(members::MoveArgs),
     /// Set the store times back to the nodes' clocks, after those clocks were ahead
     ResetTime,
     /// Last resort when a majority is permanently lost: make this stopped node's replica the only
-    /// member of its group
+    /// one of its Raft group
     UnsafeRecover(recover::RecoverArgs),
 }
 

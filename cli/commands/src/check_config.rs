@@ -9,7 +9,7 @@ use crate::terminal::{padded, say, width};
 #[derive(Debug, Args)]
 pub struct CheckArgs {
     /// Check the config, print each value with its origin, and exit. Opens no port and changes no
-    /// file. A node also reads from its store, if it has one
+    /// file. A node also reads from its object store, if it has one
     #[arg(long)]
     check_config: bool,
     /// Print the result of --check-config as JSON

@@ -42,14 +42,14 @@ Examples:
   ledgermq consume -t Orders --from now --follow    only new messages
   ledgermq consume -t Orders --time 10m             the last ten minutes
   ledgermq consume -t Orders --broker broker-a --queue 3 --offset 42 --max 1
-  ledgermq consume -t Orders -g billing --follow    as a member of a group
+  ledgermq consume -t Orders -g billing --follow    in a consumer group
 
-A group commits each message that was printed. A pipe buffers more lines than
-its reader may want, so limit a group by `--max 2` and not by `| head -2`.
-`ledgermq admin offset reset` changes a group's offsets.
+A consumer group commits each printed message. A pipe buffers more lines than
+its reader may want, so limit the command by `--max 2` and not by `| head -2`.
+`ledgermq admin offset reset` changes a consumer group's offsets.
 
-A user needs the right Sub on the topic and on the group. Without --group, the
-group is TOOLS_CONSUMER.";
+A user needs the right Sub on the topic and on the consumer group. Without
+--group, that is TOOLS_CONSUMER.";
 
 /// Arguments of `ledgermq consume`.
 #[derive(Debug, Args)]
@@ -95,7 +95,7 @@ pub struct ConsumeArgs {
     /// that several running `consume` commands divide the queues among themselves
     #[arg(long, required_if_eq("from", "now"))]
     follow: bool,
-    /// Read in order: only one member of the group reads a queue at a time
+    /// Read in order: only one member of the consumer group reads a queue at a time
     #[arg(long, requires_all = ["group", "follow"])]
     ordered: bool,
     /// Stop after N messages
@@ -354,7 +354,7 @@ async fn start_group(consumer: &PullConsumer, queue: &MessageQueue) -> Result<i6
 async fn commit(consumer: &PullConsumer, uncommitted: &mut Uncommitted) -> Result<()> {
     while let Some(first) = uncommitted.first_entry() {
         let committed = consumer.commit_offset(first.key(), *first.get()).await;
-        committed.context("cannot commit the offsets, so the group will get some of these messages again")?;
+        committed.context("cannot commit the offsets, so the consumer group will get some of these messages again")?;
         first.remove();
     }
     Ok(())

@@ -54,8 +54,8 @@ pub struct ProduceArgs {
     /// Addresses (host:port) of the name servers
     #[arg(short = 'n', long, env = "NAMESRV_ADDR", value_delimiter = ',', default_value = "127.0.0.1:9876")]
     namesrv: Vec<String>,
-    /// Topic to send to. A missing topic is created if the brokers allow that. With --from-json,
-    /// the default is the topic that each line names
+    /// Topic to send to. A missing topic is created if the nodes allow that. With --from-json, the
+    /// default is the topic that each line names
     #[arg(short, long, required_unless_present = "from_json")]
     topic: Option<String>,
     /// Tag to set on every message

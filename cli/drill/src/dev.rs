@@ -142,7 +142,8 @@ enum DevCommand {
         dir: PathBuf,
     },
     /// Add a node to a running cluster. A cluster created with --balance moves replicas to it.
-    /// Otherwise, make its replicas members with `ledgermq admin raft add-learner` or `replace`
+    /// Otherwise, add its replicas to their Raft groups with `ledgermq admin raft add-learner` or
+    /// `replace`
     AddNode {
         /// Broker names of the Raft groups for which the new node gets a replica. Defaults to all
         /// groups
@@ -153,7 +154,8 @@ enum DevCommand {
         dir: PathBuf,
     },
     /// Permanently stop a node of a running cluster. A cluster created with --balance first moves
-    /// the node's replicas away. Any other cluster refuses while the node is a member of a group
+    /// the node's replicas away. Any other cluster refuses while a Raft group has a replica on the
+    /// node
     RemoveNode {
         /// Id of the node to remove
         id: u64,

@@ -46,7 +46,7 @@ use steady::SteadyArgs;
 use strikes::Kind;
 
 const EFFECTS: &str = "\
-A drill fails if it does not see the effect that it expects. Where no other member
+A drill fails if it does not see the effect that it expects. Where no other replica
 can take over, it expects the sends to stall instead of an election.
 With --namesrv, faults of the network, the disk and the clock need `drills = true`
 in the config of each node.";
@@ -103,7 +103,7 @@ enum DrillCommand {
     /// voter
     ReplaceNode(SteadyArgs),
     /// Grow a cluster from three nodes to six, kill one permanently, and shrink to three. Checks
-    /// that replicas and leaders spread evenly, and that no group ever depends on one zone
+    /// that replicas and leaders spread evenly, and that no Raft group ever depends on one zone
     ///
     /// The drill needs the cluster of `ledgermq dev --balance --zones 3`.
     Grow(grow::GrowArgs),

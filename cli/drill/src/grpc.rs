@@ -23,8 +23,8 @@ pub(crate) struct GrpcArgs {
     /// address of at least one node: --grpc=HOST:PORT,HOST:PORT
     #[arg(long, value_name = "ADDRESSES", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     grpc: Option<Vec<String>>,
-    /// With --grpc, begin at the second member of each route. That is a follower while the
-    /// preferred leaders lead
+    /// With --grpc, begin at the second node of each route. That is a follower while the preferred
+    /// leaders lead
     #[arg(long, requires = "grpc")]
     via_follower: bool,
 }
@@ -33,7 +33,7 @@ pub(crate) struct GrpcArgs {
 #[derive(Debug, Clone)]
 pub(crate) struct AccessPoints {
     addresses: Vec<String>,
-    /// Whether the calls begin at the second member of each route.
+    /// Whether the calls begin at the second node of each route.
     via_follower: bool,
 }
 

@@ -110,8 +110,8 @@ pub(crate) fn of_broker(name: &str, broker: &Broker, target: &Target) -> Vec<Obs
         block(
             problem,
             &format!(
-                "the offsets of both sides would collide, so take each topic out of the group with `ledgermq admin topic \
-             leave TOPIC --broker {name}`, or use a new LedgerMQ cluster"
+                "the offsets of both sides would collide, so take each topic out of the Raft group with `ledgermq \
+                 admin topic leave TOPIC --broker {name}`, or use a new LedgerMQ cluster"
             ),
         );
     }

@@ -19,14 +19,14 @@ impl Readiness for Watched {
         };
         let mut text: String = figures.broker_names.iter().map(line).collect();
         if !figures.serves_routes {
-            text.push_str("the routes are not complete: this name server waits for the brokers to register\n");
+            text.push_str("the routes are not complete: this name server waits for the nodes to register\n");
         }
         ReadyReport { ready: figures.serves_routes, text }
     }
 
     async fn metrics(&self) -> Option<Metrics> {
         let (figures, mut metrics) = (self.0.figures(), process::metrics());
-        let help = "1 if this name server answers route requests, and 0 while it waits for the brokers to register.";
+        let help = "1 if this name server answers route requests, and 0 while it waits for the nodes to register.";
         metrics.add_single("ledgermq_namesrv_ready", help, figures.serves_routes);
         metrics.add_single("ledgermq_namesrv_topics", "Number of topics that have a route.", figures.topics);
         let help = "Number of open connections that count towards connections_max.";
@@ -38,9 +38,10 @@ impl Readiness for Watched {
         let help = "Number of requests that this name server has received since startup.";
         metrics.add_single("ledgermq_namesrv_requests_total", help, figures.requests);
 
-        let family = metrics.add("ledgermq_namesrv_members", "Number of the group's members that are registered here.");
+        let family =
+            metrics.add("ledgermq_namesrv_members", "Number of the Raft group's replicas that are registered here.");
         figures.broker_names.iter().for_each(|it| family.put(&[("broker_name", &it.name)], it.members));
-        let help = "1 if this name server lists a leader of the group, otherwise 0.";
+        let help = "1 if this name server lists a leader of the Raft group, otherwise 0.";
         let family = metrics.add("ledgermq_namesrv_lists_leader", help);
         figures.broker_names.iter().for_each(|it| family.put(&[("broker_name", &it.name)], it.has_leader));
 

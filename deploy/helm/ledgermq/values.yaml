@@ -13,18 +13,18 @@ image:
 birth:
   # The cluster's name, as `mqadmin clusterList` shows it.
   cluster: DefaultCluster
-  # The first pods, which found the cluster. At first, each holds a replica of every group.
+  # The first pods, which found the cluster. At first, each holds a replica of every Raft group.
   seeds: 3
   # The first number of Raft groups: broker-a, broker-b, and so on.
   groups: 3
-  # The size of a log segment. A node keeps two segments per group free, plus 256 MiB.
+  # The size of a log segment. A node keeps two segments per Raft group free, plus 256 MiB.
   segmentMiB: 64
 
 # The number of nodes, at least birth.seeds. A further node joins by itself. Before you lower the
 # number, run `ledgermq admin node remove` for the last pods.
 replicas: 3
 
-# Each node's zone. The cluster spreads each group's voters over the zones. $(MACHINE_ZONE) is the
+# Each node's zone. The cluster spreads each Raft group's voters over the zones. $(MACHINE_ZONE) is the
 # label topology.kubernetes.io/zone of the pod's machine, and needs Kubernetes 1.35. $(MACHINE_NAME)
 # is the machine's name, and $(POD_INDEX) is the pod's number. Default: no zones.
 zone: ""
@@ -91,9 +91,9 @@ external:
   # $(POD_NAME) is the pod's name. Load balancers need a name such as $(POD_NAME).mq.example.com.
   host: $(HOST_IP)
   # The first two digits of all node ports. With 30, the name servers have 30976, and gRPC has
-  # 30981. The groups of pod 0 have 30011, 30021, and so on. Those of pod 1 start at 30111.
+  # 30981. The Raft groups of pod 0 have 30011, 30021, and so on. Those of pod 1 start at 30111.
   nodePortPrefix: 30
-  # The number of groups whose ports these Services open. Raise it before `ledgermq admin group add`.
+  # The number of Raft groups whose ports these Services open. Raise it before `ledgermq admin group add`.
   # Node ports suffice for 8 groups and 9 nodes. Default: birth.groups.
   groups: 0
   # `Local` keeps the clients' addresses, for rights that are limited by `--from`.
@@ -126,13 +126,13 @@ console:
     limits: { memory: 512Mi }
 
 rollout:
-  # Whether an upgrade stops while a Raft group lacks a member. Turn this off only for an upgrade
-  # that repairs the missing member. Helm skips the first check by itself if no node is ready.
+  # Whether an upgrade stops while a Raft group lacks a replica. Turn this off only for an upgrade
+  # that repairs the missing replica. Helm skips the first check by itself if no node is ready.
   needsAllMembers: true
-  # How long `helm upgrade` waits for missing members before it fails.
+  # How long `helm upgrade` waits for missing replicas before it fails.
   waitSeconds: 60
 
-# Each is `required` or `preferred`. Two nodes on one machine can fail together, and stop all groups.
+# Each is `required` or `preferred`. Two nodes on one machine can fail together, and stop all Raft groups.
 spread:
   machines: required
   zones: preferred
@@ -163,8 +163,8 @@ ipv6: false
 # Further variables of the nodes, in the form of a container's `env`.
 extraEnv: []
 
-# Further `volumes` and `volumeMounts` of the nodes, such as the folder or the CA of a store. See
-# docs/store.md.
+# Further `volumes` and `volumeMounts` of the nodes, such as the folder or the CA of an object store.
+# See docs/store.md.
 extraVolumes: []
 extraVolumeMounts: []
 

@@ -1,4 +1,5 @@
-//! What a caller may see in a list, and which users a topic or consumer group belongs to.
+//! The entries of a list that a caller may see, and the users to which a topic or consumer group
+//! belongs.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -13,8 +13,8 @@ use super::TlsError;
 pub struct TlsConfig {
     /// The connections that clients may open: `"permissive"` (TLS and plain text), `"required"`
     /// (only TLS) or `"off"` (only plain text). Connections between nodes do not depend on it.
-    /// Default `"permissive"` if `cert` is set, otherwise `"off"`. If neither key is set, a
-    /// broker's gRPC port also accepts TLS, with a certificate that clients cannot verify.
+    /// Default `"permissive"` if `cert` is set, otherwise `"off"`. If neither key is set, a node's
+    /// gRPC port also accepts TLS, with a certificate that clients cannot verify.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<TlsMode>,
     /// Path of the PEM file with the server's certificate, followed by any intermediate
@@ -76,9 +76,9 @@ pub enum ClientCertificates {
 #[serde(deny_unknown_fields)]
 pub struct PeerTlsConfig {
     /// Path of the PEM file with this node's certificate, followed by any intermediate
-    /// certificates. A broker's certificate must name the host (DNS name or IP address) of its Raft
-    /// address in the group's membership. It must allow both server and client authentication.
-    /// Required.
+    /// certificates. A node's certificate must name the host (DNS name or IP address) of its Raft
+    /// address, as its Raft groups have recorded it. It must allow both server and client
+    /// authentication. Required.
     pub cert: PathBuf,
     /// Path of the PEM file with the private key of this node's certificate. Required.
     pub key: PathBuf,
@@ -86,7 +86,7 @@ pub struct PeerTlsConfig {
     /// of a certificate from this CA counts as a node and has all rights. While a CA is being
     /// replaced, the file holds both the old and the new one. Required.
     pub ca: PathBuf,
-    /// Whether a broker also exchanges Raft traffic in plain text, with nodes that lack `peer_tls`.
+    /// Whether a node also exchanges Raft traffic in plain text, with nodes that lack `peer_tls`.
     /// Set the key only while you switch `peer_tls` on or off node by node. The mode "enforce"
     /// refuses plain text anyway. Default false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -15,7 +15,7 @@ pub enum TlsError {
         key: &'static str,
         /// The path of the unusable certificate or key file.
         path: PathBuf,
-        /// What is wrong with the file, and how to fix it.
+        /// The file's fault, and its remedy.
         reason: String,
     },
     /// A private key or certificate cannot be generated.

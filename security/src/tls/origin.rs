@@ -1,7 +1,7 @@
 //! The origin of a connection: plain text, a client with TLS, or a node.
 
-/// What a connection's TLS handshake has proved about the peer: nothing, a client's certificate
-/// names, or that it is a node.
+/// The facts that a connection's TLS handshake has proved about the peer: nothing, a client's
+/// certificate names, or that it is a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Origin {
     /// The connection is not encrypted, and proves nothing.

@@ -19,7 +19,7 @@ use super::findings::Findings;
 use super::reader::Reader;
 use crate::store::Store;
 
-const NO_STORE: &str = "a topic has a history, but this node has no store: add the [store] table to its config";
+const NO_STORE: &str = "a topic has a history, but this node has no object store: add the [store] table to its config";
 
 /// Time for which damage is reported. A consumer that is stuck at it renews the report.
 const DAMAGE_REPORT_TIME: Duration = Duration::from_secs(600);

@@ -31,7 +31,7 @@ pub enum RestoreError {
     #[error("the store holds no backup of {0}: pass --without {0} to restore the other groups")]
     GroupMissing(String),
     /// The operator has left out a group that does not exist.
-    #[error("the backup knows no group {0}: correct --without or --group")]
+    #[error("the backup knows no Raft group {0}: correct --without or --group")]
     GroupUnknown(String),
     /// Two incarnations of one name may each have the wanted messages.
     #[error("{name} has two backups, {} and {}: pass --without with the id of the wrong one", first.id, second.id)]

@@ -25,12 +25,12 @@ const LISTED_MEMBERS_MAX: usize = ledgermq_dledger::group::MEMBERS_MAX;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GroupConfig {
-    /// Broker name under which clients see this group; the same on all its members. For consumers
-    /// that allocate queues by machine room (`AllocateMessageQueueByMachineRoom`), use the form
-    /// `room@name`. Required; 1 to 127 characters of `A-Z a-z 0-9 _ - @`.
+    /// Broker name under which clients see this Raft group; the same on all its replicas. For
+    /// consumers that allocate queues by machine room (`AllocateMessageQueueByMachineRoom`), use
+    /// the form `room@name`. Required; 1 to 127 characters of `A-Z a-z 0-9 _ - @`.
     pub name: String,
-    /// UUID of the group, generated when the group is created and the same on all its members.
-    /// Required.
+    /// UUID of the Raft group, generated when the group is created and the same on all its
+    /// replicas. Required.
     pub id: Uuid,
     /// Raft id of this node's replica in the group. It must be the `raft_id` of one entry in
     /// `members`. Required; 1 or higher.
@@ -43,9 +43,9 @@ pub struct GroupConfig {
     /// as `0.0.0.0`. Default: the value of `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<String>,
-    /// Raft id of the member that should lead the group whenever it is healthy; one of `members`.
+    /// Raft id of the replica that should lead the group whenever it is healthy; one of `members`.
     /// Give the groups of a cluster different preferred nodes to spread the load. Default: unset,
-    /// so the elected member stays leader.
+    /// so the elected replica stays leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preferred_leader: Option<u64>,
     /// When a send to this group is acknowledged: `"sync"` (on the disks of a majority) or
@@ -57,9 +57,9 @@ pub struct GroupConfig {
     /// name gets that listener's address. Default: none; at most 4.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, ListenerConfig>,
-    /// All members of the group at the time this node's replica was created, including this node.
-    /// Once the log records the members and their addresses, the log overrides this list. Required;
-    /// 1 to 16 entries.
+    /// All replicas of the Raft group at the time this node's replica was created, including that
+    /// one. Once the log records the replicas and their addresses, the log overrides this list.
+    /// Required; 1 to 16 entries.
     pub members: Vec<MemberConfig>,
 }
 
@@ -67,9 +67,9 @@ pub struct GroupConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ListenerConfig {
-    /// Address (`ip:port`) on which this listener accepts clients. It needs its own port: the
-    /// broker recognises these clients by the port, and does not redirect them to addresses that
-    /// they cannot reach. Required.
+    /// Address (`ip:port`) on which this listener accepts clients. It needs its own port: the node
+    /// recognises these clients by the port, and does not redirect them to addresses that they
+    /// cannot reach. Required.
     pub listen: SocketAddr,
     /// Address (`host:port`) that name servers give to the clients of this listener. Required.
     pub advertise: String,
@@ -79,15 +79,16 @@ pub struct ListenerConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberConfig {
-    /// Raft id of the member, unique within the group. Required; 1 or higher.
+    /// Raft id of the replica, unique within the group. Required; 1 or higher.
     pub raft_id: u64,
-    /// UUID of the member's replica, generated when the replica is created. A peer that claims this
-    /// Raft id with another UUID is refused. Required.
+    /// UUID of the replica, generated when it is created. A peer that claims this Raft id with
+    /// another UUID is refused. Required.
     pub replica: Uuid,
-    /// Address (`host:port`) at which the other nodes reach this member for Raft traffic. Required.
+    /// Address (`host:port`) at which the other nodes reach this replica for Raft traffic.
+    /// Required.
     pub raft: String,
-    /// Address (`host:port`) at which clients reach this member. Followers name this address in
-    /// their responses while the member leads. Required.
+    /// Address (`host:port`) at which clients reach this replica. Followers name this address in
+    /// their responses while the replica leads. Required.
     pub broker: String,
 }
 

@@ -14,17 +14,17 @@ pub const GRPC_PORT: u16 = 8081;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct GrpcConfig {
-    /// Whether this node serves gRPC clients. The port opens once all groups of the node have
+    /// Whether this node serves gRPC clients. The port opens once all Raft groups of the node have
     /// reached level 2 of the data format. Default true.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub enabled: bool,
     /// Address (`ip:port`) on which this node accepts gRPC clients, in plain text or with TLS.
-    /// Default: the IP address of the first group's `listen`, with port 8081. If another process
-    /// has the default address, the node logs a warning and runs without gRPC.
+    /// Default: the IP address of the first Raft group's `listen`, with port 8081. If another
+    /// process has the default address, the node logs a warning and runs without gRPC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listen: Option<SocketAddr>,
     /// Address (`host:port`) that routes give to gRPC clients for this node. Default: the value of
-    /// `grpc.listen`, with a wildcard IP address replaced by the first group's advertised IP
+    /// `grpc.listen`, with a wildcard IP address replaced by the first Raft group's advertised IP
     /// address. Prefer an IP address: with a host name, routes list only the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advertise: Option<String>,

@@ -39,7 +39,7 @@ pub struct Limits {
     /// setting. Default 100,000; 1 to 10,000,000.
     pub parked_pulls_max: usize,
     /// Highest rate in bytes per second at which the node reads its logs in the background to find
-    /// corruption (scrubbing). Damaged parts are repaired from another member. Default 20 MiB; 0
+    /// corruption (scrubbing). Damaged parts are repaired from another replica. Default 20 MiB; 0
     /// turns scrubbing off; otherwise 64 KiB to 10 GiB.
     pub scrub_bytes_per_second: u64,
     /// Pause in milliseconds between two scrubbing passes, each of which checks all logs of the

@@ -23,15 +23,15 @@ pub struct SeedKeys {
     /// The node refuses a data folder that was created under another name. Default: the host name;
     /// 1 to 127 characters of `A-Z a-z 0-9 _ - .`.
     pub name: Option<String>,
-    /// The zone of this node, such as a rack or an availability zone. The voters of each group are
-    /// spread over the zones. Default: unset; 1 to 127 characters of `A-Z a-z 0-9 _ - .`.
+    /// The zone of this node, such as a rack or an availability zone. The voters of each Raft group
+    /// are spread over the zones. Default: unset; 1 to 127 characters of `A-Z a-z 0-9 _ - .`.
     pub zone: Option<String>,
     /// The site of this node, such as a data centre. The voters stay at one site, and a second site
     /// gets standbys. Default: `main`; 1 to 127 characters of `A-Z a-z 0-9 _ - .`.
     pub site: Option<String>,
     /// Whether this node keeps the replicas that it has. If true, it never creates or deletes a
-    /// replica by itself, and `join` gives it every group. A cluster that is founded with such a
-    /// node starts with balancing off. Default false.
+    /// replica by itself, and `join` gives it a replica of every Raft group. A cluster that is
+    /// founded with such a node starts with balancing off. Default false.
     pub fixed_replicas: bool,
     /// Number of client ports, counted from the first, on which this node creates replicas. Lower
     /// it if a firewall opens only that many. Default 16; from `group_count` to 16.
@@ -40,35 +40,37 @@ pub struct SeedKeys {
     /// `data_dir` never founds a cluster. Keep the file off the disk that holds `data_dir`.
     /// Default: the config file's path plus `.born`; required without a config file.
     pub birth_mark_file: Option<PathBuf>,
-    /// Number of groups that the cluster is founded with: `broker-a`, `broker-b` and so on. The
-    /// same on all seeds; ignored after the birth. Default: the number of seeds; 1 to 16.
+    /// Number of Raft groups that the cluster is founded with: `broker-a`, `broker-b` and so on.
+    /// The same on all seeds; ignored after the birth. Default: the number of seeds; 1 to 16.
     pub group_count: Option<usize>,
-    /// Size in bytes of a log segment of the founding groups. The same on all seeds; ignored after
-    /// the birth. Default 67,108,864 (64 MiB); a whole number of MiB, from 1 MiB to 1 GiB.
+    /// Size in bytes of a log segment of the founding Raft groups. The same on all seeds; ignored
+    /// after the birth. Default 67,108,864 (64 MiB); a whole number of MiB, from 1 MiB to 1 GiB.
     pub segment_bytes: Option<u64>,
-    /// Address (`ip:port`) on which this node accepts the clients of the first group. Each further
-    /// group adds 10 to the port. `raft_listen` and `http_listen` default to the same IP address.
-    /// Default: port 10911 on all addresses, or on loopback if all seeds are loopback addresses.
+    /// Address (`ip:port`) on which this node accepts the clients of the first Raft group. Each
+    /// further group adds 10 to the port. `raft_listen` and `http_listen` default to the same IP
+    /// address. Default: port 10911 on all addresses, or on loopback if all seeds are loopback
+    /// addresses.
     pub listen: Option<SocketAddr>,
-    /// One client address (`ip:port`) for each group, instead of `listen`. Default: unset.
+    /// One client address (`ip:port`) for each Raft group, instead of `listen`. Default: unset.
     pub group_listen: Option<Vec<SocketAddr>>,
     /// Address that name servers give to clients for this node: `host`, or `host:port` of the first
-    /// group. Each further group adds 10 to the port. Default: the host of this node's own seed;
-    /// required on a node that is no seed.
+    /// Raft group. Each further group adds 10 to the port. Default: the host of this node's own
+    /// seed; required on a node that is no seed.
     pub advertise: Option<String>,
     /// Address (`host` or `host:port`) at which the other nodes reach the Raft port of a node that
     /// is no seed. Default: the host of `advertise`, with the port of `raft_listen`.
     pub raft_advertise: Option<String>,
-    /// Additional client listeners, by name, with the addresses of the first group. Each further
-    /// group adds 10 to both ports. Default: none; at most 4.
+    /// Additional client listeners, by name, with the addresses of the first Raft group. Each
+    /// further group adds 10 to both ports. Default: none; at most 4.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, ListenerConfig>,
     /// Lets an empty node join a running cluster: `"add"` as a further node, or a token such as
-    /// `"replace-1a2b3c4d"` in the place of a lost member. The waiting node logs the token, which
+    /// `"replace-1a2b3c4d"` in the place of a lost node. The waiting node logs the token, which
     /// works only once. Default: unset, so the node waits for `ledgermq admin join`.
     pub join: Option<String>,
     /// Path of the config with `[[groups]]` that `data_dir` was used with so far. The first start
-    /// takes the node's ids and groups from that file. A missing file is ignored. Default: unset.
+    /// takes the node's ids and Raft groups from that file. A missing file is ignored. Default:
+    /// unset.
     pub adopt: Option<PathBuf>,
 }
 

@@ -51,9 +51,9 @@ pub struct SeededConfig {
     pub seeds: Vec<String>,
     /// The file that records this node's birth.
     pub birth_mark_file: PathBuf,
-    /// Number of groups that the cluster is founded with.
+    /// Number of Raft groups that the cluster is founded with.
     pub group_count: usize,
-    /// Size of a log segment of the founding groups.
+    /// Size of a log segment of the founding Raft groups.
     pub segment_bytes: u64,
     /// The operator's permission to join a running cluster.
     pub join: Option<JoinWord>,

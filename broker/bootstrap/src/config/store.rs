@@ -20,7 +20,7 @@ const PERIOD_MAX_MS: u64 = 10 * 365 * 86_400_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoreConfig {
-    /// The store: `s3://BUCKET/PREFIX`, or the absolute path of a folder that all nodes have
+    /// The object store: `s3://BUCKET/PREFIX`, or the absolute path of a folder that all nodes have
     /// mounted. The bucket or folder must exist. Each cluster needs its own prefix or folder.
     /// Required.
     pub url: String,
@@ -74,8 +74,9 @@ pub struct StoreConfig {
     /// 86,400,000 (24 hours); 1,000 to 315,360,000,000 (10 years).
     #[serde(default = "default_backup_keep_ms")]
     pub backup_keep_ms: u64,
-    /// Time in milliseconds between two checkpoints, which are copies of a group's state. A restore
-    /// starts from a checkpoint. Default 3,600,000 (1 hour); 1,000 to 315,360,000,000 (10 years).
+    /// Time in milliseconds between two checkpoints, which are copies of a Raft group's state. A
+    /// restore starts from a checkpoint. Default 3,600,000 (1 hour); 1,000 to 315,360,000,000 (10
+    /// years).
     #[serde(default = "default_checkpoint_interval_ms")]
     pub checkpoint_interval_ms: u64,
 }

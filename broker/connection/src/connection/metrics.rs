@@ -70,7 +70,7 @@ pub fn add(server: &ServerSettings, metrics: &mut Metrics) {
         (
             "ledgermq_guest_connections",
             "Number of open connections to this node's client ports beyond limits.connections_max. They use spare \
-             slots that serve operators and other brokers, but not producers or consumers.",
+             slots that serve operators and other nodes, but not producers or consumers.",
             places.guests(),
         ),
         (

@@ -210,7 +210,8 @@ impl Survey<'_> {
                 format!("node {} has no zone, and so counts as a zone of its own: set `zone` in its config", node.name)
             }
             None if zones.len() == 2 => {
-                "the cluster has two zones, and the loss of one can stop a group: add a node in a third zone".to_owned()
+                "the cluster has two zones, and the loss of one can stop a Raft group: add a node in a third zone"
+                    .to_owned()
             }
             _ => return,
         };

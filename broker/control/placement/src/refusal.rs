@@ -19,7 +19,7 @@ pub enum Refusal {
     UnknownNode(String),
     #[error("several nodes are named {name}: give one of the addresses {}", addresses.join(", "))]
     AmbiguousNode { name: String, addresses: Vec<String> },
-    #[error("the cluster has no group {0}: `ledgermq admin group list` shows the names")]
+    #[error("the cluster has no Raft group {0}: `ledgermq admin group list` shows the names")]
     UnknownGroup(String),
     #[error(
         "{voters} voters per group need as many nodes, but the cluster would have {nodes}: add a node first, or \

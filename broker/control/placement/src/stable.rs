@@ -90,7 +90,9 @@ fn check_setting(StableSetting { hosts, port, listeners }: &StableSetting) -> Re
     };
     let balancer = match hosts {
         StableHosts::Balancer(host) => Some(host),
-        StableHosts::Floating(..) if !listeners.is_empty() => return Err("only a balancer has listeners".to_owned()),
+        StableHosts::Floating(..) if !listeners.is_empty() => {
+            return Err("only a load balancer has listeners".to_owned());
+        }
         StableHosts::Floating(first, last) if first.is_ipv4() != last.is_ipv4() || first > last => {
             return Err(format!("{first}-{last} is no range of IP addresses"));
         }

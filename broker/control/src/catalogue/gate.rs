@@ -42,8 +42,8 @@ type Unreported = BTreeMap<String, BTreeMap<String, String>>;
 pub(super) enum Obstacle {
     /// Another group has a retention for this item that this group lacks.
     #[error(
-        "it has missed a change of {0} that the catalogue lacks too: repeat that command, or start the groups that \
-         are down"
+        "it has missed a change of {0} that the catalogue lacks too: repeat that command, or start the Raft groups \
+         that are down"
     )]
     Missed(Item),
     /// This group has not answered, and may have such a retention.
@@ -172,7 +172,7 @@ impl<'a> Gate<'a> {
         let mut published = self.obstacle.lock();
         if let (None, Some(obstacle)) = (&*published, &obstacle) {
             let group = &self.replica.identity().broker_name;
-            tracing::warn!(group, "this group deletes nothing by age or size, because {obstacle}");
+            tracing::warn!(group, "this Raft group deletes nothing by age or size, because {obstacle}");
         }
         *published = obstacle;
     }

@@ -387,7 +387,7 @@ impl<'a> Leader<'a> {
         let mut published = replica.catalogue.problems.lock();
         // A new group is not listed, so `admin health` cannot ask it.
         if let (Some(problem), true) = (problems.first(), published.is_empty() && replica.is_new()) {
-            tracing::warn!(group = replica.identity().broker_name, "this new group serves nobody, and {problem}");
+            tracing::warn!(group = replica.identity().broker_name, "this new Raft group serves nobody, and {problem}");
         }
         for (key, why) in replica.catalogue.refused.lock().iter().take(PROBLEMS_MAX) {
             problems

@@ -18,7 +18,7 @@ const CAUSES: [(Unfit, &str); 5] = [
 type Count = (&'static str, &'static str, fn(&GroupStatus) -> usize);
 
 const COUNTS: [Count; 4] = [
-    ("ledgermq_group_members", "Number of voters and learners in the group. Exported by the leader.", |status| {
+    ("ledgermq_group_members", "Number of voters and learners in the Raft group. Exported by the leader.", |status| {
         status.membership.ids().len()
     }),
     (
@@ -26,7 +26,7 @@ const COUNTS: [Count; 4] = [
         "Number of voters and learners that the leader hears, including the leader. Exported by the leader.",
         |status| status.membership.ids().into_iter().filter(|id| is_up(status, *id)).count(),
     ),
-    ("ledgermq_group_voters", "Number of voters in the group. Exported by the leader.", |status| {
+    ("ledgermq_group_voters", "Number of voters in the Raft group. Exported by the leader.", |status| {
         status.membership.voters.len()
     }),
     (
@@ -43,16 +43,19 @@ type OfPeer = (&'static str, &'static str, fn(&PeerStatus) -> u64);
 const OF_PEERS: [OfPeer; 3] = [
     (
         "ledgermq_member_up",
-        "1 if the leader has heard the member within about half a second, otherwise 0. Exported by the leader.",
+        "1 if the leader has heard the replica `member` within about half a second, otherwise 0. Exported by the \
+         leader.",
         |peer| u64::from(peer.active),
     ),
-    ("ledgermq_member_lag_bytes", "Bytes of the leader's log that the member lacks. Exported by the leader.", |peer| {
-        peer.lag_bytes
-    }),
+    (
+        "ledgermq_member_lag_bytes",
+        "Bytes of the leader's log that the replica `member` lacks. Exported by the leader.",
+        |peer| peer.lag_bytes,
+    ),
     (
         "ledgermq_member_clock_wrong",
-        "1 if the member's wall clock is more than 2 seconds from the median of the group, otherwise 0. Exported by \
-         the leader.",
+        "1 if the wall clock of the replica `member` is more than 2 seconds from the median of the Raft group, \
+         otherwise 0. Exported by the leader.",
         |peer| u64::from(peer.clock_off),
     ),
 ];

@@ -39,7 +39,7 @@ const GAUGES: &[Figure] = &[
     ),
     (
         "ledgermq_log_damaged_runs",
-        "Number of damaged ranges in this replica's log that are not yet repaired from another member.",
+        "Number of damaged ranges in this replica's log that are not yet repaired from another replica.",
         |replica| replica.log.handle.scrub_counts().0,
     ),
     (
@@ -64,7 +64,8 @@ const GAUGES: &[Figure] = &[
     }),
     (
         "ledgermq_history_held_bytes",
-        "Bytes of full segments that the log must keep, because the store lacks their history or cannot confirm it.",
+        "Bytes of full segments that the log must keep, because the object store lacks their history or cannot confirm \
+         it.",
         |replica| {
             let (log, mark) = (replica.log.handle.reader(), replica.tables().lowest_mark());
             let unverified = replica.tables().kept().pos + 1..=replica.history.findings.held_end_pos();
@@ -73,13 +74,13 @@ const GAUGES: &[Figure] = &[
             held.count() as u64 * log.layout().segment_size
         },
     ),
-    ("ledgermq_history_messages", "Number of messages that the topics keep only in the store.", |replica| {
+    ("ledgermq_history_messages", "Number of messages that the topics keep only in the object store.", |replica| {
         let topics = replica.tables().histories().into_iter().filter_map(|(key, _)| replica.tables().topic(&key.name));
         topics.map(|topic| topic.remote_messages()).sum()
     }),
     (
         "ledgermq_level",
-        "Format level at which the group operates. Every member must run a release that supports this level.",
+        "Format level at which the Raft group operates. Every replica must run a release that supports this level.",
         |replica| u64::from(replica.tables().level()),
     ),
     ("ledgermq_program_level", "Highest format level that this node's release supports.", |_| u64::from(LEVEL)),
@@ -97,7 +98,7 @@ const GAUGES: &[Figure] = &[
     ),
     (
         "ledgermq_log_end_bytes",
-        "Log position in bytes after the last applied entry. It counts from the creation of the group, so \
+        "Log position in bytes after the last applied entry. It counts from the creation of the Raft group, so \
              retention does not lower it.",
         |replica| replica.tables().applied().end().0,
     ),
@@ -111,9 +112,11 @@ const GAUGES: &[Figure] = &[
         "Bytes of the current snapshot that this replica still has to download; 0 if there is none.",
         |replica| replica.log.handle.snapshots().missing,
     ),
-    ("ledgermq_link_mirrors", "1 while the group mirrors RocketMQ and serves no clients, otherwise 0.", |replica| {
-        u64::from(replica.tables().is_mirror())
-    }),
+    (
+        "ledgermq_link_mirrors",
+        "1 while the Raft group mirrors RocketMQ and serves no clients, otherwise 0.",
+        |replica| u64::from(replica.tables().is_mirror()),
+    ),
     (
         "ledgermq_link_copied_bytes",
         "Bytes of messages that a mirror has copied from RocketMQ, otherwise 0.",
@@ -136,13 +139,14 @@ const GAUGES: &[Figure] = &[
     ),
     (
         "ledgermq_store_time_ahead_seconds",
-        "Time by which the store times of new messages are ahead of the group's clocks. 0 on a follower and a mirror.",
+        "Time by which the store times of new messages are ahead of the Raft group's clocks. 0 on a follower and a \
+         mirror.",
         |replica| if replica.serves() && !replica.tables().is_mirror() { replica.log.ahead_ms() / 1_000 } else { 0 },
     ),
-    ("ledgermq_topics", "Number of topics in the group, excluding retry and dead-letter topics.", |replica| {
+    ("ledgermq_topics", "Number of topics in the Raft group, excluding retry and dead-letter topics.", |replica| {
         replica.tables().topic_count().saturating_sub(replica.tables().group_topic_count()) as u64
     }),
-    ("ledgermq_group_topics", "Number of retry and dead-letter topics in the group.", |replica| {
+    ("ledgermq_group_topics", "Number of retry and dead-letter topics in the Raft group.", |replica| {
         replica.tables().group_topic_count() as u64
     }),
     (
@@ -243,7 +247,7 @@ const COUNTERS: &[Figure] = &[
     ),
     (
         "ledgermq_log_mended_runs_total",
-        "Number of damaged ranges in this replica's log that were repaired from another member since startup.",
+        "Number of damaged ranges in this replica's log that were repaired from another replica since startup.",
         |replica| replica.log.handle.scrub_counts().1,
     ),
     (
@@ -263,7 +267,7 @@ const COUNTERS: &[Figure] = &[
     ),
     (
         "ledgermq_log_repair_read_bytes_total",
-        "Bytes read from this replica's segment files since startup to repair its own log or another member's.",
+        "Bytes read from this replica's segment files since startup to repair its own log or another replica's.",
         |replica| replica.log.handle.log_read_bytes(Reader::Repair),
     ),
     (
@@ -290,12 +294,12 @@ const COUNTERS: &[Figure] = &[
     ),
     (
         "ledgermq_snapshots_total",
-        "Number of snapshots that this replica has received from other members since startup.",
+        "Number of snapshots that this replica has received from other replicas since startup.",
         |replica| replica.log.handle.snapshots().taken,
     ),
     (
         "ledgermq_snapshot_pulled_bytes_total",
-        "Bytes of snapshots that this replica has downloaded from other members since startup.",
+        "Bytes of snapshots that this replica has downloaded from other replicas since startup.",
         |replica| replica.log.handle.snapshots().bytes,
     ),
     (

@@ -81,23 +81,24 @@ pub(super) fn add(replicas: &[Arc<Replica>], max: usize, metrics: &mut Metrics) 
 }
 
 fn add_stored(led: &[(&str, &Led)], metrics: &mut Metrics) {
-    let help = "Number of messages that the group has stored in all topics since this node started. Exported by the \
-        leader.";
+    let help = "Number of messages that the Raft group has stored in all topics since this node started. Exported by \
+        the leader.";
     let family = metrics.add("ledgermq_stored_messages_total", help);
     led.iter().for_each(|(name, led)| family.put(&[("broker_name", name)], led.stored.messages));
 
-    let help = "Bytes of the messages that the group has stored in all topics since this node started. Exported by \
-        the leader.";
+    let help = "Bytes of the messages that the Raft group has stored in all topics since this node started. Exported \
+        by the leader.";
     let family = metrics.add("ledgermq_stored_bytes_total", help);
     led.iter().for_each(|(name, led)| family.put(&[("broker_name", name)], led.stored.bytes));
 
     let topics = || led.iter().flat_map(|(name, led)| led.stored.topics.iter().map(move |topic| (*name, topic)));
-    let help = "Number of messages that the group has stored in the topic since its creation. Exported by the leader.";
+    let help =
+        "Number of messages that the Raft group has stored in the topic since its creation. Exported by the leader.";
     let family = metrics.add("ledgermq_topic_stored_messages_total", help);
     topics().for_each(|(name, it)| family.put(&[("broker_name", name), ("topic", &it.topic)], it.messages));
 
-    let help = "Bytes of the messages that the group has stored in the topic since this node started. Exported by the \
-        leader.";
+    let help = "Bytes of the messages that the Raft group has stored in the topic since this node started. Exported by \
+        the leader.";
     let family = metrics.add("ledgermq_topic_stored_bytes_total", help);
     topics().for_each(|(name, it)| family.put(&[("broker_name", name), ("topic", &it.topic)], it.bytes));
 }

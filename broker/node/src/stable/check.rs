@@ -1,5 +1,5 @@
 //! Tries a stable address again and again. Clients get only an address that a member has reached,
-//! so a misspelt host or a dead balancer locks nobody out.
+//! so a misspelt host or a dead load balancer locks nobody out.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Moves the clients of the stable address off a member that does not lead, without a failed call.
 //!
-//! A balancer leaves open connections where they are, and a close can always lose a request. So the
-//! member has the stable address taken out of the routes, and closes the connections once all
-//! clients have a new route.
+//! A load balancer leaves open connections where they are, and a close can always lose a request.
+//! So the member has the stable address taken out of the routes, and closes the connections once
+//! all clients have a new route.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The ports on which a replica accepts the clients of its group's stable address.
 //!
-//! A replica's own port depends on its node. These ports are the same on all nodes, so a balancer's
-//! config and a floating address stay valid while replicas move.
+//! A replica's own port depends on its node. These ports are the same on all nodes, so a load
+//! balancer's config and a floating address stay valid while replicas move.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -33,8 +33,8 @@ const HISTORY_PAGE_TIME: Duration = Duration::from_secs(5);
 /// Most Raft groups in one take-over. Each costs a few requests to the store.
 const OWNERS_MAX: usize = 1_024;
 
-const NO_STORE: &str = "the leader has no store: set store.url in the config of every node";
-const IS_COPY: &str = "the group is a rehearsal's copy, which makes no backup";
+const NO_STORE: &str = "the leader has no object store: set store.url in the config of every node";
+const IS_COPY: &str = "the Raft group is a rehearsal's copy, which makes no backup";
 
 /// Responds with the state of the group's backup. A missing backup is a problem in the report.
 pub async fn check(replica: Arc<Replica>, request: RemotingCommand, _: &Responder) -> Handled {

@@ -252,7 +252,7 @@ fn translated(name: &str, value: &str) -> Result<(&'static str, String), Refusal
     };
     match setting.counterpart {
         Counterpart::Without(instead) => Err(stays(instead)),
-        Counterpart::Born(..) => Err(stays("this setting is fixed when the broker group is created")),
+        Counterpart::Born(..) => Err(stays("this setting is fixed when the Raft group is created")),
         Counterpart::Key(key, _) if !LIVE_KEYS.contains(&key) => Err(at_start(key)),
         Counterpart::Key(key, form @ Form::Number(_)) if !value.is_empty() => {
             // Reject 0: RocketMQ takes it as a duration of zero, but here it means "unlimited". To

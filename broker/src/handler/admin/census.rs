@@ -86,7 +86,7 @@ pub async fn topic(replica: Arc<Replica>, request: RemotingCommand, responder: &
         }
         details.bytes =
             Some((0..topic.settings().read_queues).map(|queue| estimated_bytes(&replica, &topic, queue)).sum());
-        // Whoever watches a topic may know who reads it. One of its consumers may not.
+        // A user who watches a topic may know its readers. A mere consumer of the topic may not.
         let is_watcher = sight.holds(Need::topic(topic.name(), &[Action::Get, Action::List]));
         for group in replica.tables().readers(topic.key()).into_iter().filter(|it| is_watcher || sight.has_group(it)) {
             let lag = replica.tables().statement(&group, &topic, 0).account.lag();

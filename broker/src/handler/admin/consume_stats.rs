@@ -181,8 +181,8 @@ fn stats_of_all(
             add_topic(replica, &group, &topic, meaning, &mut stats)?;
             queues += stats.offset_table.len();
             if queues > FRAME_QUEUES_MAX {
-                let remark = "the offsets do not fit one answer: request a single group and topic, or use `ledgermq \
-                    admin offset show`";
+                let remark = "the offsets do not fit one answer: request a single consumer group and topic, or use \
+                    `ledgermq admin offset show`";
                 return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
             }
             let missing = |offsets: &OffsetWrapper| offsets.broker_offset - offsets.consumer_offset;

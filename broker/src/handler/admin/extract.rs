@@ -39,9 +39,10 @@ pub async fn extract(replica: Arc<Replica>, request: RemotingCommand, responder:
     let (query, topic): (ExtractQuery, _) = (body(&request)?, request.ext.get(field::TOPIC).unwrap_or_default());
     names::check_topic(topic).map_err(invalid)?;
     let store = replica.store.clone();
-    let store = store.ok_or_else(|| invalid("the leader has no store: set store.url in the config of every node"))?;
+    let store =
+        store.ok_or_else(|| invalid("the leader has no object store: set store.url in the config of every node"))?;
     if replica.log.handle.lineage().is_copy() {
-        return Err(invalid("the group is a rehearsal's copy, which makes no backup"));
+        return Err(invalid("the Raft group is a rehearsal's copy, which makes no backup"));
     }
     let (group, applied_index) = (replica.log.handle.group(), replica.tables().applied().index);
     // A long wait for the store must not keep a closed replica's files open.
@@ -74,7 +75,7 @@ async fn list(store: &Store, replica: Arc<Replica>) -> Result<Arc<Listing>, Refu
     let packs = from_disk("the list of packs", move || KnownPacks::read(&replica.history.rows)).await?;
     let listing = Box::pin(Listing::new(store, group, &earlier, packs.map_err(failed)?)).await.map_err(failed)?;
     if listing.last_index == 0 {
-        return Err(invalid("the group has no backup yet: see `ledgermq admin backup status`"));
+        return Err(invalid("the Raft group has no backup yet: see `ledgermq admin backup status`"));
     }
     let listing = Arc::new(listing);
     LISTINGS.lock().insert(group, Arc::clone(&listing));

@@ -197,7 +197,7 @@ pub(crate) fn problem(replica: &Replica) -> Option<String> {
             progress.remaining_bytes.div_ceil(1 << 20)
         ),
     };
-    Some(format!("the group mirrors RocketMQ at {source} and serves no clients; {how}"))
+    Some(format!("the Raft group mirrors RocketMQ at {source} and serves no clients; {how}"))
 }
 
 fn invalid(remark: String) -> Refusal {

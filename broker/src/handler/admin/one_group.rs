@@ -59,7 +59,7 @@ pub(crate) async fn check(replica: &Replica, put: &PutTopic) -> Result<Home, Ref
     match elsewhere {
         None if enables_dedup => {
             let remark = format!(
-                "topic {topic} uses dedup, so it may exist in one broker group only, and no name server responded \
+                "topic {topic} uses dedup, so it may exist in one Raft group only, and no name server responded \
                  to confirm that no other group has it: try again when a name server is reachable"
             );
             Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark))
@@ -68,7 +68,7 @@ pub(crate) async fn check(replica: &Replica, put: &PutTopic) -> Result<Home, Ref
         Some(others) if enables_dedup && !others.is_empty() => {
             let others = others.into_keys().collect::<Vec<_>>().join(", ");
             refused(format!(
-                "topic {topic} uses dedup, so it may exist in one broker group only, and {others} has it: it is not \
+                "topic {topic} uses dedup, so it may exist in one Raft group only, and {others} has it: it is not \
                  created in {own}. Create such a topic on a single broker, with updateTopic -b. To move the topic, \
                  first delete it from the other group"
             ))

@@ -182,7 +182,7 @@ fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
     });
     let id = replica.log.handle.group().0;
     let of_restore = (ledgermq_placement::restored_id(id) == id)
-        .then(|| format!("deletion by age is paused for another {left_min} min, because the group is restored"));
+        .then(|| format!("deletion by age is paused for another {left_min} min, because the Raft group is restored"));
     Some(of_restore.into_iter().chain(of_topics).chain(of_group).collect())
 }
 

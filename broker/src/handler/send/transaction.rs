@@ -206,7 +206,7 @@ async fn decide_by_id(replica: &Arc<Replica>, request: &RemotingCommand) -> Resu
 }
 
 fn not_here(id: &str) -> Refusal {
-    Refusal::new(ResponseCode::QUERY_NOT_FOUND, format!("half message {id} is not pending in this broker group"))
+    Refusal::new(ResponseCode::QUERY_NOT_FOUND, format!("half message {id} is not pending in this Raft group"))
 }
 
 /// Whether `id` is the message id of the half message `found`, including the address of the broker

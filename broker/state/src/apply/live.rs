@@ -170,7 +170,7 @@ impl LiveState {
             | Command::SetTimeBack(_)
             | Command::ExtendTrail(_)
             | Command::SetLink(_) => {
-                unreachable!("BrokerMachine applies this command itself, because it needs files or the store")
+                unreachable!("BrokerMachine applies this command itself, because it needs files or the state database")
             }
         }
     }

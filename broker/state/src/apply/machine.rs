@@ -500,7 +500,7 @@ impl StateMachine for BrokerMachine {
             return self.end_round(applied, membership);
         }
         let runs = self.write_derived(at)?;
-        assert!(self.live.effects.is_empty(), "a replay must not change the store");
+        assert!(self.live.effects.is_empty(), "a replay must not change the state database");
         self.write_batch(at)?;
         self.index.publish(runs);
         for advance in self.touched.drain(..) {

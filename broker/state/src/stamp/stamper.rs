@@ -412,7 +412,7 @@ fn admit_noted(
     index: u64,
 ) -> Result<(), Refusal> {
     if noted.planned_index.is_some_and(|planned| planned < projection.last_asked_index) {
-        return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, "an operator has changed this group meanwhile"));
+        return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, "an operator has changed this Raft group meanwhile"));
     }
     let change = noted.change();
     if !noted.is_asked() {
@@ -571,7 +571,7 @@ fn check_marks(projection: &Projection, tables: &Tables, truncate: &TruncatePref
     if projection.last_history_index <= applied && truncate.index <= mark {
         return Ok(());
     }
-    let remark = "cannot delete old log segments: the store may lack messages of a topic's history";
+    let remark = "cannot delete old log segments: the object store may lack messages of a topic's history";
     Err(Refusal::new(ResponseCode::SYSTEM_BUSY, remark))
 }
 

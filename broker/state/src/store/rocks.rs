@@ -57,7 +57,7 @@ impl RocksKv {
             // Raft group with a single member may have no other copy of the state, and the data may
             // be readable again.
             let _ = std::fs::remove_file(&mark);
-            let reason = format!("Corruption was found while the store was last in use: {words}");
+            let reason = format!("Corruption was found while the state database was last in use: {words}");
             return Err(KvError { place: mark.display().to_string(), reason });
         }
         let mut options = budget.store_options();
@@ -229,7 +229,7 @@ impl Kv for RocksKv {
     fn mark_damaged(&self, error: &KvError) {
         let mark = self.dir.join(DAMAGE_FILE);
         if let Err(failure) = std::fs::write(&mark, &error.reason) {
-            tracing::error!(mark = %mark.display(), error = %failure, "cannot mark the store as damaged");
+            tracing::error!(mark = %mark.display(), error = %failure, "cannot mark the state database as damaged");
         }
     }
 

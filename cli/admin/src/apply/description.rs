@@ -1,4 +1,4 @@
-//! What a file says about a cluster.
+//! A file's description of a cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -45,7 +45,7 @@ pub enum ApplyError {
 pub struct Mistake {
     /// The line, counted from 1.
     pub line: usize,
-    /// What is wrong. It never has a password.
+    /// The description of the mistake. It never has a password.
     pub text: String,
 }
 

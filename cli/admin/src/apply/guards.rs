@@ -1,4 +1,4 @@
-//! What a plan does to messages and to the order of keys. The single commands' previews count it.
+//! A plan's effects on messages and on the order of keys. The single commands' previews count them.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ use crate::losses::{self, Loss, Preview, Purpose, several};
 use crate::topics::{self, KeyMoves};
 use crate::{concurrent, consumer_groups, settings};
 
-/// What an operator must know before a plan is carried out.
+/// The effects that an operator must know before a plan is carried out.
 #[derive(Debug, Clone, Default)]
 pub struct Effects {
     /// The ordered topics whose keys move to other queues.
     pub key_moves: Vec<KeyMoves>,
     /// One sentence for each shorter retention that deletes messages, or may do so.
     pub expiries: Vec<String>,
-    /// What those retentions lose.
+    /// The messages that those retentions lose.
     pub expired: Vec<Loss>,
-    /// What the deletions lose.
+    /// The messages that the deletions lose.
     pub pruned: Preview,
     /// The deletions that were previewed. One that is planned later may mean another generation.
     pub(super) topic_deletion: Option<topics::Deletion>,

@@ -13,7 +13,7 @@ use super::step::{Action, Difference, Kind, Step, Work};
 use super::{consumer_group, setting, topic, user};
 use crate::cluster::Cluster;
 
-/// What the caller of `apply` allows, and who that is.
+/// The caller of `apply`, and the changes that the caller allows.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options<'a> {
     /// Whether things that the file lacks are deleted, and a shorter retention may delete messages.
@@ -27,7 +27,7 @@ pub struct Options<'a> {
 /// The differences between a file and a cluster, in the order in which they are ended.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// What the cluster keeps although the file lacks it, as in "topic orders".
+    /// The things that the cluster keeps although the file lacks them, as in "topic orders".
     pub kept: Vec<String>,
     /// The users whose passwords stay, because the caller may not read and compare them.
     pub uncompared_passwords: Vec<String>,

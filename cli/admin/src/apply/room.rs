@@ -9,8 +9,8 @@ use ledgermq_protocol::topic::TopicConfig;
 use super::state::{Copies, State};
 use super::topic;
 
-/// What the topics of users take, by broker name. A group's own topics are not counted, so the
-/// group may still refuse the last few.
+/// The room that the topics of users take, by broker name. A group's own topics are not counted, so
+/// the group may still refuse the last few.
 pub(super) struct Room<'a> {
     state: &'a State,
     taken: BTreeMap<String, Capacity>,

@@ -1,4 +1,4 @@
-//! What a cluster has now. A few requests read all of it, however many topics there are.
+//! The present state of a cluster. A few requests read all of it, however many topics there are.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -39,7 +39,7 @@ pub struct Difference {
     pub kind: Kind,
     /// The name of the thing. That of a quota is `Topic:NAME` or `User:NAME`.
     pub name: String,
-    /// What `apply` does to the thing.
+    /// The action of `apply` on the thing.
     pub action: Action,
     /// The keys that change. For a new thing, those that differ from their defaults.
     pub keys: Vec<KeyChange>,
@@ -58,7 +58,7 @@ pub enum Kind {
     Quota,
 }
 
-/// What `apply` does to a thing.
+/// An action of `apply` on a thing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the names say it")]

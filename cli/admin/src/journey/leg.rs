@@ -5,7 +5,7 @@ use ledgermq_protocol::fate::{self, Fate, FateReport, Station, StationKind};
 
 use crate::moment;
 
-/// What one consumer group has done with a message.
+/// The fate of a message in one consumer group.
 #[derive(Debug, Clone)]
 pub struct Leg {
     /// Name of the consumer group.

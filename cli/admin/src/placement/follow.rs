@@ -19,7 +19,7 @@ const UNLISTING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time over which the rate of copying is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(20);
 
-/// What to wait for.
+/// The goal of a wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
     /// No move is left, the old replicas are deleted, and the preferred leaders lead.
@@ -34,7 +34,7 @@ pub enum Goal {
     SiteActive(String),
 }
 
-/// What remains to be done.
+/// The remaining work.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pending {
     /// The work in a few words, such as "2 moves".

@@ -16,7 +16,7 @@ pub struct NodeRow {
     pub zone: Option<String>,
     /// The node's site, if the cluster has two.
     pub site: Option<String>,
-    /// What the node is doing.
+    /// The node's present activity.
     pub state: NodeState,
     /// The groups that have a member on the node, or are about to get one.
     pub replicas: Vec<String>,
@@ -46,7 +46,7 @@ impl NodeRow {
     }
 }
 
-/// What a node is doing.
+/// A node's present activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
@@ -93,7 +93,7 @@ pub struct GroupRow {
     pub leader: Option<String>,
     /// Size of one replica.
     pub bytes: u64,
-    /// What would be lost with the group.
+    /// The contents that would be lost with the group.
     pub holds: Vec<String>,
 }
 

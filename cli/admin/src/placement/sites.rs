@@ -33,7 +33,7 @@ impl StandbyRow {
     }
 }
 
-/// What one recovery of a Raft group has lost. Times are in ms since 1970.
+/// The loss of one recovery of a Raft group. Times are in ms since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct LossRow {
     /// The group's broker name.

@@ -72,7 +72,7 @@ pub struct Plan {
     pub topic: String,
     /// The broker names that get the topic.
     pub added: Vec<String>,
-    /// What the plan does to the topic's order, if it does anything.
+    /// The plan's effect on the topic's order, if it has any.
     pub key_moves: Option<KeyMoves>,
     /// The messages that the plan deletes, if it deletes any.
     pub expiry: Option<Loss>,

@@ -1,5 +1,5 @@
-//! What a change of its queues does to an ordered topic. A key that moves to another queue can
-//! overtake its earlier messages, unless they are consumed before the change.
+//! The effect of changed queues on an ordered topic. A key that moves to another queue can overtake
+//! its earlier messages, unless they are consumed before the change.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;

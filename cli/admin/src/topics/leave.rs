@@ -33,7 +33,7 @@ const IN_USE_TIME: Duration = Duration::from_secs(10 * 60);
 /// A plan to take a topic out of one Raft group.
 #[derive(Debug, Clone)]
 pub struct Leave {
-    /// What the plan does to the topic's order, if it does anything.
+    /// The plan's effect on the topic's order, if it has any.
     pub key_moves: Option<KeyMoves>,
     /// The messages that an immediate deletion would lose.
     pub loss: Loss,

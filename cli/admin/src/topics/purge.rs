@@ -35,7 +35,7 @@ pub(super) async fn count(
 pub struct Purge {
     /// The messages, by broker name.
     pub found: BTreeMap<String, OldMessages>,
-    /// What their deletion loses on all broker names.
+    /// The loss that the purge causes on all broker names.
     pub loss: Loss,
     /// The broker names that have not responded, and are not known to have the topic.
     pub silent: Vec<String>,

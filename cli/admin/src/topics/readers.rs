@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::lag;
 use crate::losses::Loss;
 
-/// What the Raft groups of a topic report about its consumer groups.
+/// The reports of a topic's Raft groups about the topic's consumer groups.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Readers {
     /// The reports, by broker name.

@@ -1,4 +1,4 @@
-//! What happens to the topics of a Raft group that stops taking sends.
+//! The effects on topics when their Raft group stops taking sends.
 
 use ledgermq_client::{CallError, RouteProblem};
 use ledgermq_protocol::route::PERM_WRITE;
@@ -16,7 +16,8 @@ pub struct Withdrawal {
     pub homeless: Vec<String>,
     /// The ordered topics whose keys move to other queues.
     pub key_moves: Vec<KeyMoves>,
-    /// What the group's deletion would lose at this moment. A retirement waits until that is gone.
+    /// The messages that the group's deletion would lose at this moment. A retirement waits until
+    /// they are gone.
     pub losses: Vec<Loss>,
 }
 

@@ -29,10 +29,10 @@ pub(super) struct RemoveArgs {
     /// Consumer group whose offsets are removed
     #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
-    /// Topic that the group has given up
+    /// Topic that the consumer group has given up
     #[arg(short, long)]
     topic: String,
-    /// Only show what the group has not consumed
+    /// Only show what the consumer group has not consumed
     #[arg(long)]
     dry_run: bool,
 }

@@ -45,7 +45,7 @@ pub(super) enum AclCommand {
     ///
     /// A user has one ACL entry per resource, so this command replaces the user's earlier entry for
     /// the same resource. A producer needs the right Pub on its topic. A consumer needs the right
-    /// Sub on its topic and its group.
+    /// Sub on its topic and its consumer group.
     Allow(PutArgs),
     /// Deny a user some actions on resources, as an exception to a more general ACL entry
     ///
@@ -59,8 +59,8 @@ pub(super) enum AclCommand {
     Test(TestArgs),
     /// Choose whether requests are served or refused when their user lacks the needed right
     Mode {
-        /// What happens to requests whose user lacks the needed right. off: they are served.
-        /// observe: they are served, and `acl observed` lists them. enforce: they are refused
+        /// Treatment of requests whose user lacks the needed right. off: they are served. observe:
+        /// they are served, and `acl observed` lists them. enforce: they are refused
         mode: Mode,
     },
     /// List, for each user, the requests that would have been refused if rights were enforced

@@ -26,8 +26,8 @@ pub(super) enum BackupCommand {
         #[arg(long)]
         history: bool,
     },
-    /// Make this cluster the owner of the store, after a recovery. Only the owner deletes expired
-    /// objects, and a restore takes the owner's backup
+    /// Make this cluster the owner of the object store, after a recovery. Only the owner deletes
+    /// expired objects, and a restore takes the owner's backup
     TakeOver,
 }
 

@@ -18,12 +18,12 @@ pub(super) enum GroupsCommand {
     List,
     /// Found Raft groups. The cluster chooses their nodes and ports
     ///
-    /// A new group gets the cluster's settings and consumer groups. Existing topics stay where they
-    /// are until `admin topic spread` adds them.
+    /// A new Raft group gets the cluster's settings and consumer groups. Existing topics stay where
+    /// they are until `admin topic spread` adds them.
     Add {
         /// The broker names. Default: the next free name, such as broker-d
         names: Vec<String>,
-        /// Found this many groups, with the next free names
+        /// Found this many Raft groups, with the next free names
         #[arg(long, conflicts_with = "names", value_parser = clap::value_parser!(u16).range(1..=1_000))]
         count: Option<u16>,
         /// Only check the request, and show the chosen nodes
@@ -32,19 +32,19 @@ pub(super) enum GroupsCommand {
     },
     /// Stop new sends to a Raft group, and delete the group permanently once it holds nothing
     Retire {
-        /// The group's broker name
+        /// The Raft group's broker name
         name: String,
-        /// Accept a group that still holds something, such as unread or delayed messages. The group
-        /// is deleted when consumers have read them
+        /// Accept a Raft group that still holds something, such as unread or delayed messages. The
+        /// group is deleted when consumers have read them
         #[arg(long)]
         drain: bool,
-        /// Return at once. `admin group list` shows when the group is retired
+        /// Return at once. `admin group list` shows when the Raft group is retired
         #[arg(long)]
         no_wait: bool,
     },
     /// Let a draining Raft group take sends again
     Keep {
-        /// The group's broker name
+        /// The Raft group's broker name
         name: String,
     },
 }
@@ -96,7 +96,7 @@ async fn add(session: &Session, mut names: Vec<String>, count: usize, is_dry_run
     } else {
         placement::order(cluster, order).await?;
         let overview = moves::wait(session, &Goal::GroupsActive(names.clone())).await?;
-        (overview, "`ledgermq admin topic spread` adds existing topics to a new group")
+        (overview, "`ledgermq admin topic spread` adds existing topics to a new Raft group")
     };
     show(session, &named(&overview, &names));
     if !session.json {

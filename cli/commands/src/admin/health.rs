@@ -30,7 +30,7 @@ pub(super) struct HealthArgs {
     /// Intended for container health checks
     #[arg(value_parser = parse_address)]
     pub(super) node: Option<String>,
-    /// Also fail unless every member of every Raft group runs and has caught up. Check this before
+    /// Also fail unless every replica of every Raft group runs and has caught up. Check this before
     /// you stop a node
     #[arg(long, conflicts_with = "node")]
     all_members: bool,

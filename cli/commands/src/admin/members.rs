@@ -27,7 +27,7 @@ pub(super) struct GroupArg {
 /// Arguments of `admin raft transfer`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct TransferArgs {
-    /// The new leader, by its address or Raft id [default: the most up-to-date member]
+    /// The new leader, by its address or Raft id [default: the most up-to-date replica]
     to: Option<MemberName>,
     #[command(flatten)]
     group: GroupArg,
@@ -36,7 +36,7 @@ pub(super) struct TransferArgs {
 /// Arguments of `admin raft add-learner`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct LearnerArgs {
-    /// Address (host:port) at which the new node serves this group's clients. The node must be
+    /// Address (host:port) at which the new node serves this Raft group's clients. The node must be
     /// running
     address: String,
     #[command(flatten)]
@@ -46,15 +46,15 @@ pub(super) struct LearnerArgs {
 /// Arguments of `admin raft promote`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct PromoteArgs {
-    /// The learners to promote, by their addresses or Raft ids. All are promoted in a single
-    /// membership change
+    /// The learners to promote, by their addresses or Raft ids. All are promoted in a single change
+    /// of the Raft group
     #[arg(required = true)]
     members: Vec<MemberName>,
     /// Maximum wait for the learners to catch up: seconds, or a time such as 5m
     #[arg(long, visible_alias = "wait", value_name = "TIME", default_value_t = 600, value_parser = whole_seconds)]
     timeout: u64,
-    /// Allow the group to end up with two voters, although it then stops serving when either voter
-    /// fails
+    /// Allow the Raft group to end up with two voters, although it then stops serving when either
+    /// voter fails
     #[arg(long)]
     two_voters: bool,
     #[command(flatten)]
@@ -64,12 +64,12 @@ pub(super) struct PromoteArgs {
 /// Arguments of `admin raft remove`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct RemoveArgs {
-    /// The members to remove, by their addresses or Raft ids. All are removed in a single
-    /// membership change
+    /// The replicas to remove, by their addresses or Raft ids. All are removed in a single change
+    /// of the Raft group
     #[arg(required = true)]
     members: Vec<MemberName>,
-    /// Allow the group to end up with two voters, although it then stops serving when either voter
-    /// fails
+    /// Allow the Raft group to end up with two voters, although it then stops serving when either
+    /// voter fails
     #[arg(long)]
     two_voters: bool,
     #[command(flatten)]
@@ -79,12 +79,12 @@ pub(super) struct RemoveArgs {
 /// Arguments of `admin raft replace`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ReplaceArgs {
-    /// The member to replace, by its address or Raft id. That member does not have to be running
+    /// The replica to replace, by its address or Raft id. That replica does not have to be running
     old: MemberName,
-    /// The new member: either a learner's Raft id, or the address (host:port) at which the new node
-    /// serves this group's clients
+    /// The new replica: either a learner's Raft id, or the address (host:port) at which the new
+    /// node serves this Raft group's clients
     new: String,
-    /// Maximum wait for the new member to catch up: seconds, or a time such as 5m
+    /// Maximum wait for the new replica to catch up: seconds, or a time such as 5m
     #[arg(long, visible_alias = "wait", value_name = "TIME", default_value_t = 600, value_parser = whole_seconds)]
     timeout: u64,
     #[command(flatten)]
@@ -94,9 +94,9 @@ pub(super) struct ReplaceArgs {
 /// Arguments of `admin raft move`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct MoveArgs {
-    /// The member whose addresses change, by its old address or its Raft id
+    /// The replica whose addresses change, by its old address or its Raft id
     member: MemberName,
-    /// New host:port at which other nodes reach the member
+    /// New host:port at which other nodes reach the replica
     #[arg(long, required_unless_present = "client")]
     peer: Option<String>,
     /// New address (host:port) that clients are told to connect to
@@ -183,8 +183,8 @@ async fn group(admin: &Admin, arg: &GroupArg) -> Result<String> {
     let mut names: Vec<String> = admin.cluster().await?.broker_addr_table.into_keys().collect();
     match &arg.group {
         Some(name) if names.contains(name) => Ok(name.clone()),
-        Some(name) => bail!("no name server knows a group {name}; known groups: {}", names.join(", ")),
+        Some(name) => bail!("no name server knows a Raft group {name}; known groups: {}", names.join(", ")),
         None if names.len() == 1 => Ok(names.remove(0)),
-        None => bail!("choose a group with --group: {}", names.join(", ")),
+        None => bail!("choose a Raft group with --group: {}", names.join(", ")),
     }
 }

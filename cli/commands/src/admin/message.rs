@@ -41,7 +41,7 @@ impl MessageCommand {
 /// Arguments of `admin message show`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ShowArgs {
-    /// Message ID: the unique key set by the producer, or the offset ID assigned by the broker
+    /// Message ID: the unique key set by the producer, or the offset ID assigned by the node
     id: String,
     /// Topic of the message
     #[arg(short, long)]

@@ -22,9 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Arguments of `admin join`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct OrderArgs {
-    /// `add` makes it a further node. `replace` puts it in the place of the lost member at
-    /// its own address, and `replace:HOST[:RAFT_PORT]` in the place of the member at that address.
-    /// A token from the node's log works too
+    /// `add` makes it a further node. `replace` puts it in the place of the lost node at its own
+    /// address, and `replace:HOST[:RAFT_PORT]` in the place of the node at that address. A token
+    /// from the node's log works too
     #[arg(value_name = "HOW", value_parser = parse_order)]
     order: String,
     /// Config file of the waiting node. May be omitted if the environment holds its settings

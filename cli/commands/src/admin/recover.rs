@@ -29,8 +29,8 @@ pub(crate) struct RecoverArgs {
     /// Raft group to recover
     #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: String,
-    /// Make a copy of the group, as for the rehearsal of a restore. A copy never stops the
-    /// original's members, and never takes their clients
+    /// Make a copy of the Raft group, as for the rehearsal of a restore. A copy never stops the
+    /// original's replicas, and never takes their clients
     #[arg(long)]
     copy: bool,
     /// Keep the consumers' offsets in the other Raft groups. Fewer messages come again, but a
@@ -39,7 +39,7 @@ pub(crate) struct RecoverArgs {
     keep_offsets: bool,
 }
 
-/// What the operator has chosen for a recovery.
+/// The operator's choices for a recovery.
 #[derive(Debug, Clone, Copy)]
 pub struct RecoverChoices {
     /// Whether the group becomes a rehearsal's copy.
@@ -76,7 +76,7 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Resul
     };
     let config = settings.into_config()?;
     let group = config.groups.iter().find(|group| group.name == args.group);
-    let group = group.with_context(|| format!("{} has no group {}", args.config.display(), args.group))?;
+    let group = group.with_context(|| format!("{} has no Raft group {}", args.config.display(), args.group))?;
     let text = ledgermq_loader::read_text(&file_with_ids)?;
     let old_id = group.id.to_string();
     ensure!(
@@ -127,8 +127,8 @@ pub(crate) fn run(args: &RecoverArgs, yes: bool, salvage: &dyn Salvage) -> Resul
     ));
     if !args.keep_offsets {
         terminal::say(
-            "From format level 4 on, the consumers of the other groups go back to the end of this log, because their\n\
-             later results may be lost. --keep-offsets prevents that.\n",
+            "From format level 4 on, the consumers in the other Raft groups go back to the end of this log, because\n\
+             their later results may be lost. --keep-offsets prevents that.\n",
         );
     }
     if !yes {
@@ -243,6 +243,6 @@ mod tests {
             &NoReplicas,
         )
         .unwrap_err();
-        assert!(error.to_string().contains("has no group broker-b"), "{error:#}");
+        assert!(error.to_string().contains("has no Raft group broker-b"), "{error:#}");
     }
 }

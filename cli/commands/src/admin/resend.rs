@@ -9,13 +9,13 @@ use super::session::Session;
 /// Arguments of `admin message resend`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ResendArgs {
-    /// Message IDs: the unique keys set by the producer, or the offset IDs assigned by the broker
+    /// Message IDs: the unique keys set by the producer, or the offset IDs assigned by the node
     #[arg(required = true)]
     ids: Vec<String>,
     /// Topic of the messages
     #[arg(short, long)]
     topic: String,
-    /// Resend to this consumer group only [default: all groups]
+    /// Resend to this consumer group only [default: all consumer groups]
     #[arg(short, long, visible_alias = "consumer-group")]
     group: Option<String>,
 }

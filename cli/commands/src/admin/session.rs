@@ -1,4 +1,5 @@
-//! What all admin commands that reach a running cluster share, and how they perform an action.
+//! The shared state of all admin commands that reach a running cluster, and their way to perform an
+//! action.
 
 use std::fmt::Display;
 

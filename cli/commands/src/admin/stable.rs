@@ -24,7 +24,7 @@ const PORT_DEFAULT: u16 = 13_911;
 pub(super) enum StableCommand {
     /// Turn the stable addresses on, or change them. Clients get an address once it works
     Set(SetArgs),
-    /// Turn the stable addresses off. Keep the balancer running for another minute
+    /// Turn the stable addresses off. Keep the load balancer running for another minute
     Off,
     /// Print the config of HAProxy for this cluster
     Haproxy {
@@ -48,10 +48,10 @@ pub(super) struct SetArgs {
     /// such as 10.0.0.201-10.0.0.216
     #[arg(value_name = "HOST|RANGE", value_parser = parse_hosts)]
     hosts: StableHosts,
-    /// The first group's port. Each further group adds 10. The nodes listen on these ports too
+    /// The first Raft group's port. Each further group adds 10. The nodes listen on these ports too
     #[arg(long, default_value_t = PORT_DEFAULT)]
     port: u16,
-    /// The balancer's host for the clients of a named listener. May be repeated
+    /// The load balancer's host for the clients of a named listener. May be repeated
     #[arg(long = "listener", value_name = "NAME=HOST", value_parser = parse_listener)]
     listeners: Vec<(String, String)>,
 }

@@ -46,16 +46,16 @@ pub(super) struct SetArgs {
     /// Number of retries before a message becomes a dead letter
     #[arg(long, value_name = "N")]
     tries: Option<i32>,
-    /// Number of queues that the group's retry topic has on each broker name
+    /// Number of queues that the consumer group's retry topic has on each broker name
     #[arg(long, value_name = "N")]
     retry_queues: Option<i32>,
     /// Whether the consumer group may consume messages
     #[arg(long, value_name = "BOOL")]
     consume: Option<bool>,
-    /// Whether the group may use broadcast mode, in which every member gets every message
+    /// Whether the consumer group may use broadcast mode, in which every member gets every message
     #[arg(long, value_name = "BOOL")]
     broadcast: Option<bool>,
-    /// Whether the group consumes each queue in order
+    /// Whether the consumer group consumes each queue in order
     #[arg(long, value_name = "BOOL")]
     ordered: Option<bool>,
 }
@@ -66,7 +66,7 @@ pub(super) struct DeleteArgs {
     /// Consumer groups to delete
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Also delete the group's pending retries and dead letters
+    /// Also delete the consumer group's pending retries and dead letters
     #[arg(long)]
     with_messages: bool,
 }

@@ -22,12 +22,12 @@ use crate::terminal::{confirm, grouped, note, say, show_table};
 pub(super) enum TopicCommand {
     /// List the names of all topics
     List {
-        /// Leave out the topics of the brokers, and the retry and dead-letter topics
+        /// Leave out the system topics, and the retry and dead-letter topics
         #[arg(long)]
         no_system: bool,
     },
     /// For each broker name that has a topic, show the topic's queues, type and attributes, and
-    /// which broker is the leader
+    /// which node is the leader
     Show {
         /// Name of the topic
         name: String,
@@ -83,7 +83,7 @@ pub(super) struct CreateArgs {
     #[arg(long, value_parser = namespace)]
     namespace: Option<String>,
     /// Keep messages for this time, such as 10m, 3d or `forever`. A time above the setting
-    /// retention_ms needs a store. With `default`, only that setting applies
+    /// retention_ms needs an object store. With `default`, only that setting applies
     #[arg(long, value_name = "TIME")]
     retention: Option<Retention>,
     /// Store each message only once, even if the producer sends it repeatedly. Such a topic exists

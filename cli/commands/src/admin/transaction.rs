@@ -17,11 +17,11 @@ use crate::terminal::{Spare, note, say, show_narrow};
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum TransactionCommand {
     /// List transactional messages that are neither committed nor rolled back. A message is shown
-    /// as "parked" if the broker has reached its limit of transaction checks for it and no longer
+    /// as "parked" if the node has reached its limit of transaction checks for it and no longer
     /// asks the producer
     List(ListArgs),
-    /// Reset the check count of these transactional messages, so that the broker asks their
-    /// producers again whether to commit or roll back
+    /// Reset the check count of these transactional messages, so that the node asks their producers
+    /// again whether to commit or roll back
     Resume(Ids),
     /// Commit undecided transactional messages, so that consumers receive them
     Commit(Ids),
@@ -33,8 +33,8 @@ pub(super) enum TransactionCommand {
 #[derive(Debug, Clone, Args)]
 #[group(id = "filters")]
 struct Filters {
-    /// Only parked messages: undecided messages for which the broker has stopped asking the
-    /// producer for a decision
+    /// Only parked messages: undecided messages for which the node has stopped asking the producer
+    /// for a decision
     #[arg(long)]
     parked: bool,
     /// Only the messages of this producer group

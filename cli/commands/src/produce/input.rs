@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 4 << 20;
 /// two more as Base64.
 const JSON_BYTES_MAX: usize = 9 * MAX_BODY_LEN;
 
-/// What the messages share that must stay in their order.
+/// The common mark of messages that must stay in their order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Order {
     /// An ordering key, which selects the queue.

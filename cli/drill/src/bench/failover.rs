@@ -80,7 +80,7 @@ enum Fault {
     /// Pause the node with SIGSTOP, which leaves its connections open. The node is resumed once
     /// another leader has served for a second
     Pause,
-    /// Transfer the leadership to another member, as an operator would before maintenance
+    /// Transfer the leadership to another replica, as an operator would before maintenance
     Transfer,
 }
 
@@ -184,9 +184,9 @@ fn report(fault: Fault, target: &Target, shared: &Shared, kills: &[Kill], sent: 
     let histories: Vec<QueueHistory> = sent.into_iter().map(|it| it.history).collect();
     let kills = of_kills(kills, &histories);
     let (median_ms, worst_ms) = median_and_worst(kills.iter().map(|kill| kill.silence_ms))
-        .context("no fault was injected, so there is no failover time to report")?;
+        .context("no fault was injected, so there is no fail-over time to report")?;
     let p99_ms = percentile_99(kills.iter().map(|kill| kill.silence_ms))
-        .context("no fault was injected, so there is no failover time to report")?;
+        .context("no fault was injected, so there is no fail-over time to report")?;
     let by_broker_name = target.broker_names().into_iter().filter_map(|name| {
         let own = kills.iter().filter(|kill| kill.led.contains(&name)).map(|kill| kill.silence_ms);
         median_and_worst(own).map(|(median, worst)| (name.clone(), [median, worst]))

@@ -31,7 +31,7 @@ pub(crate) struct LoadArgs {
     /// starts the next
     #[arg(long, default_value_t = 64)]
     pub(crate) in_flight: usize,
-    /// Number of connections to each broker, over which the sends are spread
+    /// Number of connections to each node, over which the sends are spread
     #[arg(long, default_value_t = 1)]
     pub(crate) connections: usize,
     /// Body size in bytes
@@ -41,7 +41,7 @@ pub(crate) struct LoadArgs {
     #[arg(long, default_value_t = 1)]
     pub(crate) batch: usize,
     /// Messages to send per second. With this option, latency is measured from the time at which
-    /// each message was scheduled to be sent [default: as fast as the brokers acknowledge]
+    /// each message was scheduled to be sent [default: as fast as the nodes acknowledge]
     #[arg(long)]
     pub(crate) rate: Option<u64>,
     /// Seconds of load before the measurement starts

@@ -46,7 +46,7 @@ pub(super) struct Claim {
     pub(super) aim: Aim,
 }
 
-/// Who should have the route.
+/// The side that should have the route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Aim {
     Relay,

@@ -62,7 +62,7 @@ fn the_restore_of_one_group_takes_the_consumers_of_the_others_back_once() -> Res
     store.bring_back()?;
     recover_together(&site, &SEEDS, "--take-over")?;
     let said = site.run_on(1, &["restore", "--take-over", "--group", "broker-b"])?;
-    assert!(said.contains("the consumers of the other groups will go back"), "{said}");
+    assert!(said.contains("the consumers in the other Raft groups will go back"), "{said}");
     SEEDS.iter().try_for_each(|seed| site.start_node(*seed))?;
     expect_only_the_lagging_order_once_more(&site)?;
 
@@ -102,7 +102,7 @@ fn a_recovery_gives_the_offsets_one_moment_unless_they_are_kept() -> Result<()> 
 
     site.kill_node(1)?;
     let said = recover_with(&site, &[1], &["--take-over", "--keep-offsets"])?;
-    assert!(said.contains("the other groups keep their offsets"), "{said}");
+    assert!(said.contains("the other Raft groups keep their consumer offsets"), "{said}");
     site.start_node(1)?;
     await_that("a later order is stored", PATIENCE, || Ok(site.send("later").is_ok()))?;
     outlast_trails(&site)?;

@@ -148,7 +148,7 @@ async fn make_on(
     let has_keys = keeper.peers().has_keys();
     let serve = |replica: Arc<Replica>| async move {
         if successor.is_some() && replica.is_retiring() {
-            let remark = "that group is being retired: choose another, or run `ledgermq admin group keep` first";
+            let remark = "that Raft group is being retired: choose another, or run `ledgermq admin group keep` first";
             return Err(Refusal::new(ResponseCode::ILLEGAL_OPERATION, remark));
         }
         if !has_keys {
@@ -172,7 +172,10 @@ async fn make_on(
 fn no_leader(keeper: &Keeper, group: &str, change: &Change) -> Refusal {
     let is_move = matches!(change, Change::Move(_));
     if is_move && !keeper.peers().known().groups.contains_key(group) {
-        return Refusal::new(ResponseCode::INVALID_PARAMETER, format!("no name server lists a group {group:.127}"));
+        return Refusal::new(
+            ResponseCode::INVALID_PARAMETER,
+            format!("no name server lists a Raft group {group:.127}"),
+        );
     }
     let advice = if is_move {
         "; that leader must reach all groups except the present ordering group"

@@ -70,7 +70,7 @@ fn check_one_home(draft: &Draft<'_>, name: &str, groups: &BTreeMap<String, Topic
     let mut after = draft.entry(&Item::Topic(name.to_owned())).topics();
     after.extend(groups.clone());
     if after.len() > 1 && after.values().any(|copy| copy.attributes.get(DEDUP).is_some_and(|on| on == "true")) {
-        return Err(illegal(format!("topic {name} uses dedup, so it may exist in one broker group only")));
+        return Err(illegal(format!("topic {name} uses dedup, so it may exist in one Raft group only")));
     }
     Ok(())
 }

@@ -64,7 +64,7 @@ impl Keeper {
             // table on any node.
             let round = self.exchange.with_all(directory.clone()).await;
             if !self.is_sure_of_no_table(&round).await && self.guard().table().is_none() {
-                let remark = "the first change must reach a name server and every group, because one of them may \
+                let remark = "the first change must reach a name server and every Raft group, because one of them may \
                     have a table of users already: try again";
                 return Err(Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
             }

@@ -40,7 +40,7 @@ async fn all_groups_are_listed_at_the_old_name_servers_until_the_finish() {
     at_d.change(super::super::trims::put_topic("Refunds", "")).await;
     let reported = problems(&mut at_d).await;
     assert!(
-        reported.iter().any(|it| it.contains("miss this group's queues, as those of topic Refunds")),
+        reported.iter().any(|it| it.contains("miss this Raft group's queues, as those of topic Refunds")),
         "{reported:?}"
     );
     await_listed(&["b", "c", "e"]).await;

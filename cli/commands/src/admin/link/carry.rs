@@ -124,7 +124,7 @@ impl Carry {
         }
         for (group, change) in &self.consumer_groups {
             if let Err(error) = consumer_groups::save(&session.cluster, group, change).await {
-                note(format_args!("warning: only the moving groups have the settings of {group:?}: {error}"));
+                note(format_args!("warning: only the moving Raft groups have the settings of {group:?}: {error}"));
             }
         }
         Ok(())

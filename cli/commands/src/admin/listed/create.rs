@@ -46,9 +46,9 @@ pub(crate) struct DrawArgs {
     /// Name of the new Raft group
     #[arg(short, long, visible_alias = "broker", value_name = "BROKER_NAME")]
     group: String,
-    /// Addresses of one member. RAFT is the host:port at which other nodes reach its raft_listen.
-    /// CLIENT is the host:port advertised to clients. Repeat for each member, in Raft id order. The
-    /// port two below CLIENT's port must be free too: old clients use it as the VIP port
+    /// Addresses of one replica. RAFT is the host:port at which other nodes reach its raft_listen.
+    /// CLIENT is the host:port advertised to clients. Repeat for each replica, in Raft id order.
+    /// The port two below CLIENT's port must be free too: old clients use it as the VIP port
     #[arg(long = "member", value_name = "RAFT,CLIENT", required = true)]
     members: Vec<String>,
     /// Raft id of the preferred leader
@@ -73,14 +73,14 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "FILE")]
     birth: PathBuf,
     /// Raft id of the replica to create on this node. Needed only if the node's Raft address does
-    /// not show which member it is
+    /// not show which of the replicas is its own
     #[arg(long, value_name = "RAFT ID")]
     raft_id: Option<u64>,
     /// Config file (TOML) of this node. The group is added to it; a missing file is created
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// Address on which this node listens for the group's clients, if it differs from the address
-    /// advertised to them
+    /// Address on which this node listens for the Raft group's clients, if it differs from the
+    /// address advertised to them
     #[arg(long)]
     listen: Option<SocketAddr>,
     /// File with the password of the user `admin`; use the same password on all nodes. With this
@@ -311,7 +311,7 @@ async fn running_cluster(admin: &Admin, args: &DrawArgs, listeners: &mut Listene
         .cluster()
         .await
         .context("cannot query the cluster; for the first group of a new cluster, pass --new-cluster")?;
-    ensure!(!info.broker_addr_table.contains_key(group), "group {group} already exists");
+    ensure!(!info.broker_addr_table.contains_key(group), "Raft group {group} already exists");
     for (name, broker) in &info.broker_addr_table {
         broker.broker_addrs.values().for_each(|address| listeners.add_clients(name, address));
     }

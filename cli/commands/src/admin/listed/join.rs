@@ -31,8 +31,8 @@ pub(crate) struct JoinArgs {
     /// Config file (TOML) of this node. The group is added to it; a missing file is created
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// Address to listen on for the group's clients. The port two below it must be free too: old
-    /// clients use it as the VIP port
+    /// Address to listen on for the Raft group's clients. The port two below it must be free too:
+    /// old clients use it as the VIP port
     #[arg(long)]
     listen: SocketAddr,
     /// Address (host:port) that clients are told to connect to. Defaults to --listen

@@ -40,7 +40,7 @@ impl Options {
     pub(super) fn config(&self, layout: &Layout, group_count: usize) -> Result<String> {
         ensure!(
             layout.stable.as_ref().is_some_and(|it| matches!(it.setting.hosts, StableHosts::Floating(..))),
-            "the stable addresses are a balancer's: use `ledgermq admin stable-address haproxy`"
+            "the stable addresses are a load balancer's: use `ledgermq admin stable-address haproxy`"
         );
         let (probes, addresses) = (self.probes(layout)?, layout.stable_addresses(group_count));
         ensure!(addresses.len() <= GROUPS_MAX, "keepalived serves at most {GROUPS_MAX} Raft groups: use HAProxy");
