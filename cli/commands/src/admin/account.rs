@@ -149,7 +149,7 @@ fn show_records(group: &str, account: &Account) {
         say(format_args!("{count} are counted without their offsets: earlier ones, or retries that a backup has lost"));
     }
     if !account.extract_commands.is_empty() {
-        say("the backup has deleted messages. To get them back, run:");
+        say("the backup still holds missed messages. To get them back, run:");
         account.extract_commands.iter().for_each(|command| say(format_args!("  {command}")));
     }
     if account.unnoted > 0 {
