@@ -99,12 +99,13 @@ impl Action for SaveTopic {
         let (saved, name) = (plan.execute(cluster).await?, &self.name);
         report.warn(leftovers(&saved, name));
         let Saved { queues, brokers, attributes, .. } = saved;
+        let noun = if queues == 1 { "queue" } else { "queues" };
         // A name server may not know the new topic yet, so its route cannot name the broker names.
         let result = match brokers.join(", ") {
             all if all.is_empty() => {
-                phrase!("{name} has {queues} queues on every broker name", "{name} 在每个 Raft 组中有 {queues} 个队列")
+                phrase!("{name} has {queues} {noun} on every broker name", "{name} 在每个 Raft 组中有 {queues} 个队列")
             }
-            some => phrase!("{name} has {queues} queues on {some}", "{name} 在 {some} 中各有 {queues} 个队列"),
+            some => phrase!("{name} has {queues} {noun} on {some}", "{name} 在 {some} 中各有 {queues} 个队列"),
         };
         report.result(result, json!({"topic": name, "queues": queues, "brokers": brokers, "attributes": attributes}));
         effect.report(report, name);

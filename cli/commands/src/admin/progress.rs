@@ -142,7 +142,8 @@ async fn show_one(session: &Session, group: &str, topic: Option<&str>) -> Result
     let heading = ["TOPIC", "BROKER", "QUEUE", "BROKER OFFSET", "CONSUMER OFFSET", "LAG", "LAST CONSUMED WAS STORED"];
     let spare = Spare { columns: &["LAST CONSUMED WAS STORED", "BROKER OFFSET", "CONSUMER OFFSET"], text: false };
     show_narrow(&heading, &rows.collect::<Vec<_>>(), spare);
-    say(format_args!("{} messages behind, {rate:.1} consumed per second", grouped(total.max(0) as u64)));
+    let noun = if total == 1 { "message" } else { "messages" };
+    say(format_args!("{} {noun} behind, {rate:.1} consumed per second", grouped(total.max(0) as u64)));
     if !books.accounts.is_empty() {
         say("");
         account::show(group, &books);

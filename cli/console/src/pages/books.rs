@@ -122,7 +122,7 @@ impl Books {
                 (self.missed.pager(l, here, "missed_page"))
                 @if !self.extract_commands.is_empty() {
                     p { (l.t(
-                        "The backup has deleted messages. These commands get them back:",
+                        "The backup still holds missed messages. These commands get them back:",
                         "备份中仍有已删除的消息，可用以下命令找回：",
                     )) }
                     pre tabindex="0" lang="en" { (self.extract_commands.join("\n")) }

@@ -205,7 +205,10 @@ impl Run<'_> {
         match cut_over.run(mirror, may_go_on).await {
             Ok(moved) => return Ok(Some(Turn::Promoted(moved))),
             Err(error) if attempt >= ATTEMPTS_MAX => self.refuse(error.brief()).await?,
-            Err(error) => self.tell(&format!("RocketMQ goes on serving: {}", error.brief())),
+            Err(error) => self.tell(&format!(
+                "try {attempt} of {ATTEMPTS_MAX} has failed, and the next one follows. RocketMQ goes on serving: {}",
+                error.brief()
+            )),
         }
         // The clients catch up before the next pause.
         sleep(2 * pause_max.min(TELL_PAUSE)).await;
