@@ -49,6 +49,13 @@ fn three_groups_are_led_by_three_nodes_and_a_node_that_comes_back_leads_again() 
     assert!(output.status.success(), "{verdict}: {}", program::words(&output));
     let led = |strike: usize| verdict["silences"][strike]["led"].as_array().map_or(0, Vec::len);
     assert!(led(0) >= 1 && led(1) >= 1 && led(2) == 3, "{verdict}");
+    let mut accounts = cluster.command().unwrap();
+    accounts.args(["admin", "offset", "show", "-g", "ledgermq-drill-offsets", "-n", cluster.namesrv()]);
+    let accounts = program::words(&program::output(&mut accounts).unwrap());
+    assert!(
+        accounts.contains("PASSED") && !accounts.contains("has missed"),
+        "the drill leaves a loss behind: {accounts}"
+    );
     replicas::judge(&mut cluster).unwrap();
 }
 

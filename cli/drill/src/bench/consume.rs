@@ -125,6 +125,7 @@ async fn read_all(target: &Target, client: &Client, args: &ConsumeArgs, n: usize
         None => pull_all(consumer, target.queues.iter().cloned().zip(ranges), args.pull_batch, windows).await?,
     };
     let costs = Reading::take(target.cluster.as_ref()).await?.since(&before);
+    target.delete_group(&group).await?;
     let begin = windows.border(0).expect("every window begins");
     let seconds = tally.last_ack.map_or(0.0, |last| last.saturating_duration_since(begin).as_secs_f64());
     let figures = Figures::whole(&tally.windows[0], seconds, &costs);

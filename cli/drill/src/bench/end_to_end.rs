@@ -105,9 +105,10 @@ pub(super) async fn measure(
     groups: u32,
     begin: impl FnOnce() -> Windows,
 ) -> Result<[Row; 2]> {
+    let names = Vec::from_iter((0..groups).map(|number| format!("{GROUP}-{:016x}-{number}", target.run)));
     let mut prepared = Vec::new();
-    for number in 0..groups {
-        prepared.push(Group::prepare(target, &format!("{GROUP}-{:016x}-{number}", target.run)).await?);
+    for name in &names {
+        prepared.push(Group::prepare(target, name).await?);
     }
     let (windows, stamp) = (begin(), Stamp { run: target.run, start: Instant::now() });
     let tally = Mutex::new(Tally::new(windows.count()));
@@ -119,6 +120,9 @@ pub(super) async fn measure(
     let expected = sent.totals.acknowledged * u64::from(groups);
     readers.until_received(expected, &mut reading).await?;
     reading.shutdown().await;
+    for name in &names {
+        target.delete_group(name).await?;
+    }
 
     let mut read = readers.tally.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let missing = expected.saturating_sub(read.totals.acknowledged);

@@ -137,6 +137,21 @@ impl Target {
         })
     }
 
+    /// Deletes a consumer group that has read over gRPC. Its offsets would otherwise fall behind
+    /// the topic's later messages, and raise alerts. The readers over Remoting commit nothing.
+    pub(crate) async fn delete_group(&self, group: &str) -> Result<()> {
+        if self.grpc.is_none() {
+            return Ok(());
+        }
+        let admin = self.client()?.admin();
+        for broker_name in self.broker_names() {
+            if let Err(error) = admin.delete_subscription_group(&broker_name, group).await {
+                note(format_args!("warning: cannot delete consumer group {group} in {broker_name}: {error}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the name of the protocol that the load uses.
     pub(crate) fn protocol(&self) -> &'static str {
         if self.grpc.is_some() { "gRPC" } else { "Remoting" }

@@ -131,6 +131,24 @@ async fn answer_check(message: ReceivedMessage) -> Decision {
     id.map_or(Decision::Open, |id| decision(id.seq))
 }
 
+/// Returns the consumer group whose offsets the drill checks.
+fn offsets_group() -> String {
+    format!("{GROUP}-offsets")
+}
+
+/// Moves the checked offsets to the ends of `queues`. Otherwise the topic's deletion would count as
+/// a loss of that consumer group, and raise an alert.
+pub(crate) async fn commit_ends(client: &Client, queues: &[MessageQueue]) -> Result<()> {
+    let consumer = client.pull_consumer(PullConsumerConfig::new(offsets_group()))?;
+    for queue in queues {
+        // After the reset of a fail-over, the broker ignores commits until a pull from there.
+        let offset = consumer.committed_offset(queue).await?.unwrap_or(0);
+        consumer.pull(queue, offset, 1, Duration::ZERO).await?;
+        consumer.commit_offset(queue, consumer.max_offset(queue).await?).await?;
+    }
+    Ok(())
+}
+
 impl Promises {
     /// Returns the topic of the delayed and transactional messages.
     pub(crate) fn topic(&self) -> String {
@@ -292,7 +310,7 @@ impl Sender {
     /// Repeatedly queries a queue's consumer offset and then commits a higher one. Each commit is
     /// thus checked only in the next round, which gives a faulty broker time to lose it.
     async fn offsets(mut self) -> Result<()> {
-        let consumer = self.shared.client.pull_consumer(PullConsumerConfig::new(format!("{GROUP}-offsets")))?;
+        let consumer = self.shared.client.pull_consumer(PullConsumerConfig::new(offsets_group()))?;
         for queue in &self.shared.queues {
             // Pull once, only to make the broker create the consumer group.
             let _ = consumer.pull(queue, 0, 1, Duration::ZERO).await;

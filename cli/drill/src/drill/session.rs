@@ -30,7 +30,7 @@ use super::history::{Clock, Event, Read, Recorder, RecorderHandle, read_lines};
 use super::load::Load;
 use super::observer::Observer;
 use super::progress::Progress;
-use super::promises::{Awaited, Promises};
+use super::promises::{Awaited, Promises, commit_ends};
 use super::readers::Readers;
 use super::report::Report;
 use super::verifier::verify;
@@ -275,7 +275,7 @@ impl RunOptions {
         let workload = Workload {
             run,
             topic: topic.clone(),
-            queues,
+            queues: queues.clone(),
             keys: self.keys,
             messages,
             size: self.size,
@@ -320,6 +320,9 @@ impl RunOptions {
         let read = Arc::clone(&readers.read);
         let sent = load.acknowledged.load(Ordering::Relaxed);
         progress.follow("consumed", &read, sent, readers.read_all(consumed.handle())).await?;
+        if let Err(error) = commit_ends(&retrying, &queues).await {
+            progress.say(format_args!("cannot commit the last offsets, so `admin health` may report a loss: {error}"));
+        }
         for topic in [topic, second_topic] {
             if let Err(error) = admin.delete_topic(&topic).await {
                 progress.say(format_args!("cannot delete topic {topic}: {error}"));
