@@ -75,7 +75,7 @@ fn the_links_of_released_alerts_and_errors_lead_to_the_markdown() -> Result<()> 
 fn the_console_serves_the_installed_site_and_nothing_else() -> Result<()> {
     let installation = Installation::start()?;
     let site = installation.site();
-    if Path::new("/usr/share/doc/ledgermq/html").exists() {
+    if Path::new("/usr/share/doc/ledgermq/html").try_exists()? {
         println!("this machine has the package's manual, so the page about a missing one is not checked");
     } else {
         for (language, title) in [("en", "The manual is not installed"), ("zh", "手册未安装")] {
