@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Builds the manual as a site with a search, and installs the generator first. Open index.html in a
+# Builds the manual as a site with a search, and installs its tools first. Open index.html in a
 # browser, or serve the folder under any path.
 #
 #   scripts/site.sh --out FOLDER [--strict]
 #
-#   --out FOLDER   a new or empty folder, or an earlier site, which is replaced
+#   --out FOLDER   a new or empty folder, or an earlier site, which is replaced. Its dot files,
+#                  such as .git, and its file CNAME stay
 #   --strict       fail on a warning, such as a dead link or a page that docs/README.md does not list
 #
 # More: docs/internals/manual.md.
@@ -32,17 +33,24 @@ while [ "$#" -gt 0 ]; do
     shift
 done
 [ -n "$out" ] || fail "name the site's folder with --out FOLDER"
-if [ -e "$out" ] && [ ! -e "$out/_static/search-sections.js" ] && [ -n "$(ls -A "$out")" ]; then
+
+# replaced ACTION...: runs find on what a new site replaces. The other entries belong to whoever publishes the site.
+replaced() { find "$out" -mindepth 1 -maxdepth 1 ! -name '.*' ! -name CNAME "$@"; }
+
+[ ! -e "$out" ] || [ -d "$out" ] || fail "$out is no folder: name a new or an empty folder"
+if [ -e "$out" ] && [ ! -e "$out/_static/search-sections.js" ] && [ -n "$(replaced -print)" ]; then
     fail "$out exists and is no site: name a new or an empty folder"
 fi
 
 setup_site_generator
+setup_site_search
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # -S hides the machine's own Python packages, so that only the pinned ones take part.
-PYTHONPATH=$site_generator python3 -B -S scripts/manual/build_site.py "${options[@]}" "$work"
+PYTHONPATH=$site_generator python3 -B -S scripts/manual/build_site.py "${options[@]}" "$site_search" "$work"
 mkdir -p "$out"
-find "$out" -mindepth 1 -delete
+replaced -exec rm -rf {} +
 cp -R "$work/site/." "$out"
-chmod -R a+rX "$out"
+chmod a+rX "$out"
+replaced -exec chmod -R a+rX {} +
 say "the manual is at $out/index.html"

@@ -2,6 +2,7 @@
 
 import argparse
 import io
+import json
 import posixpath
 import re
 import shutil
@@ -69,13 +70,17 @@ def generate(pages: Pages, work: Path) -> str:
     return warnings.getvalue()
 
 
+def without_source_map(path: Path) -> str:
+    return re.sub(r"/[/*]# sourceMappingURL=.*", "", path.read_text(encoding="utf-8"))
+
+
 def prune(site: Path) -> None:
     kept = BORROWED | {path.name for path in (HERE / "static").iterdir()}
     for path in [site / ".buildinfo", site / "objects.inv", *(site / "_static").rglob("*.*")]:
         if path.name not in kept:
             path.unlink()
         elif path.name in BORROWED:
-            write(path, re.sub(r"/[/*]# sourceMappingURL=.*", "", path.read_text(encoding="utf-8")))
+            write(path, without_source_map(path))
 
 
 def write_forwarders(pages: Pages, site: Path) -> None:
@@ -87,17 +92,20 @@ def write_forwarders(pages: Pages, site: Path) -> None:
             write(site / source / "index.html", page)
 
 
-def licences() -> str:
+def licences(minisearch: Path) -> str:
     texts = [(HERE / "licences.txt").read_text(encoding="utf-8")]
     for package in ("furo", "sphinx", "snowballstemmer", "pygments", "accessible-pygments"):
         files = [file for file in metadata.files(package) or [] if file.name.startswith(("LICENSE", "COPYING"))]
         texts.append(f"== {package} {metadata.version(package)} ==\n\n{files[0].read_text(encoding='utf-8')}")
+    version = json.loads((minisearch / "package.json").read_bytes())["version"]
+    texts.append(f"== minisearch {version} ==\n\n{(minisearch / 'LICENSE.txt').read_text(encoding='utf-8')}")
     return "\n\n".join(texts)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--strict", action="store_true")
+    parser.add_argument("minisearch", type=Path, help="the folder of the npm package")
     parser.add_argument("work", type=Path)
     arguments = parser.parse_args()
     site, sources = arguments.work / "site", find_sources()
@@ -112,8 +120,9 @@ def main() -> None:
     write_forwarders(pages, site)
     stemmer = [(STEMMERS / f"{name}-stemmer.js").read_text(encoding="utf-8") for name in ("base", "english")]
     write(site / "_static/stemmer.js", "\n".join(stemmer))
+    write(site / "_static/minisearch.js", without_source_map(arguments.minisearch / "dist/umd/index.js"))
     write(site / "_static/search-sections.js", sections_script(pages))
-    write(site / "licences.txt", licences())
+    write(site / "licences.txt", licences(arguments.minisearch))
     if arguments.strict and warnings:
         sys.exit("error: the site has warnings: mend the pages that they name")
 

@@ -155,7 +155,8 @@ await run({
 
   "the site has the licences of its scripts, and no source maps"() {
     const licences = readFileSync(`${site}/licences.txt`, "utf8");
-    for (const holder of ["Pradyun Gedam", "Chris Ferdinandi", "Martin Porter"]) assert.match(licences, RegExp(holder));
+    const holders = ["Pradyun Gedam", "Chris Ferdinandi", "Martin Porter", "Luca Ongaro"];
+    for (const holder of holders) assert.match(licences, RegExp(holder));
     assert.deepEqual(files.filter((file) => file.endsWith(".map")), []);
   },
 });

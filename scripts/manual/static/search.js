@@ -1,4 +1,4 @@
-// Ranks the manual's pages for a question in English or Chinese, with BM25. A page need not have every word.
+// Sets MiniSearch up for questions in English or Chinese, and shows its results. A page need not have every word.
 // stemmer.js defines EnglishStemmer, synonyms.js defines SYNONYMS, and search-sections.js defines PAGES.
 "use strict";
 
@@ -9,12 +9,9 @@ const FILLERS = new Set(
 );
 const CHINESE_FILLERS = /为什么|怎么办|怎么样|怎么|怎样|如何|什么是|是什么|什么|是否|能否|可以|[吗呢的了我]/g;
 
-/** How much a term counts in each field of a page, against once in its text. */
-const [TITLE, CONTENTS, HEADING] = [12, 4, 4];
-/** How much a term of the question counts, against a word. Two neighbouring words form a pair. */
-const [NAME, PAIR, CHINESE_CHARACTER, WORD_START, SYNONYM] = [3, 0.5, 0.2, 0.5, 0.7];
-/** BM25's usual constants: how soon repetition stops counting, and how much a long text is discounted. */
-const [K1, B] = [1.2, 0.75];
+/** How much a match counts in each field. MiniSearch already favours titles, because few titles share a word. */
+const BOOST = { title: 1, contents: 2, heading: 1, text: 1 };
+const SYNONYM_BOOST = 0.7;
 const [RESULTS_MAX, SECTIONS_MAX, EXCERPT_CHARACTERS] = [20, 2, 180];
 
 const TOKENS = /\p{Script=Han}+|[a-z0-9]+(?:[_.-][a-z0-9]+)*/giu;
@@ -29,107 +26,48 @@ function stem(word) {
 }
 
 /**
- * Returns the terms of a text, each with its weight and position. Chinese has no spaces, so each two neighbouring
- * characters count as a word. A name such as `data_dir` or "fail-over" counts by its parts, and as one word.
+ * Returns the terms of a text, each with its position. Chinese has no spaces, so each two neighbouring characters
+ * count as a word. A name such as `data_dir` or "fail-over" counts by its parts, and as one word.
  */
 function termsOf(text) {
   const terms = [];
-  let previous = "";
-  for (const { 0: token, index: at } of text.matchAll(TOKENS)) {
+  for (let { 0: token, index: at } of text.matchAll(TOKENS)) {
     if (isChinese(token)) {
-      for (let i = 0; i < token.length; i++) {
-        terms.push({ term: token[i], weight: CHINESE_CHARACTER, at: at + i, length: 0 });
-        if (i > 0) terms.push({ term: token.slice(i - 1, i + 1), weight: 1, at: at + i - 1, length: 2 });
-      }
-      previous = "";
+      for (let i = 0; i < token.length - 1; i++) terms.push({ term: token.slice(i, i + 2), at: at + i, length: 2 });
+      if (token.length === 1) terms.push({ term: token, at, length: 1 });
       continue;
     }
     const words = token.toLowerCase().split(/[_.-]/);
-    if (words.length > 1) terms.push({ term: stem(words.join("")), weight: NAME, at, length: 0 });
-    let start = at;
+    if (words.length > 1) terms.push({ term: stem(words.join("")), at, length: 0 });
     for (const word of words) {
-      if (!FILLERS.has(word)) {
-        const term = stem(word);
-        terms.push({ term, weight: 1, at: start, length: word.length });
-        if (previous) terms.push({ term: `${previous} ${term}`, weight: PAIR, at: start, length: 0 });
-        previous = term;
-      }
-      start += word.length + 1;
+      if (!FILLERS.has(word)) terms.push({ term: stem(word), at, length: word.length });
+      at += word.length + 1;
     }
   }
   return terms;
 }
 
-/** The terms of a page or a section. */
-class Bag {
-  counts = new Map();
-  size = 0;
-  isChinese = false;
+const tokenize = (text) => termsOf(text).map(({ term }) => term);
 
-  add(terms, times) {
-    for (const { term } of terms) this.counts.set(term, (this.counts.get(term) ?? 0) + times);
-    this.size += terms.length;
-    this.isChinese ||= terms.some(({ term }) => isChinese(term));
-    return this;
-  }
+function indexOf(fields, documents) {
+  const index = new MiniSearch({ fields, tokenize, processTerm: (term) => term, searchOptions: { boost: BOOST } });
+  index.addAll(documents.map((entry, id) => ({ ...entry, id })));
+  return index;
 }
 
-/** Returns a function that scores one of the bags for the question's terms. */
-function scorer(bags, asked) {
-  const meanSize = bags.reduce((sum, bag) => sum + bag.size, 0) / bags.length;
-  const worths = [...asked].map(([term, weight]) => {
-    // Among all sections, every Chinese word would seem rare.
-    const peers = isChinese(term) ? bags.filter((bag) => bag.isChinese) : bags;
-    const holders = peers.filter((bag) => bag.counts.has(term)).length;
-    return [term, weight * Math.log(1 + (peers.length - holders + 0.5) / (holders + 0.5))];
-  });
-  return (bag) => {
-    const damping = K1 * (1 - B + (B * bag.size) / meanSize);
-    return worths.reduce((sum, [term, worth]) => {
-      const count = bag.counts.get(term) ?? 0;
-      return sum + (worth * count) / (count + damping);
-    }, 0);
-  };
-}
+const whole = (page, field) => page.sections.map((section) => section[field]).join("\n");
+const pages = indexOf(
+  ["title", "contents", "heading", "text"],
+  PAGES.map((page) => ({ ...page, heading: whole(page, "heading"), text: whole(page, "text") })),
+);
 
-for (const page of PAGES) {
-  const [title, contents] = [termsOf(page.title), termsOf(page.contents)];
-  page.name = new Bag().add(title, 2).add(contents, 1);
-  page.bag = new Bag().add(title, TITLE).add(contents, CONTENTS);
-  for (const section of page.sections) {
-    const [heading, text] = [termsOf(section.heading), termsOf(section.text)];
-    section.bag = new Bag().add(heading, HEADING).add(text, 1);
-    page.bag.add(heading, HEADING).add(text, 1);
-  }
-}
-
-/** Returns the weight of each term. An unknown word may be unfinished, so it stands for the words that it begins. */
+/** Returns MiniSearch's query. An unknown word may be unfinished, so it stands for the words that it begins. */
 function understand(question) {
-  const terms = termsOf(question.normalize("NFKC").replace(CHINESE_FILLERS, " "));
-  const asked = new Map(terms.map(({ term, weight }) => [term, weight]));
-  for (const [word, meaning] of Object.entries(SYNONYMS)) {
-    if (isChinese(word) ? !question.includes(word) : !asked.has(stem(word))) continue;
-    for (const { term, weight } of termsOf(meaning)) if (!asked.has(term)) asked.set(term, weight * SYNONYM);
-  }
-  for (const start of question.toLowerCase().match(/[a-z]{3,}/g) ?? []) {
-    if (FILLERS.has(start) || PAGES.some((page) => page.bag.counts.has(stem(start)))) continue;
-    for (const [word, term] of stems) if (word.startsWith(start) && !asked.has(term)) asked.set(term, WORD_START);
-  }
-  return asked;
-}
-
-/** Returns the best pages with their best sections. The page's name, its whole text and its best section count. */
-function search(asked) {
-  const scoreName = scorer(PAGES.map((page) => page.name), asked);
-  const scorePage = scorer(PAGES.map((page) => page.bag), asked);
-  const scoreSection = scorer(PAGES.flatMap((page) => page.sections.map((section) => section.bag)), asked);
-  const best = (list) => list.filter(({ score }) => score > 0).sort((a, b) => b.score - a.score);
-  const results = PAGES.map((page) => {
-    const sections = best(page.sections.map((section) => ({ ...section, score: scoreSection(section.bag) })));
-    const score = page.weight * (scoreName(page.name) / 2 + scorePage(page.bag) + (sections[0]?.score ?? 0));
-    return { page, sections: sections.slice(0, SECTIONS_MAX), score };
-  });
-  return best(results).slice(0, RESULTS_MAX);
+  const words = question.normalize("NFKC").replace(CHINESE_FILLERS, " ");
+  const has = (word) => (isChinese(word) ? words.includes(word) : tokenize(words).includes(stem(word)));
+  const meanings = Object.keys(SYNONYMS).filter(has).map((word) => SYNONYMS[word]);
+  const prefix = (term) => (isChinese(term) ? term.length === 1 : term.length > 2 && pages.search(term).length === 0);
+  return { queries: [{ queries: [words], prefix }, { queries: meanings, boostTerm: () => SYNONYM_BOOST }] };
 }
 
 function element(tag, properties, ...children) {
@@ -158,7 +96,10 @@ function excerpt(text, asked) {
   return [...parts, text.slice(shown, end), end < text.length ? "…" : ""];
 }
 
-function draw({ page, sections }, asked) {
+function draw({ id, terms }, query) {
+  const [page, asked] = [PAGES[id], new Set(terms)];
+  page.index ??= indexOf(["heading", "text"], page.sections);
+  const sections = page.index.search(query).slice(0, SECTIONS_MAX).map(({ id }) => page.sections[id]);
   const href = document.documentElement.dataset.content_root + page.place;
   const lines = sections.map(({ anchor, heading, text }) => {
     const link = heading === page.title ? [] : [element("a", { href: `${href}#${anchor}` }, heading), ": "];
@@ -172,9 +113,9 @@ function draw({ page, sections }, asked) {
 const [box, verdict, list] = ["question", "verdict", "results"].map((id) => document.getElementById(id));
 
 function answer() {
-  const asked = understand(box.value);
-  const results = search(asked);
-  list.replaceChildren(...results.map((result) => draw(result, asked)));
+  const query = understand(box.value);
+  const results = pages.search(query, { boostDocument: (id) => PAGES[id].weight }).slice(0, RESULTS_MAX);
+  list.replaceChildren(...results.map((result) => draw(result, query)));
   const words = results.length > 0 ? verdict.dataset.found : verdict.dataset.none;
   verdict.textContent = box.value.trim() ? words : "";
 }
