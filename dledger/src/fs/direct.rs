@@ -35,7 +35,8 @@ impl DirectFile {
         let align_bytes = match stat.filter(|stat| stat.stx_mask & StatxFlags::DIOALIGN.bits() != 0) {
             Some(stat) if stat.stx_dio_offset_align == 0 => return Ok(None),
             Some(stat) => ALIGN_BYTES_MIN.max(stat.stx_dio_offset_align.max(stat.stx_dio_mem_align) as usize),
-            None => ALIGN_BYTES_MIN,
+            // btrfs serves a read from the cache unless it is aligned to a block, at most a page.
+            None => ALIGN_BYTES_MIN.max(rustix::param::page_size()),
         };
         // Open through `/proc`, because the file may have been renamed or removed since it was
         // opened.
