@@ -112,9 +112,11 @@ impl Caller {
         }
         let (mut words, mut sources) =
             old.map(Entry::info).map(|old| (old.actions, old.source_ips)).unwrap_or_default();
-        if old.is_none_or(|old| !old.has_any_of(&[weakest])) {
+        let lacks_only_address = old.is_some_and(|old| old.has_any_of(actions));
+        if !lacks_only_address {
             words.push(weakest.to_string());
         }
+        let or_else = if lacks_only_address { "" } else { or_else };
         sources.extend(old.filter(|old| !old.admits(address)).map(|_| address.to_string()));
         let from = if sources.is_empty() { String::new() } else { format!(" --from {}", sources.join(",")) };
         let (user, resource) = (quoted(account.name()), quoted(&format!("{kind}:{name}")));

@@ -17,8 +17,8 @@
 //! users, quotas, settings, cluster                          the actions of an administrator
 //! topic_values      a topic's settings before and after a change
 //! effect, losses    old and new values; what a deletion loses
-//! action            what an action is
 //! remedy            the command that gives a refused user the rights for an action
+//! action            what an action is
 //! command, phrase   the equal command line; a text in both languages
 //! ```
 

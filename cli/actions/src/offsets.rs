@@ -64,7 +64,11 @@ impl Action for ResetOffsets {
     }
 
     fn rights(&self) -> Vec<Right> {
-        let source = if let Target::Group(source) = &self.target { Some(Right::group("Get", source)) } else { None };
+        // A clone reads the source's offsets by a dry run of a reset.
+        let source = match &self.target {
+            Target::Group(source) => Some(Right::group("Update,Get", source)),
+            _ => None,
+        };
         rights_on(&self.group, &self.topic).into_iter().chain(source).collect()
     }
 

@@ -38,7 +38,7 @@ pub fn complete(error: &mut Error, rights: &[Right]) {
 
 fn completed(refusal: &str, rights: &[Right]) -> Option<String> {
     let (reason, command) = refusal.split_once(COMMAND)?;
-    let command = command.split_once("  #").map_or(command, |(command, _)| command);
+    let (command, alternative) = command.split_once("  #").unwrap_or((command, ""));
     let words = Vec::from_iter(command.split(' '));
     let [user, actions, resource, sources @ ..] = &words[..] else { return None };
     let name = resource.trim_matches('\'');
@@ -46,9 +46,9 @@ fn completed(refusal: &str, rights: &[Right]) -> Option<String> {
         |right: &&Right| right.resource.strip_suffix('*').map_or(right.resource == name, |it| name.starts_with(it));
     let needed = rights.iter().find(is_meant)?.actions;
     // The user's present actions come first, and must stay. The server's guess follows them, unless
-    // the user lacks only an address.
+    // the user lacks only an address. An alternative shows that the server has guessed.
     let mut actions = Vec::from_iter(actions.split(','));
-    if sources.is_empty() {
+    if sources.is_empty() || !alternative.is_empty() {
         actions.pop();
     }
     for action in needed.split(',') {
@@ -72,6 +72,7 @@ mod tests {
             ("Pub,Get,Delete Topic:T", "Pub,Get,Delete Topic:T"),
             ("Sub,List Topic:T", "Sub,Delete,Get Topic:T"),
             ("Sub Topic:T --from 10.0.0.1,10.0.0.2", "Sub,Delete,Get Topic:T --from 10.0.0.1,10.0.0.2"),
+            ("Get,Sub Topic:T --from 10.0.0.1  # or Pub, to send", "Get,Delete Topic:T --from 10.0.0.1"),
             ("List Cluster:prod", "Update,Get Cluster:prod"),
             ("List Topic:T2", "List Topic:T2"),
         ] {

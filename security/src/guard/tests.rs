@@ -75,6 +75,11 @@ fn enforce_answers_in_the_words_of_rocketmq() {
     // The command replaces the entry, so it must keep the rights that the user has.
     change(&guard, put("alice", &["Allow Sub Topic:orders"]));
     assert_eq!(remark(signed("alice")), format!("{remedy} Sub,Pub Topic:orders"));
+    // A producer that lacks only an address must not be offered the right to read.
+    change(&guard, put("alice", &["Allow Pub Topic:orders 10.9.9.9"]));
+    let producer = guard.identify(&signed("alice"), &Origin::Plain, HERE).unwrap();
+    let refusal = guard.authorize(&producer, Need::Route("orders"), HERE, SEND).unwrap_err().to_string();
+    assert!(refusal.ends_with("acl allow alice Pub Topic:orders --from 10.9.9.9,10.1.2.3"), "{refusal}");
     change(&guard, put("alice", &["Deny Pub Topic:orders"]));
     assert_eq!(remark(signed("alice")), format!("{start}, the decision is deny."));
     change(&guard, put("alice", &["Allow Pub Topic:orders"]));
