@@ -93,7 +93,7 @@ page() {
         /^```/ { fenced = !fenced; printing = here && $0 == "```sh" && ++seen == 1; next }
         !fenced && /^#/ { sub(/^#+ /, ""); here = $0 == heading }
         printing { print; found = 1 }
-        END { exit !found }' "$work/pages/$1" || fail "docs/$1 has no commands under \"$2\""
+        END { exit !found }' "$work/pages/${1#docs/}" || fail "$1 has no commands under \"$2\""
 }
 
 # follow N PAGE HEADING [SED]: runs the manual's commands on machine N. SED fills in the machine's values.
@@ -104,7 +104,7 @@ follow() {
 }
 
 # operate N COMMANDS: like `on`, with the variables of the deployment's step 5.
-operate() { on "$1" "$(page deployment.md "5. Send a message" | grep '^export')"$'\n'"$2"; }
+operate() { on "$1" "$(page docs/deployment.md "5. Send a message" | grep '^export')"$'\n'"$2"; }
 
 # give N FILE: copies a file into root's home on machine N.
 give() { cp "$2" "$work/$1/root/root/"; }
@@ -121,9 +121,9 @@ copy_secrets() {
         on 1 "cat /etc/ledgermq/$file" | on "$1" "umask 077; cat >/etc/ledgermq/$file"
     done
 }
-configure() { follow "$1" deployment.md "3. Write the config" "s/mq-1/mq-$1/"; }
+configure() { follow "$1" docs/deployment.md "3. Write the config" "s/mq-1/mq-$1/"; }
 start() {
-    follow "$1" deployment.md "4. Start the servers" 2>"$work/start.log" || fail "machine $1: $(cat "$work/start.log")"
+    follow "$1" docs/deployment.md "4. Start the servers" 2>"$work/start.log" || fail "machine $1: $(cat "$work/start.log")"
 }
 
 # Runs a tool as an application on a fourth machine would.
@@ -158,11 +158,11 @@ birth() {
     local n from=$SECONDS
     for n in 1 2 3; do
         give "$n" "$work"/first/*.deb
-        follow "$n" deployment.md "1. Install the program" >"$work/apt.log" 2>&1 || fail "$(cat "$work/apt.log")"
+        follow "$n" docs/deployment.md "1. Install the program" >"$work/apt.log" 2>&1 || fail "$(cat "$work/apt.log")"
     done
     on 3 'systemctl start ledgermq' 2>/dev/null && fail "a node has started with the sample config"
     unit_is 3 ActiveState failed || fail "a node with an invalid config is restarted"
-    follow 1 deployment.md "2. Create two secrets"
+    follow 1 docs/deployment.md "2. Create two secrets"
     copy_secrets 2
     copy_secrets 3
     for n in 1 2 3; do configure "$n"; done
@@ -180,7 +180,7 @@ birth() {
     if [ "$kills" = yes ]; then
         until_done "the kill of node 2" has_logged 2 ledgermq 'status=9/KILL'
     fi
-    follow 1 deployment.md "5. Send a message" | tee "$work/first-message"
+    follow 1 docs/deployment.md "5. Send a message" | tee "$work/first-message"
     grep -q 'order 42 paid' "$work/first-message" || fail "the first message was not read"
     say "first message $((SECONDS - from)) s after the first installation, $((SECONDS - last)) s after the last start"
     founded=$(identity 1)
@@ -200,7 +200,7 @@ create_user() {
 
 start_console() {
     local url=http://10.0.0.1:9885
-    follow 1 packages.md "The web console" 2>"$work/start.log" || fail "the console: $(cat "$work/start.log")"
+    follow 1 docs/packages.md "The web console" 2>"$work/start.log" || fail "the console: $(cat "$work/start.log")"
     until_done "the console to ask for a user" console_answers 401 "$url"
     until_done "the console to serve a user" console_answers 200 "$url" \
         --user "admin:$(on 1 'cat /etc/ledgermq/admin-password')"
@@ -226,7 +226,7 @@ renew_certificate() {
         systemctl restart ledgermq-namesrv ledgermq"
     for port in 9876 10911; do until_done "the first certificate at port $port" shows_certificate "$port" first; done
     before=$(node_pid 1)
-    on 1 "RENEWED_LINEAGE=second; $(page tls.md "Renew a certificate")"
+    on 1 "RENEWED_LINEAGE=second; $(page docs/tls.md "Renew a certificate")"
     for port in 9876 10911; do until_done "the second certificate at port $port" shows_certificate "$port" second; done
     on 1 'echo damaged >/etc/ledgermq/server.key; systemctl reload ledgermq' 2>/dev/null &&
         fail "a reload has accepted a damaged key"
@@ -296,11 +296,11 @@ upgrade() {
         on "$n" 'rm ledgermq_*.deb'
         give "$n" "$work"/second/*.deb
         before=$(node_pid "$n")
-        operate "$n" "$(page upgrading.md "With the package" | head -n 1)" >"$work/apt.log" 2>&1 ||
+        operate "$n" "$(page docs/upgrading.md "With the package" | head -n 1)" >"$work/apt.log" 2>&1 ||
             fail "$(cat "$work/apt.log")"
         [ "$(node_pid "$n")" = "$before" ] || fail "the upgrade of the package has restarted node $n"
         grep -q 'still runs the previous program' "$work/apt.log" || fail "the upgrade does not ask for a restart"
-        operate "$n" "$(page upgrading.md "With the package" | tail -n +2)" >/dev/null
+        operate "$n" "$(page docs/upgrading.md "With the package" | tail -n +2)" >/dev/null
         [ "$(node_pid "$n")" != "$before" ] || fail "node $n was not restarted"
     done
     touch "$work/enough"
@@ -336,7 +336,7 @@ replace() {
     create 3
     boot 3
     give 3 "$work"/second/*.tar.gz
-    follow 3 packages.md "Install the tarball" 2>/dev/null
+    follow 3 docs/packages.md "Install the tarball" 2>/dev/null
     spares_servers 3 || fail "needrestart would restart the servers of the tar archive"
     copy_secrets 3
     configure 3
@@ -347,7 +347,7 @@ replace() {
 }
 
 add_group() {
-    operate 1 "$(page add-group.md "1. Add the Raft group")" >/dev/null
+    operate 1 "$(page docs/add-group.md "1. Add the Raft group")" >/dev/null
     operate 1 'ledgermq admin health --all-members --wait 3m' | grep 'groups: 4' || fail "the new group is missing"
 }
 
@@ -355,7 +355,7 @@ purge_and_return() {
     on 1 'apt-get purge --yes ledgermq' | grep 'keeps its data' || fail "the purge does not say that the data stays"
     ! node_pid 1 >/dev/null || fail "the node outlives its package"
     ! on 1 'systemctl --quiet is-active ledgermq-console' || fail "the console outlives its package"
-    follow 1 deployment.md "1. Install the program" >/dev/null 2>&1
+    follow 1 docs/deployment.md "1. Install the program" >/dev/null 2>&1
     configure 1
     start 1
 }

@@ -1,6 +1,6 @@
 //! Tests how fast unchanged official clients follow a new leader, in each set-up of
 //! docs/failover.md. The drills fail if a gap is much longer than docs/failover-gaps.md says.
-//! `scripts/measure.sh --times 10 following` gives the page's figures.
+//! `scripts/measure.py gaps stable-gaps` gives the page's figures.
 
 mod applications;
 mod published;

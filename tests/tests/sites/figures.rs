@@ -1,4 +1,4 @@
-//! The figures of docs/sites.md.
+//! The figures of two sites, for docs/performance.md.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

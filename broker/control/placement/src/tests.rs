@@ -210,7 +210,7 @@ fn impossible_orders_are_refused() {
         (Order::AddGroups(next_group_names(&before, 20)), "no free ports"),
         (retire("broker-a", true), "acl move"),
         (retire("broker-b", false), "still holds 12 unread messages"),
-        (retire("broker-x", false), "no group broker-x"),
+        (retire("broker-x", false), "no Raft group broker-x"),
     ] {
         let refusal = world.order(&order).unwrap_err().to_string();
         assert!(refusal.contains(words), "{order:?}: {refusal}");
