@@ -117,7 +117,7 @@ add_files() {
     for file in LICENSE ./*.md docs/*.{md,png,svg} docs/*/*.md; do
         put "usr/share/doc/ledgermq/$file" <"$file"
     done
-    if scripts/site.sh --out "$work/site" >&2; then
+    if scripts/site.sh --out "$work/site" >/dev/null; then
         cp -R --no-preserve=mode "$work/site" "$root/usr/share/doc/ledgermq/html"
     else
         say "warning: the packages have the manual only as Markdown, because its site cannot be built" >&2

@@ -77,11 +77,13 @@ main_job() (
 export -f main_job serves_manual until_done says fail
 export work patience MESSAGES
 
+verdict() { sed -n 's/^verdict  *//p' "$work/drill.log"; }
+
 # passes WHAT COMMAND...: runs the main job in the work folder.
 passes() {
     emulated bash -c 'main_job "$@"' main_job "${@:2}" || fail "$1 does not run the main job"
     rm -rf cluster
-    say "$1: $(tail -n 1 "$work/drill.log")"
+    say "$1: $(verdict)"
 }
 
 test_tarball() {
@@ -92,6 +94,7 @@ test_tarball() {
         fail "the bill of materials for $architecture is of another program"
     passes "the tarball for $architecture" "$program"
     if [ "${emulator[*]}" = qemu-aarch64-static ]; then
+        says "version [0-8]\\." "${emulator[0]}" --version || fail "this QEMU ignores QEMU_PAGESIZE: use one older than 9"
         QEMU_PAGESIZE=65536 passes "the tarball for arm64, with pages of 64 KiB" "$program"
     fi
 }
@@ -113,7 +116,7 @@ test_compose() (
     compose up --detach >../up.log 2>&1 || { cat ../up.log; fail "compose up failed"; }
     compose run --rm -T drill --messages "$MESSAGES" >../drill.log 2>&1 || { cat ../drill.log; fail "the drill in compose has failed"; }
     until_done "the manual in the console" serves_manual
-    say "the image for $architecture, with compose: $(tail -n 1 ../drill.log)"
+    say "the image for $architecture, with compose: $(verdict)"
 )
 
 # The engine cannot use a private QEMU, so the image's files become the root folder instead.

@@ -71,7 +71,7 @@ pack() {
 }
 
 make_manual() {
-    scripts/site.sh --out "$work/ledgermq-$version-manual"
+    scripts/site.sh --strict --out "$work/ledgermq-$version-manual" >/dev/null
     pack "$work" "ledgermq-$version-manual" "ledgermq-$version-manual.tar.gz"
 }
 
@@ -128,9 +128,9 @@ check_beginning
 umask 022
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
-# The folder gets its name only when it is complete.
-mkdir -p "$(dirname "$out")"
-work=$(mktemp -d "$out.XXXXXX")
+# The folder gets its files only when all are complete.
+mkdir -p "$out" "$CARGO_TARGET_DIR/tmp"
+work=$(mktemp -d "$CARGO_TARGET_DIR/tmp/release.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 files="$work/files"
 mkdir "$files"
@@ -144,7 +144,6 @@ for name in "${architectures[@]}"; do
     make_programs
 done
 (cd "$files" && sha256sum -- *) >"$work/SHA256SUMS"
-mv "$work/SHA256SUMS" "$files"
-mv -T "$files" "$out"
+mv "$files"/* "$work/SHA256SUMS" "$out"
 (cd "$out" && du -h -- *)
 say "$out"

@@ -167,7 +167,7 @@ setup_rocksdb() {
         (set -o pipefail && printf '%s\0' "${units[@]}" |
             xargs -0 -P "$(nproc)" -I{} sh -c '"$@" -c "$0" -o "$0.o" && echo' {} "$compiler" "${flags[@]}" |
             show_progress RocksDB "${#units[@]}") || fail "RocksDB does not compile; its units are in $work"
-        "${tool_prefix}ar" crs "$work/librocksdb.a" "$work"/*.o
+        "${tool_prefix}ar" crs "$work/librocksdb.a" "$work"/*.o || fail "RocksDB cannot be packed; its units are in $work"
         rm "$work"/unit*
         # Install the library atomically. If another clone was faster, its library is used.
         mv -T "$work" "$library" 2>/dev/null || rm -rf "$work"
