@@ -139,7 +139,8 @@ fn keys_and_metrics_that_the_manual_names_exist() {
     // The pages for users are the README and the pages directly under docs/.
     let files = in_repository("docs").read_dir().unwrap().map(|entry| entry.unwrap().file_name());
     let mut pages: BTreeSet<String> = files.map(|file| format!("docs/{}", file.to_string_lossy())).collect();
-    pages.retain(|page| page.ends_with(".md"));
+    // The program's own help texts make the page of the commands.
+    pages.retain(|page| page.ends_with(".md") && page != "docs/commands.md");
     assert!(pages.contains("docs/metrics.md"), "the manual's pages were not found");
     pages.insert("README.md".to_owned());
 
