@@ -1,5 +1,5 @@
-# The LedgerMQ image holds the program, its libraries, their licences, CAs, and folders for volumes.
-# It has no shell and no packages, and does not run as root.
+# The LedgerMQ image holds the program, its libraries, their licences, CAs, the manual's site, and
+# folders for volumes. It has no shell and no packages, and does not run as root.
 #
 # `docker compose up` builds the image, and needs BuildKit. The first build takes about 20 minutes
 # on two cores of a 2 GHz Xeon. Later builds reuse the compiled dependencies.
@@ -17,10 +17,29 @@ FROM runtime AS given
 COPY files /
 COPY --chown=65532:65532 volumes /nodes
 
+# The console serves the manual's site. The image is of use without it, so a failure only warns.
+FROM rust:1.95-bookworm AS site
+WORKDIR /source
+# The tools have their own layer, which a change to a page keeps.
+COPY scripts/lib/setup.sh scripts/lib/site.sh scripts/lib/
+COPY scripts/manual/requirements.txt scripts/manual/
+RUN bash -ec '. scripts/lib/setup.sh; . scripts/lib/site.sh; setup_site_generator; setup_site_search' \
+    || echo "warning: the tools of the manual's site are not installed" >&2
+COPY . .
+RUN mkdir /doc && scripts/site.sh --out /doc/html \
+    || { rm -rf /doc/html; echo "warning: the image lacks the manual's site: see docs/internals/manual.md" >&2; }
+
+# A change to a file that only the site needs must not trigger a compilation. The next stage is
+# cached by the contents of what remains here.
+FROM rust:1.95-bookworm AS sources
+WORKDIR /source
+COPY . .
+RUN rm -rf deploy docs ./*.md scripts/lib/site.sh scripts/manual scripts/site.sh
+
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
-COPY . .
+COPY --from=sources /source .
 ENV CARGO_TARGET_DIR=/target
 # scripts/env.sh compiles RocksDB several times faster than cargo does.
 # All clones share these caches, so the script also makes cargo rebuild LedgerMQ's own crates
@@ -34,3 +53,4 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
 FROM runtime
 COPY --from=build /image/files /
 COPY --from=build --chown=65532:65532 /image/volumes /nodes
+COPY --from=site /doc /usr/share/doc/ledgermq
