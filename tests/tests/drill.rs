@@ -264,3 +264,16 @@ fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]
 }
+
+/// Killed replicas abstain with an asynchronous flush, as on a file system without direct reads.
+/// The drill must not call such a cluster broken because two of three nodes elect no leader.
+#[test]
+#[ignore = "drill: a second run of the quickstart's drill"]
+fn the_failover_drill_starts_all_nodes_if_replicas_abstain() {
+    let cluster = Cluster::builder().options(&["--set", "flush=async"]).start().unwrap();
+    let mut command = cluster.command().unwrap();
+    command.args(["drill", "failover", "--messages", "4000", "--dir"]).arg(cluster.dir());
+    let output = program::output(&mut command).unwrap();
+    let words = program::words(&output);
+    assert!(output.status.success() && words.contains("a replica abstains"), "{words}");
+}

@@ -1,7 +1,7 @@
 //! The faults of a failover drill on a local cluster. Halfway through the messages, the leader of
 //! the first broker name is killed and restarted. Then the same is done to another leader. Finally,
 //! a leader's followers are paused briefly and all nodes are killed. That leader is restarted only
-//! after the others have elected a new one.
+//! after the others have elected a new one, unless they abstain.
 //!
 //! The drill pauses a leader's followers before it kills all nodes, in order to catch a leader that
 //! does not wait for a quorum. A correct leader acknowledges nothing during the pause. A faulty one
@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use ledgermq_admin::nodes::leader;
+use ledgermq_admin::nodes::{Asker, leader, status_at};
+use ledgermq_protocol::raft_status::role;
 use rustix::process::Signal;
 
 use super::history::{Event, FaultAction, RecorderHandle};
@@ -32,6 +33,9 @@ const STOP_FOR: Duration = Duration::from_millis(200);
 
 /// Time after which the paused followers resume, in case the drill never kills them.
 const STOP_MAX: Duration = Duration::from_secs(10);
+
+/// Time between two looks at the roles of the restarted replicas.
+const LOOK_PAUSE: Duration = Duration::from_millis(500);
 
 /// The sequence of faults for a local cluster.
 pub(crate) struct FaultScript {
@@ -77,9 +81,37 @@ impl FaultScript {
         }
         // Wait until the restarted followers have elected leaders. Counting acknowledged sends
         // would not show that: a faulty old leader may have acknowledged all messages already.
-        self.cluster.until_ready(Some(third)).await?;
+        let needs_all_nodes = tokio::select! {
+            ready = self.cluster.until_ready(Some(third)) => ready.map(|()| false)?,
+            () = self.until_a_replica_abstains() => true,
+        };
+        if needs_all_nodes {
+            self.stage.progress.say(format_args!(
+                "a replica abstains, so the election needs node {third} too (docs/operations.md#a-replica-abstains)"
+            ));
+            self.restart(third, &history).await?;
+            self.cluster.until_ready(None).await?;
+            return self.stage.expect_election(&before, &history).await;
+        }
         self.stage.expect_election(&before, &history).await?;
         self.bring_back(third, &history).await
+    }
+
+    /// A killed replica abstains with an asynchronous flush, or on a file system without direct
+    /// reads. The caller bounds this wait.
+    async fn until_a_replica_abstains(&self) {
+        let admin = &self.stage.admin;
+        loop {
+            for part in &self.stage.load.parts {
+                for address in admin.members_of(&part.broker_name).await.unwrap_or_default() {
+                    let status = status_at(admin, &part.broker_name, &address).await;
+                    if status.is_ok_and(|status| status.role == role::ABSTAINING) {
+                        return;
+                    }
+                }
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
     }
 
     /// Waits until all messages that may be sent for fault number `strike` (counted from 0) are
