@@ -55,6 +55,10 @@ fn each_message_of_a_lost_site_is_in_the_new_site_or_in_a_file() {
         let result = drill(&cluster, "lose-site");
         assert!(result["saved"].as_u64().unwrap() > 0, "{result}");
         check_active(&cluster, survivor);
+        let mut health = cluster.command().unwrap();
+        let health =
+            program::words(&program::output(health.args(["admin", "health", "-n", cluster.namesrv()])).unwrap());
+        assert!(!health.contains("by the topic's deletion"), "the drill leaves a loss behind: {health}");
         report(&format!(
             "drill: lose-site, {} acknowledged, {} only in files",
             result["acknowledged"], result["saved"]

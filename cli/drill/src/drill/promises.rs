@@ -141,10 +141,13 @@ fn offsets_group() -> String {
 pub(crate) async fn commit_ends(client: &Client, queues: &[MessageQueue]) -> Result<()> {
     let consumer = client.pull_consumer(PullConsumerConfig::new(offsets_group()))?;
     for queue in queues {
-        // After the reset of a fail-over, the broker ignores commits until a pull from there.
-        let offset = consumer.committed_offset(queue).await?.unwrap_or(0);
-        consumer.pull(queue, offset, 1, Duration::ZERO).await?;
-        consumer.commit_offset(queue, consumer.max_offset(queue).await?).await?;
+        // After a fail-over, a queue's first commit becomes a reset. The broker then ignores
+        // commits until a pull from there, so such a queue needs a second round.
+        for _round in 0..2 {
+            let offset = consumer.committed_offset(queue).await?.unwrap_or(0);
+            consumer.pull(queue, offset, 1, Duration::ZERO).await?;
+            consumer.commit_offset(queue, consumer.max_offset(queue).await?).await?;
+        }
     }
     Ok(())
 }
