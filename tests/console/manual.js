@@ -34,6 +34,14 @@ const CHINESE = {
   添加节点: "zh/getting-started",
 };
 
+/** Texts that a user pastes from a dashboard, a config or a terminal. */
+const PASTED = {
+  ledgermq_commit_index: "metrics",
+  ledgermq_delayed_messages: "metrics",
+  lag_hold_ms: "configuration",
+  "check signature failed": "teams",
+};
+
 const files = readdirSync(site, { recursive: true });
 /** The folder docs has only pages that forward. */
 const places = files.filter((file) => file.endsWith(".html") && !file.startsWith("docs/"));
@@ -84,6 +92,7 @@ function problemOfLink(link, place, pages) {
 
 await run({
   "the search answers English questions": () => askAll("", ENGLISH),
+  "the search finds a pasted name or error": () => askAll("", PASTED),
   "the search answers Chinese questions": () => askAll("zh/", CHINESE),
 
   async "the search takes keys, synonyms, unfinished words and nonsense"() {

@@ -12,6 +12,7 @@ const CHINESE_FILLERS = /为什么|怎么办|怎么样|怎么|怎样|如何|什�
 /** How much a match counts in each field. MiniSearch already favours titles, because few titles share a word. */
 const BOOST = { title: 1, contents: 2, heading: 1, text: 1 };
 const SYNONYM_BOOST = 0.7;
+const QUOTE_BOOST = 10;
 const [RESULTS_MAX, SECTIONS_MAX, EXCERPT_CHARACTERS] = [20, 2, 180];
 
 const TOKENS = /\p{Script=Han}+|[a-z0-9]+(?:[_.-][a-z0-9]+)*/giu;
@@ -70,6 +71,14 @@ function understand(question) {
   return { queries: [{ queries: [words], prefix }, { queries: meanings, boostTerm: () => SYNONYM_BOOST }] };
 }
 
+/** Returns whether a page has the question word for word. A pasted key, metric or error belongs to such a page. */
+function quoter(question) {
+  const quote = question.trim().toLowerCase();
+  const isPasted = quote.includes("_") || quote.split(/\s+/).length > 2;
+  const has = ({ heading, text }) => `${heading} ${text}`.toLowerCase().includes(quote);
+  return (page) => isPasted && page.sections.some(has);
+}
+
 function element(tag, properties, ...children) {
   const node = Object.assign(document.createElement(tag), properties);
   node.append(...children);
@@ -114,7 +123,9 @@ const [box, verdict, list] = ["question", "verdict", "results"].map((id) => docu
 
 function answer() {
   const query = understand(box.value);
-  const results = pages.search(query, { boostDocument: (id) => PAGES[id].weight }).slice(0, RESULTS_MAX);
+  const quotes = quoter(box.value);
+  const weights = PAGES.map((page) => page.weight * (quotes(page) ? QUOTE_BOOST : 1));
+  const results = pages.search(query, { boostDocument: (id) => weights[id] }).slice(0, RESULTS_MAX);
   list.replaceChildren(...results.map((result) => draw(result, query)));
   const words = results.length > 0 ? verdict.dataset.found : verdict.dataset.none;
   verdict.textContent = box.value.trim() ? words : "";
