@@ -107,6 +107,7 @@ fn the_console_serves_the_installed_site_and_nothing_else() -> Result<()> {
         assert_eq!(header(&installation.get(folder, &proxy)?, "location"), format!("/mq{folder}/"));
     }
     assert_eq!(installation.get("/manual/zh/", &proxy)?.body, "首页");
+    assert_eq!(header(&installation.get("/manual/zh/", &[])?, "cache-control"), "max-age=300");
     assert!(installation.get("/sign-in", &proxy)?.body.contains("href=\"/mq/manual/\""));
 
     let policy = |path| anyhow::Ok(header(&installation.get(path, &[])?, "content-security-policy").to_owned());
