@@ -100,7 +100,7 @@ pub(super) struct SetArgs {
 /// Arguments of `admin offset clone`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct CloneArgs {
-    /// Consumer group whose offsets are overwritten
+    /// Consumer group whose offsets are overwritten. `admin subscription set` creates a new one
     #[arg(short, long, visible_alias = "consumer-group")]
     group: String,
     /// Consumer group to copy the offsets from
