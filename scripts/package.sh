@@ -170,7 +170,7 @@ make_debian_package() {
     # dpkg-shlibdeps runs only in a source package, and finds the package's root by DEBIAN.
     mkdir "$root/DEBIAN"
     touch "$work/debian/control"
-    libraries=$(cd "$work" && dpkg-architecture --host-arch "$architecture" --command dpkg-shlibdeps -O "$program")
+    libraries=$(cd "$work" && CC="${tool_prefix}gcc" dpkg-architecture --host-arch "$architecture" --command dpkg-shlibdeps -O "$program")
     control=$(<deploy/package/debian/control)
     control=${control/@VERSION@/"$version-$revision"}
     control=${control/@ARCHITECTURE@/"$architecture"}

@@ -53,6 +53,8 @@ build_for_architecture() {
 
 # Runs in a shell of its own, so that the next architecture does not get this one's RocksDB.
 compile_for_architecture() (
+    # The crates with C code watch this variable, so each commit would compile everything again.
+    unset SOURCE_DATE_EPOCH
     options=()
     if [ -n "$rust_target" ]; then
         need_command "${tool_prefix}g++" "g++-${processor/_/-}-linux-gnu"
