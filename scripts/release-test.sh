@@ -95,7 +95,9 @@ test_tarball() {
     passes "the tarball for $architecture" "$program"
     if [ "${emulator[*]}" = qemu-aarch64-static ]; then
         says "version [0-8]\\." "${emulator[0]}" --version || fail "this QEMU ignores QEMU_PAGESIZE: use one older than 9"
-        QEMU_PAGESIZE=65536 passes "the tarball for arm64, with pages of 64 KiB" "$program"
+        # QEMU maps only a part of the dynamic loader's last page, in which the loader puts the first
+        # thread's variables. A larger reserve for them makes the loader map memory of its own.
+        GLIBC_TUNABLES=glibc.rtld.optional_static_tls=65536 QEMU_PAGESIZE=65536 passes "the tarball for arm64, with pages of 64 KiB" "$program"
     fi
 }
 
