@@ -134,13 +134,15 @@ fn keys_and_metrics_that_the_manual_names_exist() {
 
     // These names belong to Prometheus, RocketMQ and NATS.
     known.extend(["consumequeue_disk_ratio", "message_type", "rule_files", "sync_interval"].map(str::to_owned));
+    // These are parts of file names.
+    known.extend(["ledgermq_0", "plain_acl", "x86_64"].map(str::to_owned));
     let is_unknown = |name: &&str| !known.contains(*name) && !name.starts_with("rocketmq_");
 
     // The pages for users are the README and the pages directly under docs/.
     let files = in_repository("docs").read_dir().unwrap().map(|entry| entry.unwrap().file_name());
     let mut pages: BTreeSet<String> = files.map(|file| format!("docs/{}", file.to_string_lossy())).collect();
-    // The program's own help texts make the page of the commands.
-    pages.retain(|page| page.ends_with(".md") && page != "docs/commands.md");
+    // One page is made of the program's help texts, and one names the Rust client's functions.
+    pages.retain(|page| page.ends_with(".md") && page != "docs/commands.md" && page != "docs/rust-client.md");
     assert!(pages.contains("docs/metrics.md"), "the manual's pages were not found");
     pages.insert("README.md".to_owned());
 
