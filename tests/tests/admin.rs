@@ -75,16 +75,16 @@ fn an_operator_finds_what_is_wrong_and_mends_it() {
     for broker in cluster.brokers().unwrap() {
         cluster.await_leading(&broker).unwrap();
     }
-    admin(&cluster, &["topic", "create", TOPIC, "--queues", "2"]);
-    // Run `topic create` on an existing topic. Without a queue count it keeps its queues; with a
-    // lower count, the removed queues stay readable.
-    for (queues, read, write) in [(Some("1"), 2, 1), (None, 2, 1), (Some("2"), 2, 2)] {
+    // Create the topic, and run `topic create` on it again. Without a queue count it keeps its
+    // queues; with a lower count, the removed queues stay readable.
+    for (queues, read, write) in [(Some("2"), 2, 2), (Some("1"), 2, 1), (None, 2, 1), (Some("2"), 2, 2)] {
         let mut words = vec!["topic", "create", TOPIC];
         words.extend(queues.into_iter().flat_map(|queues| ["--queues", queues]));
         admin(&cluster, &words);
         until(&cluster, &["topic", "show", TOPIC], |shown| {
             let brokers = shown["brokers"].as_array().unwrap();
-            brokers.iter().all(|broker| broker["read_queues"] == read && broker["write_queues"] == write)
+            let has_queues = |broker: &&Value| broker["read_queues"] == read && broker["write_queues"] == write;
+            brokers.iter().filter(has_queues).count() == 3
         });
     }
     let ids = produce(&cluster, &["one", "two", "three", "four", "five"]);
