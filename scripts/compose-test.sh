@@ -70,9 +70,6 @@ finish() {
     exit "$status"
 }
 
-compose() {
-    if docker compose version >/dev/null 2>&1; then docker compose "$@"; else docker-compose "$@"; fi
-}
 up() { compose up --detach --no-build "$@" >"$work/up.log" 2>&1 || { cat "$work/up.log"; fail "compose up failed"; }; }
 delete_cluster() { quietly compose --profile drill --profile haproxy down --volumes --remove-orphans --timeout 0; }
 container() { compose ps --quiet "$1"; }

@@ -107,10 +107,6 @@ test_package() {
     quietly dpkg --purge "ledgermq:$architecture"
 }
 
-compose() {
-    if docker compose version >/dev/null 2>&1; then docker compose "$@"; else docker-compose "$@"; fi
-}
-
 test_compose() (
     tar -xf "release/ledgermq-$version-compose.tar.gz"
     cd ledgermq-compose

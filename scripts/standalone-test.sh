@@ -63,9 +63,6 @@ done
 say "a volume keeps the messages"
 
 block yaml >"$work/compose.yml"
-compose() {
-    if docker compose version >/dev/null 2>&1; then docker compose "$@"; else docker-compose "$@"; fi
-}
 compose --project-name swap --file "$work/compose.yml" up --detach >"$work/up.log" 2>&1 || { cat "$work/up.log"; fail "compose up failed"; }
 until_done "the broker of the compose file" is_ready "$(docker ps --quiet --filter name=swap)"
 in_network() { docker run --rm --network swap_default ledgermq "$@" --topic Orders --namesrv namesrv:9876; }

@@ -65,6 +65,10 @@ start_docker() {
     until_done "the engine" quietly docker version
 }
 
+compose() {
+    if docker compose version >/dev/null 2>&1; then docker compose "$@"; else docker-compose "$@"; fi
+}
+
 # build_image PROGRAM TAG
 build_image() {
     docker/files.sh "$1" "$work/image"
