@@ -14,12 +14,9 @@
 # the C library of this machine or a newer one, so build them on the oldest system that you run.
 # scripts/release.sh makes all files of a release.
 set -euo pipefail
-caller=$PWD
 cd "$(dirname "$0")/.."
 . scripts/lib/setup.sh
 . scripts/lib/architecture.sh
-
-from_caller() { (cd "$caller" && realpath -m -- "$1"); }
 
 out="$CARGO_TARGET_DIR/packages" revision=1 image=yes wanted=''
 while [ $# -gt 0 ]; do

@@ -16,7 +16,6 @@
 #
 # The first seed comes from the commit. More: docs/internals/random-test.md.
 set -uo pipefail
-callers_folder=$PWD
 cd "$(dirname "$0")/.." || exit
 . scripts/lib/setup.sh
 . scripts/lib/suite.sh
@@ -25,7 +24,7 @@ cd "$(dirname "$0")/.." || exit
 needs_release=yes options=()
 for option; do
     case "${options[*]: -1}" in
-        --replay | --shorten | --out) option=$(cd "$callers_folder" && realpath -m -- "$option") ;;
+        --replay | --shorten | --out) option=$(from_caller "$option") ;;
     esac
     case "$option" in
         -h | --help)

@@ -22,7 +22,7 @@ program=''
 case "$#:${1:-}" in
     0:) ;;
     2:--program)
-        program=$(cd "$OLDPWD" && realpath -e "$2")
+        program=$(from_caller "$2")
         [[ -f "$program" && -x "$program" ]] || fail "--program needs an executable file, not '$2'"
         ;;
     1:-h | 1:--help)

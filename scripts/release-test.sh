@@ -8,7 +8,6 @@
 # a private copy of the system's folders. A program of another architecture runs under QEMU, which
 # needs Linux 6.7. An arm64 program then also runs with pages of 64 KiB.
 set -euo pipefail
-caller=$PWD
 cd "$(dirname "$0")/.."
 . scripts/lib/architecture.sh
 . scripts/lib/containers.sh
@@ -19,7 +18,7 @@ architectures_in() { find "$1" -name '*.deb' | sed 's/.*_\(.*\)\.deb$/\1/' | sor
 ### Outside the namespaces: install, and create the namespaces.
 
 if [ $# -eq 1 ] && [[ $1 != -* ]]; then
-    release=$(cd "$caller" && realpath -m -- "$1")
+    release=$(from_caller "$1")
     [[ $CARGO_TARGET_DIR != "$PWD"/* ]] || fail "the test hides this clone: set CARGO_TARGET_DIR to a folder outside"
     [ -f "$release/SHA256SUMS" ] || fail "$release has no SHA256SUMS: name a folder of scripts/release.sh"
     need_command curl curl

@@ -12,12 +12,9 @@
 #
 # scripts/release-test.sh tests the folder. More: docs/internals/releasing.md.
 set -euo pipefail
-caller=$PWD
 cd "$(dirname "$0")/.."
 . scripts/lib/setup.sh
 . scripts/lib/architecture.sh
-
-from_caller() { (cd "$caller" && realpath -m -- "$1"); }
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 out="$CARGO_TARGET_DIR/ledgermq-$version" build=optimised given='' architectures=()

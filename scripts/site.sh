@@ -10,7 +10,6 @@
 #
 # More: docs/internals/manual.md.
 set -euo pipefail
-caller=$PWD
 cd "$(dirname "$0")/.."
 . scripts/lib/setup.sh
 . scripts/lib/site.sh
@@ -20,7 +19,7 @@ while [ "$#" -gt 0 ]; do
     case "$1" in
         --out)
             [ -n "${2:-}" ] || fail "--out needs a folder"
-            out=$(cd "$caller" && realpath -m -- "$2")
+            out=$(from_caller "$2")
             shift
             ;;
         --strict) options+=(--strict) ;;

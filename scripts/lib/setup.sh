@@ -22,6 +22,12 @@ RUST_VERSION_MIN=1.95
 # usage FILE: prints the comment at the top of a script.
 usage() { awk 'NR > 1 { if (!/^#/) exit; sub(/^# ?/, ""); print }' "$1"; }
 
+# Each script changes to the repository's root just before it sources this file.
+callers_folder=${OLDPWD:-$PWD}
+
+# from_caller PATH: prints the absolute form of a path that the script's caller has typed.
+from_caller() { (cd "$callers_folder" && realpath -m -- "$1"); }
+
 say() { printf '%s\n' "$*"; }
 fail() {
     printf 'error: %s\n' "$*" >&2
