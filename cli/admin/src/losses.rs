@@ -1,5 +1,5 @@
-//! The loss that a command would cause. The leaders count it from the accounts, and [`text`] words
-//! it.
+//! The loss that a command would cause. Each leader counts the lost messages in its accounts.
+//! [`text`] describes the loss to the operator.
 
 use std::time::Duration;
 

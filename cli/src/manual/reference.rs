@@ -143,7 +143,7 @@ fn refer(rows: &mut Vec<[String; 2]>, told: &[&Shared]) -> String {
     }
 }
 
-/// The section of a command, followed by those of its subcommands.
+/// Returns the Markdown that describes a command and all of its subcommands.
 fn section(command: &Command, told: &[&Shared]) -> String {
     let depth = name(command).split(' ').count();
     let mut text = format!("{} {}\n\n", "#".repeat(depth), name(command));

@@ -38,8 +38,9 @@ pub(super) struct Call {
     pub(super) arguments: Option<Vec<String>>,
 }
 
-/// Cuts a script at its operators, and drops its comments. Each command comes with the number of
-/// lines above it. shlex cannot do this, because its words do not tell `|` from `'|'`.
+/// Splits a script into commands at `|`, `&&` and the other operators, and drops its comments.
+/// Returns each command with the number of lines above it. shlex cannot do this, because it returns
+/// the same word for `|` and `'|'`.
 fn commands(script: &str) -> Vec<(usize, String)> {
     let mut commands = vec![(0, String::new())];
     // The commands that wait for the end of a parenthesis.

@@ -1,7 +1,8 @@
 //! The faults of a failover drill on a local cluster. Halfway through the messages, the leader of
 //! the first broker name is killed and restarted. Then the same is done to another leader. Finally,
 //! a leader's followers are paused briefly and all nodes are killed. That leader is restarted only
-//! after the others have elected a new one, unless they abstain.
+//! after the others have elected a new one. If a follower abstains, the election needs the old
+//! leader, which then restarts at once.
 //!
 //! The drill pauses a leader's followers before it kills all nodes, in order to catch a leader that
 //! does not wait for a quorum. A correct leader acknowledges nothing during the pause. A faulty one
