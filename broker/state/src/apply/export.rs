@@ -1,6 +1,6 @@
 //! The checkpoint that a backup uploads. From level 4 on it is one file with the store's rows.
 //!
-//! It has no ConsumeQueue and no key index. A restore downloads the log, and [`super::rebuild`]
+//! It has no ConsumeQueue and no key index. A restore downloads the log, and [`super::rebuild()`]
 //! makes both from it. So a checkpoint's size does not grow with the number of messages.
 //!
 //! ```text
