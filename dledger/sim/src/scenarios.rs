@@ -162,9 +162,9 @@ impl<H: Host> World<H> {
         let after = self.node(loser).live.as_ref().map(|live| live.core.last_index());
         let lost = after < before;
         if !leader_first {
-            // Stall the restarted follower's disk. The follower then learns from the leader which
-            // index it must reach before it may vote again, but cannot get there.
-            self.stall_disk(loser, Duration::from_micros(STEP_MAX));
+            // The restarted follower learns from the leader which index it must reach before it may
+            // vote again. Without appends it cannot get there.
+            self.network.cut_appends(leader, loser);
             let told = Duration::from_millis(self.rng.random_range(20..200));
             self.run_for(told)?;
             self.kill(leader, Death::Killed)?;

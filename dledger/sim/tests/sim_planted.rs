@@ -26,6 +26,7 @@ fn one_planted_bug_of_each_kind_is_found() {
         Bug::PrefixMarkSkipped,
         Bug::RemovedStillCounts,
         Bug::AbstainerVotes,
+        Bug::DoubtEndsEarly,
         Bug::FoundersStandIn,
         Bug::RepairUnproved,
         Bug::SnapshotStateAhead,
