@@ -50,12 +50,11 @@ fn three_groups_are_led_by_three_nodes_and_a_node_that_comes_back_leads_again() 
     let led = |strike: usize| verdict["silences"][strike]["led"].as_array().map_or(0, Vec::len);
     assert!(led(0) >= 1 && led(1) >= 1 && led(2) == 3, "{verdict}");
     let mut accounts = cluster.command().unwrap();
-    accounts.args(["admin", "offset", "show", "-g", "ledgermq-drill-offsets", "-n", cluster.namesrv()]);
+    accounts.args(["admin", "offset", "show", "-n", cluster.namesrv()]);
     let accounts = program::words(&program::output(&mut accounts).unwrap());
-    assert!(
-        accounts.contains("PASSED") && !accounts.contains("has missed"),
-        "the drill leaves a loss behind: {accounts}"
-    );
+    let row = accounts.lines().find(|row| row.starts_with("ledgermq-drill-offsets "));
+    let deleted_unread = row.and_then(|row| row.split_whitespace().last());
+    assert_eq!(deleted_unread, Some("0"), "the drill leaves a loss behind: {accounts}");
     replicas::judge(&mut cluster).unwrap();
 }
 
