@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use ledgermq_protocol::remoting::response_code::ResponseCode;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use crate::error::{CallError, Cause, RequestError};

@@ -34,6 +34,7 @@ impl Tls {
     /// # Errors
     /// [`ConfigError::Tls`] when `authorities` contains no certificate, or an invalid one.
     #[cfg(feature = "ring")]
+    #[allow(deprecated, reason = "the feature `ring` promises this provider")]
     pub fn trusting(authorities: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
         Self::trusting_with(rustls::crypto::ring::default_provider(), authorities)
     }

@@ -75,7 +75,8 @@ struct Counter {
 impl StateMachine for Counter {
     fn apply(&mut self, frame: &Frame) -> Result<(), ApplyError> {
         // Records that were proposed together share a frame.
-        for mut record in frame.payload.chunks_exact(RECORD_BYTES) {
+        for record in frame.payload.as_chunks::<RECORD_BYTES>().0 {
+            let mut record = record.as_slice();
             let (request, amount) = (record.get_u64(), record.get_u64());
             // A request that was repeated after a change of leader can be in the log twice.
             if request > self.last_request {

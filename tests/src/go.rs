@@ -13,7 +13,6 @@ const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/go");
 
 /// Builds the program in the folder `project`, and returns its path.
 pub(crate) fn built(name: &str, project: &Path) -> Result<PathBuf> {
-    program::require("go", "golang-go")?;
     let dir = built_once(name, project, |dir| {
         let peer = dir.join("peer").display().to_string();
         for arguments in [&["vet", "."][..], &["build", "-o", &peer, "."]] {

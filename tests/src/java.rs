@@ -49,9 +49,6 @@ pub fn spring() -> Result<PathBuf> {
 
 /// Builds a Maven project once, with its libraries next to its classes, and returns the folder.
 pub fn built_by_maven(name: &str, project: &str, options: &[String]) -> Result<PathBuf> {
-    program::require("java", "default-jdk-headless")?;
-    program::require("javac", "default-jdk-headless")?;
-    program::require("mvn", "maven")?;
     built_once(name, Path::new(project), |dir| {
         // Delete the old classes: Maven compares file times, and would keep them in a folder that
         // was copied.

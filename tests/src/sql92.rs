@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ledgermq_state::filter::sql::{SqlError, SqlFilter};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::java::built_by_maven;
 

@@ -16,7 +16,7 @@ use ledgermq_tests::replicas;
 use ledgermq_tests::together;
 use ledgermq_tests::wire::{Answer, Connection, code, frame, frame_of, send_fields};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const MESSAGE_MAX: usize = 4 << 20;
 

@@ -30,7 +30,6 @@ const UNSIGNED: &str = "the test reads the console's views without signing in";
 
 /// Returns a copy of the project with its packages, which stay out of the repository.
 fn installed() -> Result<PathBuf> {
-    program::require("npm", "npm")?;
     built_once("console", Path::new(PROJECT), |dir| {
         for file in std::fs::read_dir(PROJECT)? {
             let file = file?;

@@ -19,7 +19,6 @@ const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python");
 
 /// Returns the folder with the C++ client's Python package. The first call downloads the package.
 fn installed() -> Result<PathBuf> {
-    program::require("python3", "python3-pip")?;
     built_once("cpp-client", Path::new(PROJECT), |dir| {
         let mut pip = Command::new("python3");
         pip.args(["-m", "pip", "install", "--upgrade", "--no-deps", "--require-hashes", "--only-binary", ":all:"]);

@@ -21,7 +21,7 @@ use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::Tables;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::spawn_blocking;
 
 use self::orders::Marks;

@@ -86,7 +86,7 @@ async fn answer(
         *call.claim.lock() = request.claim;
         // A long poll must not keep its part of the connection's request budget, or the client's
         // acks would have to wait.
-        (handler(gateway, call, request.message), Some(request.share).filter(|_| kind != Kind::Poll))
+        (handler(gateway, call, request.message), (kind != Kind::Poll).then_some(request.share))
     };
     Ok(match answering {
         Ok(answering) => answering.await,

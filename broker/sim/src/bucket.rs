@@ -7,7 +7,7 @@ use ledgermq_archive::history::{Bucket, Part};
 use ledgermq_archive::store::{Object, StoreError};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The store of one simulated Raft group.
 pub(super) struct SimBucket(Mutex<State>);

@@ -17,7 +17,7 @@ use ledgermq_state::retention::{
 };
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::oracle::Oracle;
 

@@ -34,7 +34,7 @@ use ledgermq_state::tables::{Tables, TopicKey};
 use ledgermq_state::wait::TIMER_QUEUE;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub use self::retention::{LogExtent, LogLimits};
 use self::single_steps::SingleSteps;

@@ -14,7 +14,7 @@ use ledgermq_state::command::{
 use ledgermq_state::stamp::{AutoCreate, Item, SendItem};
 use ledgermq_state::transaction;
 use ledgermq_state::wait::{self, Delay, Wait};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// Topics that the simulated clients use.

@@ -8,7 +8,7 @@ use ledgermq_dledger_sim as sim;
 use ledgermq_dledger_sim::{Failure, Plan, SimConfig, Stats, Violation, World, seeds_from_env};
 use ledgermq_state::retention::LOOK_INTERVAL;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const SEEDS: u64 = 100;
 const DISK_SEEDS: u64 = 500;

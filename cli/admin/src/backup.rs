@@ -74,7 +74,7 @@ async fn check_group(admin: &Admin, name: &str, depth: Depth) -> Result<DatedRep
     // A copy never has a checkpoint. Another group without one has reported its problem already.
     let can_read_history = report.checkpoints > 0 || report.is_copy;
     let all_packs = BackupQuery { history_pos: Some(u64::MAX), ..BackupQuery::default() };
-    let mut next = Some(all_packs).filter(|_| depth == Depth::History && can_read_history);
+    let mut next = (depth == Depth::History && can_read_history).then_some(all_packs);
     while let Some(query) = next {
         if report.problems.len() >= MAX_DAMAGED {
             report.problems.push("there are too many problems, so the older history is not verified".to_owned());

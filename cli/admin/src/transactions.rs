@@ -58,7 +58,7 @@ pub async fn list(admin: &Admin, wanted: &Wanted) -> Result<Undecided> {
     // Fetch one extra message to detect whether the list is cut off.
     let fetched_max = wanted.max.saturating_add(1);
     for group in broker_names(admin).await? {
-        let mut next = Some(0).filter(|_| wanted.key.as_ref().is_none_or(|key| key.len() <= KEY_BYTES_MAX));
+        let mut next = wanted.key.as_ref().is_none_or(|key| key.len() <= KEY_BYTES_MAX).then_some(0);
         while let Some(from) = next.filter(|_| messages.len() < fetched_max) {
             let page =
                 page(admin, &group, &Wanted { max: fetched_max - messages.len(), ..wanted.clone() }, from).await?;

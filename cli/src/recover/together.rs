@@ -238,7 +238,7 @@ impl Attendee<'_> {
             later.index, later.term, usable.index, usable.term
         );
         (group.winner, group.last) = (group.best_candidate, usable);
-        Ok(Some(refusal).filter(|_| !self.own.ignores_stateless))
+        Ok((!self.own.ignores_stateless).then_some(refusal))
     }
 
     /// Adds what the store holds against the plan to `refusals`. Returns the store if the recovered

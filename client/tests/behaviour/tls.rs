@@ -1,4 +1,5 @@
 //! TLS connections to fake servers behind a TLS proxy.
+#![expect(deprecated, reason = "the client's default provider is ring")]
 
 use std::sync::Arc;
 use std::time::Duration;

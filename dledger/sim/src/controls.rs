@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ledgermq_dledger::RaftId;
 use ledgermq_dledger::group::MemberChange;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::host::{Host, Operation, Violation};

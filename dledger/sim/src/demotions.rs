@@ -7,7 +7,7 @@
 
 use ledgermq_dledger::group::{Flush, MemberChange};
 use ledgermq_dledger::{Membership, RaftId};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::host::Host;
@@ -88,9 +88,9 @@ impl<H: Host> World<H> {
         let (gains, losses) = *[(0, 1), (0, 1), (0, 2), (1, 0), (1, 0), (2, 0), (1, 1), (1, 1), (2, 2), (3, 3)]
             .choose(&mut self.rng)
             .expect("not empty");
-        let promote = members.learners.iter().copied().choose_multiple(&mut self.rng, gains);
+        let promote = members.learners.iter().copied().sample(&mut self.rng, gains);
         let candidates = if self.rng.random_ratio(1, 12) { &members.learners } else { &members.voters };
-        let demote = candidates.iter().copied().choose_multiple(&mut self.rng, losses);
+        let demote = candidates.iter().copied().sample(&mut self.rng, losses);
         let voters = (members.voters.len() + promote.len()).saturating_sub(demote.len());
         // The faults may impair one of three voters. With asynchronous flush they may impair two of
         // five, and both could remain among three.

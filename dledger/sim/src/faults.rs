@@ -6,7 +6,7 @@ use ledgermq_dledger::RaftId;
 use ledgermq_dledger::group::Flush;
 use ledgermq_dledger::log::Layout;
 use ledgermq_dledger::log::segment::segment_path;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
 use super::host::{Death, Host, Violation};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ledgermq_dledger::group::MemberChange;
 use ledgermq_dledger::{FramePos, Membership, RaftId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::host::{Death, Host, Violation};
 use super::lives::Left;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ledgermq_dledger::RaftId;
 use ledgermq_dledger::group::{Flush, Unfit};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::clock::{NodeClock, TRUE_RATE};

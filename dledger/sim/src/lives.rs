@@ -6,7 +6,7 @@ use ledgermq_dledger::fs::sim::{Fate, SECTOR, Unsynced};
 use ledgermq_dledger::group::{Flush, TICK};
 use ledgermq_dledger::log::recovery::TailState;
 use ledgermq_dledger::{RaftId, log_io};
-use rand::Rng;
+use rand::RngExt;
 
 use super::host::{Death, Host, Violation};
 use super::node::SimNode;

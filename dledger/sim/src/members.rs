@@ -2,7 +2,7 @@
 
 use ledgermq_dledger::group::MemberChange;
 use ledgermq_dledger::{MemberInfo, Membership};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use uuid::Uuid;
 

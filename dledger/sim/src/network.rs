@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use ledgermq_dledger::RaftId;
 use ledgermq_dledger::codec::{self, PeerMessage};
 use raft::eraftpb::MessageType;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::plan::NetworkPlan;

@@ -14,7 +14,7 @@ use ledgermq_dledger::log::{Doubts, Lineage, LogView, LogWriter};
 use ledgermq_dledger::replica::{self, OpenError, OpenReplica, Replica, Supply};
 use ledgermq_dledger::snapshot::{Pull, SnapshotId, SnapshotSource};
 use ledgermq_dledger::{Applier, FlushBy, GroupId, LogPos, MemberInfo, Membership, RaftId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use ledgermq_dledger::log::Layout;
 use ledgermq_dledger::log::meta::LEVEL;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::faults::Fault;
 

@@ -23,7 +23,7 @@ use ledgermq_dledger::log::{LogView, Meta, MetaFile};
 use ledgermq_dledger::peer::{LocalGroup, LocalNode, handshake};
 use ledgermq_dledger::salvage::{self, SalvageError, Successor};
 use ledgermq_dledger::{Frame, GroupId, Membership, RaftId};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use uuid::Uuid;
 

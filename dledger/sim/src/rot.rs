@@ -11,7 +11,7 @@ use ledgermq_dledger::log::run::Run;
 use ledgermq_dledger::log::segment::segment_path;
 use ledgermq_dledger::log::{Header, Layout};
 use ledgermq_dledger::{LogPos, RaftId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::host::{Host, Violation};
 use super::node::DIR;

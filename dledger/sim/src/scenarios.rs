@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ledgermq_dledger::RaftId;
 use ledgermq_dledger::group::MemberChange;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::host::{Death, Host, Violation};

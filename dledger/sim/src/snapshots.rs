@@ -11,7 +11,7 @@ use ledgermq_dledger::fs::Fs;
 use ledgermq_dledger::group::{CheckpointOrder, Outputs, PullOrder};
 use ledgermq_dledger::log::FirstFrame;
 use ledgermq_dledger::snapshot::{Pull, PullError};
-use rand::Rng;
+use rand::RngExt;
 
 use super::host::{Host, Violation};
 use super::node::{DIR, SimPull};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ledgermq_dledger::group::{Clock, Outputs, ROUND_INTERVAL_MAX, Role};
 use ledgermq_dledger::log::Layout;
 use ledgermq_dledger::{ApplyError, RaftId, StateMachine as _, log_io};
-use rand::Rng;
+use rand::RngExt;
 
 use super::host::{Death, Host, Violation};
 use super::network::Fate;
@@ -62,8 +62,7 @@ impl<H: Host> World<H> {
             let World { checks, nodes, .. } = self;
             checks.leaves(id, message, &nodes[id as usize - 1].disk)?;
         }
-        let messages: Vec<_> = out.messages.drain(..).collect();
-        for mut message in messages {
+        for mut message in std::mem::take(&mut out.messages) {
             self.corrupt_repair_frames(&mut message);
             let peer = message.raft.to;
             if peer == 0 || peer > self.plan.nodes as u64 {

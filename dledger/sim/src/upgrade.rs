@@ -9,7 +9,7 @@ use std::path::Path;
 use ledgermq_dledger::group::ApplyTask;
 use ledgermq_dledger::log::meta::{self, LEVEL, SLOT_LEN};
 use ledgermq_dledger::{Frame, FrameKind, Program, RaftId};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 
 use super::host::{Host, Violation};

@@ -8,7 +8,7 @@ use ledgermq_dledger::log::meta::LEVEL;
 use ledgermq_dledger::log::{FirstFrame, Layout};
 use ledgermq_dledger::{Membership, RaftId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::checks::Checks;
 use super::host::{Host, Violation};

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 use crate::fs::{File, Fs, Mapping, OpenMode};
 use content::Content;
@@ -161,7 +161,7 @@ impl SimFs {
     /// Simulates a power cut: synced state survives, and `rng` decides whether each unsynced change
     /// does. The share that survives varies between cuts from nothing to everything. Open handles
     /// fail, and pending injected faults are cleared.
-    pub fn power_cut(&self, rng: &mut dyn RngCore) {
+    pub fn power_cut(&self, rng: &mut dyn Rng) {
         let kept_percent = [0, 10, 50, 90, 100][rng.random_range(0..5)];
         let torn_percent = [0, 0, 20][rng.random_range(0..3)];
         self.power_cut_with(&mut |unsynced| {

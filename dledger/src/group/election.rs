@@ -12,7 +12,7 @@
 
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
-use rand::Rng;
+use rand::RngExt;
 
 use super::GroupCore;
 use super::role::Unfit;

@@ -113,15 +113,18 @@ impl SegmentIndex {
             return None;
         }
         let (samples, runs) = body.split_at(samples_len);
+        let decode_run = |run: &[u8; RUN_LEN]| Some((u64_le(run.first_chunk()?), u64_le(run.last_chunk()?)));
         let index = SegmentIndex {
             base,
             prev: decode_frame_pos(&head[32..64])?,
             last: decode_frame_pos(&head[64..96])?,
-            samples: samples.chunks_exact(SAMPLE_LEN).map(decode_frame_pos).collect::<Option<_>>()?,
-            runs: runs
-                .chunks_exact(RUN_LEN)
-                .map(|run| Some((u64_le(run.first_chunk()?), u64_le(run.last_chunk()?))))
+            samples: samples
+                .as_chunks::<SAMPLE_LEN>()
+                .0
+                .iter()
+                .map(|it| decode_frame_pos(it))
                 .collect::<Option<_>>()?,
+            runs: runs.as_chunks::<RUN_LEN>().0.iter().map(decode_run).collect::<Option<_>>()?,
         };
         index.is_consistent(layout).then_some(index)
     }

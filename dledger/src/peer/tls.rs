@@ -269,6 +269,7 @@ fn make(files: &PeerTlsFiles, contents: &Contents) -> Result<Keys, PeerTlsError>
     };
     let refused = |reason: String| PeerTlsError::Certificate { cert: files.cert.clone(), ca: files.ca.clone(), reason };
 
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; Cargo.toml says why it stays")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
         .build()

@@ -7,7 +7,7 @@ use ledgermq_dledger::group::GroupTuning;
 use ledgermq_dledger::log::Reader;
 use raft::eraftpb::MessageType;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::disks::{ALL, Trio};
 use super::rig::{exchange, others, place, word};

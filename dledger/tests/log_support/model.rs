@@ -7,7 +7,7 @@ use ledgermq_dledger::log::frame::{ALIGN, HEADER_LEN, Layout};
 use ledgermq_dledger::log::{LogWriter, MetaWrite, TailState, WriteJob};
 use ledgermq_dledger::{FrameKind, FramePos};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Bed, Entry, SMALL, assert_bytes, frames, positions, read_all};
 

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use ledgermq_tests::network::CUTS;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::item::{Answer, Fate, Harm, Item, Object, Recovery, Victims, WayBack};
 use crate::known;

@@ -102,7 +102,6 @@ impl Language {
 }
 
 fn install_python_client(project: &Path, dir: &Path) -> Result<()> {
-    program::require("python3", "python3-pip")?;
     let mut pip = Command::new("python3");
     pip.args(["-m", "pip", "install", "--upgrade", "--no-deps", "--only-binary", ":all:"]);
     pip.args(["-r", "requirements.txt", "--target"]).arg(dir).current_dir(project);
@@ -110,7 +109,6 @@ fn install_python_client(project: &Path, dir: &Path) -> Result<()> {
 }
 
 fn build_node_peer(project: &Path, dir: &Path) -> Result<()> {
-    program::require("npm", "npm")?;
     // npm installs next to package.json. A copy of the project keeps the packages out of the
     // repository.
     for file in std::fs::read_dir(project)? {

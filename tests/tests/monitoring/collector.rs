@@ -127,8 +127,7 @@ async fn serve_http(socket: Box<dyn Socket>, state: Arc<State>) -> Result<()> {
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
             anyhow::ensure!(head.method == "POST" && head.headers["content-type"] == "application/x-protobuf");
-            let is_down =
-                state.outages.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok();
+            let is_down = state.outages.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok();
             if !is_down {
                 state.record(&head, &body)?;
             }

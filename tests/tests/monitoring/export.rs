@@ -160,6 +160,7 @@ fn both_signals_travel_over_http() {
 }
 
 /// Returns the TLS of a collector that demands a client certificate of this CA.
+#[expect(deprecated, reason = "the tests have only one cryptography provider")]
 fn mutual_tls(ca: &Authority) -> TlsAcceptor {
     let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
     let (own, mut roots) = (ca.issue("collector", &["127.0.0.1"]).unwrap(), rustls::RootCertStore::empty());

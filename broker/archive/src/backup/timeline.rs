@@ -83,8 +83,9 @@ pub(super) fn encode(ticks: &[Tick]) -> Bytes {
 pub(crate) fn split(piece: &Bytes) -> Option<(Bytes, Vec<Tick>)> {
     let (rest, count) = piece.split_last_chunk()?;
     let frames_len = rest.len().checked_sub((u32::from_le_bytes(*count) as usize).checked_mul(TICK_LEN)?)?;
+    let (ticks, _) = rest[frames_len..].as_chunks::<TICK_LEN>();
     let tick = |mut it: &[u8]| Tick { index: it.get_u64_le(), after_ms: it.get_u64_le(), by_ms: it.get_u64_le() };
-    Some((piece.slice(..frames_len), rest[frames_len..].chunks_exact(TICK_LEN).map(tick).collect()))
+    Some((piece.slice(..frames_len), ticks.iter().map(|it| tick(it)).collect()))
 }
 
 #[cfg(test)]

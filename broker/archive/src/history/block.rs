@@ -20,7 +20,7 @@ impl Block {
     /// Verifies and unpacks the `stored` bytes of a block. Returns `None` if they are damaged.
     pub(super) fn decode(entry: &BlockEntry, stored: Bytes) -> Option<Block> {
         let (stored, len) = (entry.extent.matches(&stored).then_some(stored)?, entry.records_len as usize);
-        let bytes = if stored.len() == len { stored } else { lz4_flex::decompress(&stored, len).ok()?.into() };
+        let bytes = if stored.len() == len { stored } else { lz4_flex::block::decompress(&stored, len).ok()?.into() };
         let (mut borders, mut rest) = (vec![0], &bytes[..]);
         while !rest.is_empty() {
             let size = u32::from_be_bytes(*rest.get(TOTAL_SIZE_AT..)?.first_chunk()?);

@@ -158,7 +158,7 @@ impl QueueBlocks {
 
 /// Compresses records, if that saves a quarter. The records' headers alone save less.
 fn shrunk(records: &[u8]) -> Option<Vec<u8>> {
-    let mut compressed = Some(lz4_flex::compress(records)).filter(|it| it.len() <= records.len() / 4 * 3)?;
+    let mut compressed = Some(lz4_flex::block::compress(records)).filter(|it| it.len() <= records.len() / 4 * 3)?;
     compressed.shrink_to_fit();
     Some(compressed)
 }

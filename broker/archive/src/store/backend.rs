@@ -38,6 +38,7 @@ pub(super) fn open(config: &StoreConfig, http: ClientOptions) -> Result<Arc<dyn 
 
 fn bucket(config: &StoreConfig, name: &str, http: ClientOptions) -> Result<AmazonS3, OpenError> {
     // The call fails only if the process has its provider already.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; Cargo.toml says why it stays")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let endpoint = endpoint(config, name)?;
     let builder = AmazonS3Builder::new()

@@ -182,7 +182,7 @@ impl AnswerAccount {
         let held = self.held_bytes.fetch_sub(bytes, SeqCst);
         assert!(held >= bytes, "cannot release more bytes than were charged");
         let lessened = |uncounted: usize| (uncounted > 0).then(|| uncounted.saturating_sub(bytes));
-        let uncounted_bytes = self.uncounted_bytes.fetch_update(SeqCst, SeqCst, lessened).unwrap_or(0);
+        let uncounted_bytes = self.uncounted_bytes.try_update(SeqCst, SeqCst, lessened).unwrap_or(0);
         let bytes = bytes.saturating_sub(uncounted_bytes);
         // Tasks wait for response memory only while the node or the connection is above the
         // thresholds tested here. Notifying only then saves a lock for a typical response.

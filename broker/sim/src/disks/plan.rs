@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use ledgermq_dledger_sim::Stats;
 use ledgermq_state::retention::{DiskPlanner, DiskWish, Retention};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::index::sample;
 

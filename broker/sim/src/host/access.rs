@@ -5,7 +5,7 @@ use ledgermq_dledger::RaftId;
 use ledgermq_dledger_sim::Operation;
 use ledgermq_state::command::{Command, SetAccess};
 use ledgermq_state::stamp::{BrokerStamper, Item};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{BrokerHost, SendReceipt};
 

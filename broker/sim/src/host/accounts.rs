@@ -7,7 +7,7 @@ use ledgermq_protocol::account::Cause;
 use ledgermq_state::command::{AccountName, Booking, Command, CommitOffsets, OffsetCommit, TrimQueues};
 use ledgermq_state::stamp::{AutoCreate, BrokerStamper, Item};
 use ledgermq_state::tables::{Tables, Topic};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -8,7 +8,7 @@ use ledgermq_protocol::names;
 use ledgermq_state::command::TimerRef;
 use ledgermq_state::stamp::{AutoCreate, BrokerStamper, Item, Purpose, TimerItem, TimerMove};
 use ledgermq_state::tables::TimerPlace;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{BrokerHost, SendReceipt, operations};

@@ -4,7 +4,7 @@
 use ledgermq_dledger_sim::Operation;
 use ledgermq_state::command::{Command, GRPC_KEY_BYTES, GrpcMember, SetGrpc};
 use ledgermq_state::stamp::{BrokerStamper, Item};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{BrokerHost, SendReceipt};
 

@@ -8,7 +8,7 @@ use ledgermq_protocol::names;
 use ledgermq_state::command::{CheckHalves, Command, HalfCheck};
 use ledgermq_state::stamp::{BrokerStamper, Item};
 use ledgermq_state::transaction::{Decision, FoundHalf};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{BrokerHost, SendReceipt, operations};

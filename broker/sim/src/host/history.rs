@@ -18,7 +18,7 @@ use ledgermq_state::command::HistoryStep;
 use ledgermq_state::stamp::{BrokerStamper, Item};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{BrokerHost, SendReceipt};
 use crate::bucket::SimBucket;

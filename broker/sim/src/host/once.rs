@@ -5,7 +5,7 @@ use ledgermq_dledger::{Proposal, RaftId};
 use ledgermq_dledger_sim::{Operation, Violation};
 use ledgermq_state::stamp::{AutoCreate, BrokerStamper, Item, SendReceipt as Told};
 use operations::ONCE;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 

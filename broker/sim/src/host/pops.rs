@@ -6,7 +6,7 @@ use ledgermq_state::command::{
     AckMessages, ChangeInvisibleTime, Command, FIRST_LEVEL, HandOut, PopMessages, PoppedQueue, RenewPops,
 };
 use ledgermq_state::stamp::{BrokerStamper, Item};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -6,7 +6,7 @@ use ledgermq_dledger_sim::Operation;
 use ledgermq_protocol::names;
 use ledgermq_state::command::{Command, MarkGroups, PruneGroups};
 use ledgermq_state::stamp::{AutoCreate, BrokerStamper, Item};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{BrokerHost, SendReceipt};
 use crate::operations::{self, GROUPS, POPPING, TRANSIENT};

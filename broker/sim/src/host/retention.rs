@@ -6,7 +6,7 @@ use ledgermq_dledger::{Proposal, RaftId};
 use ledgermq_dledger_sim::Operation;
 use ledgermq_state::retention::{Conditions, Offer, Retention, choose_starts};
 use ledgermq_state::stamp::{BrokerStamper, Item};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{BrokerHost, SendReceipt};

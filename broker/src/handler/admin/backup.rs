@@ -89,7 +89,7 @@ pub async fn take_over(replica: Arc<Replica>, request: RemotingCommand, _: &Resp
         return Err(refusal(format!("{IS_COPY}: to replace the original, use `ledgermq restore --take-over`")));
     }
     let owner =
-        |(name, id): (&String, &String)| Some((name.clone(), id.parse().ok()?)).filter(|_| names::is_broker_name(name));
+        |(name, id): (&String, &String)| names::is_broker_name(name).then_some((name.clone(), id.parse().ok()?));
     let groups: Option<BTreeMap<String, Uuid>> = asked.groups.iter().take(OWNERS_MAX).map(owner).collect();
     let own_id = replica.log.handle.group().0;
     let groups =

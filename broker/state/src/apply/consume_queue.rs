@@ -209,10 +209,7 @@ impl ConsumeQueues {
             // part of the file, so the bytes read cannot be trusted.
             return Ok(Vec::new());
         }
-        Ok(bytes
-            .chunks_exact(UNIT_LEN)
-            .map(|unit| Unit::decode(unit.try_into().expect("each chunk has UNIT_LEN bytes")))
-            .collect())
+        Ok(bytes.as_chunks::<UNIT_LEN>().0.iter().map(Unit::decode).collect())
     }
 
     /// Adds encoded ConsumeQueue entries to the end of a queue, which is the offset `first`.

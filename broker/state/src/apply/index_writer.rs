@@ -127,7 +127,7 @@ fn write_run(kv: &dyn Kv, start: u64, entries: &[Entry]) -> Result<Option<RunRow
     sorted.dedup();
     let mut keys = Vec::with_capacity(sorted.len() * ROW_LEN);
     sorted.iter().for_each(|entry| keys.extend_from_slice(&entry.row(start)));
-    kv.ingest(Family::Index, &mut keys.chunks_exact(ROW_LEN))?;
+    kv.ingest(Family::Index, &mut keys.as_chunks::<ROW_LEN>().0.iter().map(|row| row.as_slice()))?;
     // Store times start anew with a link, so the first entry may not be the oldest.
     let times_ms = entries.iter().map(|entry| entry.store_ms);
     Ok(times_ms.clone().min().zip(times_ms.max()).map(|(first_ms, last_ms)| RunRow { first_ms, last_ms }))

@@ -38,9 +38,7 @@ impl Entry {
     /// which the entry's run (sorted batch of keys) starts.
     pub(super) fn row(&self, run: u64) -> [u8; ROW_LEN] {
         let mut row = [0; ROW_LEN];
-        for (part, number) in row.chunks_exact_mut(8).zip([run, self.hash, self.store_ms, self.physical_offset]) {
-            part.copy_from_slice(&number.to_be_bytes());
-        }
+        row.copy_from_slice([run, self.hash, self.store_ms, self.physical_offset].map(u64::to_be_bytes).as_flattened());
         row
     }
 

@@ -56,9 +56,7 @@ impl QueueAdvance {
     /// Returns the ConsumeQueue entries of the new messages, starting at offset `first`, for tag
     /// filters.
     pub fn units(&self) -> impl Iterator<Item = Unit> {
-        self.units
-            .chunks_exact(UNIT_LEN)
-            .map(|unit| Unit::decode(unit.try_into().expect("each chunk has UNIT_LEN bytes")))
+        self.units.as_chunks::<UNIT_LEN>().0.iter().map(Unit::decode)
     }
 
     /// Number of new messages.

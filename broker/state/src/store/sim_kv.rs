@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ledgermq_dledger::fs::{Fs, OpenMode};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Family, Kv, KvError, NewValue, Visitor, WriteBatch};
 

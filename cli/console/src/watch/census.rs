@@ -86,7 +86,7 @@ impl Trends {
         let lagging = census.groups.iter().filter(|group| group.lag.messages > 0);
         let mut lags: Lags = lagging.map(|group| (self.hasher.hash_one(&group.name), group.lag.messages)).collect();
         lags.sort_unstable();
-        self.times.push_back((census.at_ms, Some(lags).filter(|_| census.gaps.is_empty() && !census.is_blind)));
+        self.times.push_back((census.at_ms, (census.gaps.is_empty() && !census.is_blind).then_some(lags)));
         self.times.retain(|(at_ms, _)| census.at_ms - at_ms < HISTORY.as_millis() as i64);
         while self.times.iter().flat_map(|(_, lags)| lags).map(|lags| lags.len()).sum::<usize>() > LAGS_MAX {
             self.times.pop_front();

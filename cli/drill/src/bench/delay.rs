@@ -187,9 +187,7 @@ impl Run {
             }
             let due_ms = self.due_ms(n);
             let mut body = vec![0; self.args.size];
-            for (part, number) in body.chunks_exact_mut(8).zip([self.id, n, due_ms]) {
-                part.copy_from_slice(&number.to_be_bytes());
-            }
+            body[..STAMP_LEN].copy_from_slice([self.id, n, due_ms].map(u64::to_be_bytes).as_flattened());
             let message = Message::new(self.topic.as_str(), body).with_property("TIMER_DELIVER_MS", due_ms.to_string());
             match producer.send(&message).await {
                 Ok(receipt) => {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rand::RngCore;
+use rand::Rng;
 
 /// Marker at the start of a body that carries its send time.
 const MAGIC: &[u8; 4] = b"LMQB";

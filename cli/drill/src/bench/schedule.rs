@@ -176,7 +176,7 @@ impl Allowance {
     /// many it got.
     pub(crate) fn take(&self, wanted: u64) -> u64 {
         let Some(left) = &self.0 else { return wanted };
-        let before = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| Some(left.saturating_sub(wanted)));
+        let before = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| Some(left.saturating_sub(wanted)));
         before.unwrap_or(0).min(wanted)
     }
 }

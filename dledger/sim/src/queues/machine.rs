@@ -12,7 +12,7 @@ use ledgermq_dledger::{
     AppliedState, ApplyError, CheckpointFile, Frame, FrameKind, FramePos, LogPos, Membership, StateMachine,
 };
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{Command, Record};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ledgermq_dledger::group::{ReadError, ReadTicket};
 use ledgermq_dledger::log::{Layout, LogView};
 use ledgermq_dledger::{LogPos, Outcome, Proposal, RaftId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::machine::{QueueKey, QueueMachine, QueueStore, Vault};

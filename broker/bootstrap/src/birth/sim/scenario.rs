@@ -6,7 +6,7 @@ use std::path::Path;
 use ledgermq_dledger::fs::sim::SimFs;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use super::super::files::StateFile;

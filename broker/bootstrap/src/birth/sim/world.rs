@@ -10,7 +10,7 @@ use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::log::MetaFile;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use super::super::answer::{Answer, Calls, Heard, Silence, Standing};

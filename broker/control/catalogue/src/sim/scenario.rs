@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ledgermq_protocol::topic::TopicConfig;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::checker::{Command, Counts, Violation};

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::checker::{Violation, check_end};
 use super::sites::SITES;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::checker::Violation;
 use super::world::{LARGE_DISK_BYTES, World};

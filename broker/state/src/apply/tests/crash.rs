@@ -9,7 +9,7 @@ use ledgermq_dledger::{FrameKind, StateMachine};
 use ledgermq_protocol::message::properties;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::super::harness::*;
 use super::super::{BrokerMachine, MachineConfig, UNIT_LEN};

@@ -77,7 +77,7 @@ impl Carry {
             for group in broker_names.iter().take(if is_for_all { 1 } else { usize::MAX }) {
                 let now = now_in(group);
                 if now != *wanted && !(key == RETENTION_MS && keeps_as_long(&now, wanted)) {
-                    let group = Some(group.clone()).filter(|_| !is_for_all);
+                    let group = (!is_for_all).then(|| group.clone());
                     carry.changes.push(SettingChange { group, key: key.to_owned(), now, wanted: wanted.clone() });
                 }
             }
