@@ -13,10 +13,10 @@
 
 static const volatile int64_t *delay_us;
 
-__attribute__((constructor)) static void map_delay(void) {
+__attribute__((constructor)) static void map_delay() {
     const char *path = getenv("SYNC_DELAY_FILE");
     int file = path ? open(path, O_RDONLY) : -1;
-    delay_us = mmap(NULL, sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
+    delay_us = mmap(nullptr, sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
     if (delay_us == MAP_FAILED) abort();
     close(file);
 }

@@ -1,11 +1,11 @@
 // Peer of the tests: one program on the official Go client. tests/src/go.rs builds and runs it.
 module ledgermq/tests/peer
 
-go 1.19
+go 1.27
 
 require (
 	github.com/apache/rocketmq-client-go/v2 v2.1.2
-	golang.org/x/sys v0.0.0-20220722155257-8c9f86f7a55f
+	golang.org/x/sys v0.51.0
 )
 
 require (

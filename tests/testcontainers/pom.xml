@@ -10,7 +10,7 @@
     <dependency>
       <groupId>org.testcontainers</groupId>
       <artifactId>testcontainers</artifactId>
-      <version>1.21.4</version>
+      <version>2.0.5</version>
     </dependency>
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
@@ -20,7 +20,7 @@
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-client-java</artifactId>
-      <version>5.2.0</version>
+      <version>5.2.2</version>
     </dependency>
   </dependencies>
 </project>

@@ -13,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static time_t seconds_off(void) {
+static time_t seconds_off() {
     const char *path = getenv("CLOCK_FILE");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     char text[32] = {0};
@@ -22,7 +22,7 @@ static time_t seconds_off(void) {
         abort();
     }
     close(file);
-    return strtol(text, NULL, 10);
+    return strtol(text, nullptr, 10);
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {

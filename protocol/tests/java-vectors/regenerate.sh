@@ -1,7 +1,7 @@
 #!/bin/sh
 # Regenerates official-5.4.0.json and ours-read-by-java-5.4.0.json in protocol/tests/vectors.
 #
-# Needs Maven, JDK 11 or later, and Maven Central. Run it when the output of `official_vectors.rs`
+# Needs Maven, Java 25, and Maven Central. Run it when the output of `official_vectors.rs`
 # changes. Read the diff before you commit it: these files record what the official library writes
 # and accepts.
 set -eu

@@ -1,7 +1,7 @@
 // h2spec checks the HTTP/2 server of the gRPC port. tests/tests/h2spec.rs runs this program.
 module ledgermq/tests/h2spec
 
-go 1.24
+go 1.27
 
 require github.com/summerwind/h2spec v2.2.1+incompatible
 

@@ -1,7 +1,7 @@
 // No release of the official Go client has TLS, so this program uses a later commit of that client.
 module ledgermq/tests/tls
 
-go 1.19
+go 1.27
 
 require github.com/apache/rocketmq-client-go/v2 v2.1.3-0.20251226070945-2173d070fd1b
 
