@@ -18,7 +18,7 @@ COPY files /
 COPY --chown=65532:65532 volumes /nodes
 
 # The console serves the manual's site. The image is of use without it, so a failure only warns.
-FROM rust:1.95-bookworm AS site
+FROM python:3.15-bookworm AS site
 WORKDIR /source
 # The tools have their own layer, which a change to a page keeps.
 COPY scripts/lib/setup.sh scripts/lib/site.sh scripts/lib/
@@ -31,12 +31,12 @@ RUN mkdir /doc && scripts/site.sh --out /doc/html \
 
 # A change to a file that only the site needs must not trigger a compilation. The next stage is
 # cached by the contents of what remains here.
-FROM rust:1.95-bookworm AS sources
+FROM rust:1.100-bookworm AS sources
 WORKDIR /source
 COPY . .
 RUN rm -rf deploy docs ./*.md scripts/lib/site.sh scripts/manual scripts/site.sh
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY --from=sources /source .

@@ -48,7 +48,8 @@ case $(LC_ALL=C readelf --file-header "$program") in
 esac
 if [ "$processor" = "$(uname -m)" ]; then
     tool_prefix=
-    libraries=$(ldd "$program") || true # A static program has none.
+    # The image's loader searches only the system's folders, and no folder of a newer compiler.
+    libraries=$(LD_LIBRARY_PATH=/lib/$processor-linux-gnu ldd "$program") || true # A static program has none.
 else
     # scripts/lib/architecture.sh installs these tools and the libraries.
     tool_prefix=$processor-linux-gnu-

@@ -20,7 +20,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib/setup.sh
 
 case "${1:-}" in -h | --help) usage scripts/alerts-test.sh && exit ;; esac
-need_command python3 python3
+setup_python
 need_command setpriv util-linux
 install_missing
 setup_prometheus

@@ -30,6 +30,7 @@ BUNDLED = {
     "tikv-jemalloc-sys": ("jemalloc", "BSD-2-Clause"),
 }
 
+COMPILER_NOTE = re.compile(rb"GCC: \([^)]*\) (\d+\.\d+\.\d+)")
 SYSTEM_LIBRARY = re.compile(r": package (?P<name>\S+), source package (?P<source>\S+) (?P<version>\S+)$", re.MULTILINE)
 
 
@@ -70,6 +71,15 @@ def bundled_component(crate: Crate) -> Component:
     return component("generic", name, version[1], licence)
 
 
+def cpp_library(executable: bytes) -> Component:
+    """The program holds its compiler's C++ library. An older GCC may have built the system's start-up code."""
+    versions = [found.decode() for found in COMPILER_NOTE.findall(executable)]
+    if not versions:
+        raise NoticeError("the program names no version of GCC: pack a program that scripts/release.sh has built")
+    newest = max(versions, key=lambda version: int(version.split(".")[0]))
+    return component("generic", "libstdc++", newest, "GPL-3.0-or-later WITH GCC-exception-3.1")
+
+
 def system_components(files: Path) -> list[Component]:
     """Lists the Debian packages whose libraries the image holds. The package and the tarball use the machine's."""
     listing = (files / "usr/share/doc/ledgermq/SYSTEM-LIBRARIES").read_text(encoding="utf-8")
@@ -81,8 +91,9 @@ def bill(files: Path, target: str | None) -> Component:
     version = tomllib.loads((REPO / "Cargo.toml").read_text(encoding="utf-8"))["workspace"]["package"]["version"]
     program = component("generic", "ledgermq", version, "Apache-2.0")
     program["type"] = "application"
-    program["hashes"] = sha256(hashlib.sha256((files / "usr/local/bin/ledgermq").read_bytes()).hexdigest())
-    components = crate_components(linked_crates(REPO, target)) + system_components(files)
+    executable = (files / "usr/local/bin/ledgermq").read_bytes()
+    program["hashes"] = sha256(hashlib.sha256(executable).hexdigest())
+    components = [*crate_components(linked_crates(REPO, target)), cpp_library(executable), *system_components(files)]
     epoch = os.environ.get("SOURCE_DATE_EPOCH")
     time = datetime.fromtimestamp(int(epoch), UTC) if epoch else datetime.now(UTC)
     return {

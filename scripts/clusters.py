@@ -12,7 +12,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 REPO = Path(__file__).resolve().parent.parent
 PATIENCE_S = 120
@@ -25,8 +25,6 @@ TIED = ["setpriv", "--pdeathsig", "KILL", "--"]
 DEFAULT_TOPIC = "TBW102"
 
 CREATE_TOPIC, GET_ROUTE, CREATE_CONSUMER_GROUP, GET_TOPIC = 17, 105, 200, 351
-
-T = TypeVar("T")
 
 
 def request(address: str, code: int, fields: Mapping[str, object], body: bytes = b"") -> tuple[int, bytes]:
@@ -58,14 +56,14 @@ def leaders(namesrv: str, topic: str) -> dict[str, str]:
     return {name: addresses["0"] for name, addresses in members(namesrv, topic).items() if "0" in addresses}
 
 
-def until(what: str, check: Callable[[], T | None], patience_s: float = PATIENCE_S) -> T:
+def until[T](what: str, check: Callable[[], T | None], patience_s: float = PATIENCE_S) -> T:
     """Polls `check` until its result is true, and returns that result. A network error counts as false."""
     deadline = time.monotonic() + patience_s
     while time.monotonic() < deadline:
         try:
             if found := check():
                 return found
-        except (OSError, struct.error, KeyError, ValueError):
+        except OSError, struct.error, KeyError, ValueError:
             pass
         time.sleep(0.1)
     sys.exit(f"error: {what} did not happen within {patience_s} s")
@@ -120,7 +118,7 @@ class LedgerMq:
 
     name = "LedgerMQ"
 
-    def __init__(self, program: str, groups: int, folder: Path, namesrv: str, dev: "subprocess.Popen[bytes]") -> None:
+    def __init__(self, program: str, groups: int, folder: Path, namesrv: str, dev: subprocess.Popen[bytes]) -> None:
         self.program = program
         self.groups = groups
         self.dir = folder

@@ -15,9 +15,9 @@
 # built on the host. The clusters of `admin birth` run the program LEDGERMQ_OLD_BIN, if that is set.
 # The profile `haproxy` runs Debian's HAProxy.
 #
-# With --build, the clone has the settings of Git for Windows, and the engine has only the base image.
-# The script makes that image from Debian's packages and this machine's Rust, so Rust's official image
-# is untested. scripts/release-checks.sh leaves this cold build out: run it by hand before a release.
+# With --build, the clone has the settings of Git for Windows, and the engine has only the base images.
+# The script makes them from Debian's packages and this machine's Rust and Python, so the official images
+# are untested. scripts/release-checks.sh leaves this cold build out: run it by hand before a release.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib/console.sh

@@ -167,7 +167,9 @@ make_debian_package() {
     # dpkg-shlibdeps runs only in a source package, and finds the package's root by DEBIAN.
     mkdir "$root/DEBIAN"
     touch "$work/debian/control"
-    libraries=$(cd "$work" && CC="${tool_prefix}gcc" dpkg-architecture --host-arch "$architecture" --command dpkg-shlibdeps -O "$program")
+    # Debian's libraries come first, because no package owns those of a newer compiler.
+    libraries=$(cd "$work" && CC="$processor-linux-gnu-gcc" dpkg-architecture --host-arch "$architecture" \
+        --command dpkg-shlibdeps -l"/lib/$processor-linux-gnu" -O "$program")
     control=$(<deploy/package/debian/control)
     control=${control/@VERSION@/"$version-$revision"}
     control=${control/@ARCHITECTURE@/"$architecture"}

@@ -55,8 +55,8 @@ check_beginning() {
         fail "deploy/helm/ledgermq/Chart.yaml does not have the version $version of Cargo.toml"
     [ -z "$(git status --porcelain 2>/dev/null)" ] || say "warning: the sources have changes that no commit holds" >&2
     setup_rust
+    setup_python
     need_command buildah buildah
-    need_command python3 python3
     need_file "Mozilla's CAs|ca-certificates" '/usr/share/ca-certificates/mozilla/*.crt'
     install_missing
 }

@@ -72,16 +72,19 @@ python_lints() {
     typed+=(scripts/{measure,clusters}.py scripts/measuring)
     typed+=(scripts/{compare,shapes,grpc-compare,java-failover}.py scripts/{console,migration,history}-bench.py)
     typed+=(scripts/manual)
+    local ruff=(--no-cache --line-length 120 --target-version py315)
+    # The image's build runs this script with the Python of Debian 12.
+    ruff+=(--config 'per-file-target-version = { "scripts/notices.py" = "py311" }')
     setup_python_linters &&
-        "$python_linters/bin/ruff" format --no-cache --line-length 120 --check "${typed[@]}" &&
-        "$python_linters/bin/ruff" check --no-cache --line-length 120 --extend-select ANN "${typed[@]}" &&
+        "$python_linters/bin/ruff" format "${ruff[@]}" --check "${typed[@]}" &&
+        "$python_linters/bin/ruff" check "${ruff[@]}" --extend-select ANN "${typed[@]}" &&
         PYTHONPATH=$python_linters python3 -m mypy --strict --ignore-missing-imports --cache-dir "$CARGO_TARGET_DIR/mypy" "${typed[@]}"
 }
 
 lints() {
     every_test_file_is_a_module && shellcheck --external-sources .ci/run scripts/{,lib/}*.sh deploy/package/{start,debian/p*} && python_lints &&
         scripts/measure.py --check-page &&
-        cc -fsyntax-only -Wall -Wextra -Werror tests/compare/slow_syncs.c &&
+        cc -std=gnu23 -fsyntax-only -Wall -Wextra -Werror tests/{compare,rocketmq-proxy,tests,tests/level_data}/*.c &&
         cargo clippy "${everything[@]}" --all-targets -- -D warnings
 }
 

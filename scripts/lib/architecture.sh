@@ -35,7 +35,7 @@ use_architecture() {
     need_command "${tool_prefix}strip" "binutils-${processor/_/-}-linux-gnu"
     need_command "${emulator[0]}" qemu-user-static
     # The image takes these libraries. The cross compiler's own copies get no security updates.
-    need_file "libstdc++ for $architecture|libstdc++6:$architecture" "/usr/lib/$processor-linux-gnu/libstdc++.so.6"
+    need_file "libgcc for $architecture|libgcc-s1:$architecture" "/lib/$processor-linux-gnu/libgcc_s.so.1"
     if [ "${#missing[@]}" -gt 0 ] && command -v dpkg >/dev/null 2>&1; then
         as_root dpkg --add-architecture "$architecture"
     fi

@@ -1,14 +1,16 @@
-# The parts of `scripts/compose-test.sh --build`: an engine that can run the Dockerfile's stage
-# `build` without an image registry. Source this file after scripts/lib/containers.sh.
+# The parts of `scripts/compose-test.sh --build`: an engine that can run the Dockerfile's stages
+# without an image registry. Source this file after scripts/lib/containers.sh.
 # shellcheck shell=bash disable=SC2154 # $work comes from scripts/lib/containers.sh.
 
 base_image=$(awk '$1 == "FROM" && $NF == "build" { print $2 }' Dockerfile)
+site_image=$(awk '$1 == "FROM" && $NF == "site" { print $2 }' Dockerfile)
 base_files="$HOME/.cache/ledgermq/${base_image/:/-}"
 plugins="$LEDGERMQ_TOOLS/compose/bin"
 
 # Installs the engine and its plugins, and downloads the files of the base image once.
 setup_first_build() {
     setup_rust
+    setup_python
     need_command dockerd docker.io
     need_command docker docker.io
     need_command ip iproute2
@@ -43,7 +45,13 @@ make_base_files() {
     mv -T "$root" "$base_files" 2>/dev/null || rm -rf --one-file-system "$root"
 }
 
-# start_building_engine NETWORK: starts an engine that has only the base image. Its containers
+# Makes a substitute for Python's official image: the base image with this machine's Python.
+make_site_image() {
+    printf '%s\n' "FROM $base_image" "COPY . /python" "ENV PATH=/python/bin:\$PATH" |
+        docker build --quiet --tag "$site_image" --file - "$(python3 -c 'import sys; print(sys.base_prefix)')" >/dev/null
+}
+
+# start_building_engine NETWORK: starts an engine that has only the base images. Its containers
 # download through the network namespace in the file NETWORK, whose loopback ports stay closed.
 start_building_engine() {
     nsenter --net="$1" slirp4netns --configure --disable-host-loopback --netns-type=path "/proc/$$/ns/net" uplink \
@@ -62,5 +70,6 @@ start_building_engine() {
     tar --create --directory "$base_files" . | docker import --change 'ENV CARGO_HOME=/usr/local/cargo' \
         --change 'ENV PATH=/usr/local/cargo/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' \
         - "$base_image" >/dev/null
+    make_site_image
     say "$(docker info --format 'Docker {{.ServerVersion}} with {{.Driver}}'), Compose $(docker compose version --short)"
 }

@@ -4,11 +4,7 @@
 # Installs Sphinx and its theme, and sets $site_generator to their folder.
 setup_site_generator() {
     local pins=scripts/manual/requirements.txt version work
-    need_command python3 python3
-    python3 -m pip --version >/dev/null 2>&1 || missing+=("Python's pip|python3-pip")
-    install_missing
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-        fail "$(python3 --version) is too old for the manual's generator: put Python 3.11 or later into PATH"
+    setup_python
     version=$(sha256sum <"$pins" | cut -c 1-12)-$(python3 -c 'import sys; print(sys.implementation.cache_tag)')
     site_generator="$LEDGERMQ_TOOLS/sphinx-$version"
     [ -d "$site_generator" ] && return
@@ -23,9 +19,9 @@ setup_site_generator() {
 
 # Fetches MiniSearch, the library of the site's search, and sets $site_search to its folder.
 setup_site_search() {
-    local version=7.3.0 work checksum
+    local version=7.3.1 work checksum
     # The value of `npm view minisearch@VERSION dist.integrity`.
-    local integrity=sha512-dFOn261UbRa6cNNnqBCclMQhxfsCKj1RoiYADll9z38mk0Usk791AASyc3iznUCXTmzRu7W0Gpd+tQJ6hlzKdQ==
+    local integrity=sha512-PHbUnQHWWtgycm0byUZIAODhn3cHUinXOsz6vbjUb4N6gdOy03H/F5ml6LWirhcsvEBAiq1Sd/7Ircy7wATENw==
     site_search="$LEDGERMQ_TOOLS/minisearch-$version"
     [ -d "$site_search" ] && return
     need_command npm npm

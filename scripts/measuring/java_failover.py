@@ -36,7 +36,7 @@ class ScriptedRocketMq:
     name = "RocketMQ"
     groups = 1
 
-    def __init__(self, script: str, lab: Lab["JavaFailover"]) -> None:
+    def __init__(self, script: str, lab: Lab[JavaFailover]) -> None:
         self.script = script
         self.dir = lab.folder / "cluster"
         self.port = lab.options.base_port

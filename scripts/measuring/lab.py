@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Generic, Self, TypeVar
+from typing import Final, Self
 
 import clusters
 
@@ -18,14 +18,12 @@ from .processes import say
 HOST = "127.0.0.1"
 PORTS_PER_CLUSTER = 100
 
-M_co = TypeVar("M_co", bound=Measurement, covariant=True)
 
-
-class Lab(Generic[M_co]):
+class Lab[M: Measurement]:
     """A folder, and the servers that run in it until the end of a `with` block."""
 
-    def __init__(self, options: M_co, keeps_failed_data: bool = False) -> None:
-        self.options = options
+    def __init__(self, options: M, keeps_failed_data: bool = False) -> None:
+        self.options: Final = options
         self.keeps_failed_data = keeps_failed_data
         self.cleanup = ExitStack()
         self.next_port = options.base_port
@@ -52,7 +50,7 @@ class Lab(Generic[M_co]):
             lines = [line for line in log.read_text(errors="replace").splitlines() if not line.startswith("\t")]
             print(f"--- {log.relative_to(self.folder)}", *lines[-5:], sep="\n", file=sys.stderr)
 
-    def spawn(self, command: list[str], home: Path, variables: Mapping[str, str] = {}) -> "subprocess.Popen[bytes]":
+    def spawn(self, command: list[str], home: Path, variables: Mapping[str, str] = {}) -> subprocess.Popen[bytes]:
         """Starts a server whose output goes into the folder `home`."""
         home.mkdir(parents=True, exist_ok=True)
         with open(home / "output.log", "ab") as log:

@@ -72,7 +72,7 @@ class Turn:
     peak_mib: float
 
 
-def measured(command: list[str], source: "Source", nodes: list[int]) -> tuple[Turn, bytes]:
+def measured(command: list[str], source: Source, nodes: list[int]) -> tuple[Turn, bytes]:
     """Runs a reader, and returns its costs and its output."""
     began = time.monotonic()
     read_source_s = watch_processor(source.pids)

@@ -40,7 +40,7 @@ def start_server(
     main_class: str,
     *options: str,
     disk: SlowSyncs | None = None,
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """Starts a server that listens only on `host`, and writes only into `home`."""
     build = programs.rocketmq()
     jvm = ["java", f"-Xms{heap}", f"-Xmx{heap}", "-XX:+UseG1GC", FIXED_JIT, "-Djava.net.preferIPv4Stack=true"]

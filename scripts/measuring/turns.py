@@ -2,7 +2,6 @@
 
 import statistics
 from collections.abc import Callable, Iterator, Mapping
-from typing import TypeVar
 
 from . import machine
 from .lab import Lab
@@ -12,11 +11,8 @@ from .report import Report, Row, median_and_range, without_range
 
 TURNS = 5
 
-T = TypeVar("T")
-M = TypeVar("M", bound=Measurement)
 
-
-def alternate(*cases: Callable[[], T], count: int = TURNS) -> list[list[T]]:
+def alternate[T](*cases: Callable[[], T], count: int = TURNS) -> list[list[T]]:
     """Returns the turns of each case. The order alternates, so that a drift of the machine favours no case."""
     turns: dict[Callable[[], T], list[T]] = {case: [] for case in cases}
     for number in range(count):
@@ -41,7 +37,9 @@ def sides(rows: list[Row], places: Mapping[str, tuple[str, str]]) -> dict[str, s
     return headlines
 
 
-def compare_in_parts(options: M, parts: Mapping[str, Callable[[Lab[M]], Iterator[Row]]], report: Report) -> list[Row]:
+def compare_in_parts[M: Measurement](
+    options: M, parts: Mapping[str, Callable[[Lab[M]], Iterator[Row]]], report: Report
+) -> list[Row]:
     """Runs each part in a lab of its own, and adds one table to the report. Returns that table's rows."""
     rows = report.add_table(["Load: case, base", "Figure"], ["Case", "Base", "Ratio"])
     steals = []

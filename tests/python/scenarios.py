@@ -12,15 +12,13 @@ import time
 import traceback
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from rocketmq.client import Message, Producer, PullConsumer, PushConsumer, RecvMessage, SendStatus
 from rocketmq.exceptions import RocketMQException
 
 # Timeout for a scenario that hangs. The client repeats a lost heartbeat after 30 s.
 PATIENCE_S = 120
-
-T = TypeVar("T")
 
 
 class Delivery(NamedTuple):
@@ -33,7 +31,7 @@ class Delivery(NamedTuple):
     reconsume_times: int = 0
 
     @staticmethod
-    def of(message: RecvMessage) -> "Delivery":
+    def of(message: RecvMessage) -> Delivery:
         body, tag, keys, colour = (
             text.decode() for text in (message.body, message.tags, message.keys, message.get_property("colour"))
         )
@@ -83,7 +81,7 @@ class Stage:
         consumer.set_namesrv_addr(self.namesrv)
         consumer.start()
 
-    def listen(self, tags: str = "*", orderly: bool = False, failures: int = 0) -> "queue.Queue[Delivery]":
+    def listen(self, tags: str = "*", orderly: bool = False, failures: int = 0) -> queue.Queue[Delivery]:
         """Starts a push consumer that fails each message `failures` times."""
         deliveries: queue.Queue[Delivery] = queue.Queue()
 
@@ -109,11 +107,11 @@ class Stage:
         return deliveries
 
 
-def take(source: "queue.Queue[T]", count: int) -> list[T]:
+def take[T](source: queue.Queue[T], count: int) -> list[T]:
     return [source.get(timeout=PATIENCE_S) for _ in range(count)]
 
 
-def expect(got: T, wanted: T) -> None:
+def expect[T](got: T, wanted: T) -> None:
     assert got == wanted, f"got {got}, wanted {wanted}"
 
 
