@@ -122,7 +122,7 @@ setup_clone() {
     # Git gives a changed file a new time. An archive or a copy brings its old times along.
     [ -e .git ] || sources+=" $(sources_checksum)"
     [ "$(cat "$last" 2>/dev/null)" = "$sources" ] && return
-    find "$CARGO_TARGET_DIR" -maxdepth 5 -path '*/.fingerprint/ledgermq*' -prune -exec rm -rf {} +
+    (cd "$CARGO_TARGET_DIR" && find . -maxdepth 5 -path '*/build/ledgermq*' -prune -exec rm -rf {} +)
     printf '%s\n' "$sources" >"$last"
 }
 
@@ -134,9 +134,9 @@ sources_checksum() {
 # Cargo takes its own checkouts as unchanging. A second `cargo install --git` would name the new commit,
 # and install the old program. A crate's metadata names the folder in which it was compiled.
 forget_git_installs() {
-    local release="$CARGO_TARGET_DIR/release"
-    grep -qsF /git/checkouts/ "$release"/deps/libledgermq*.rmeta || return 0
-    rm -rf "$release"/.fingerprint/ledgermq* "$release"/deps/libledgermq*
+    local builds="$CARGO_TARGET_DIR/release/build"
+    grep -qsF /git/checkouts/ "$builds"/ledgermq*/*/out/*.rmeta || return 0
+    rm -rf "$builds"/ledgermq*
 }
 
 # The sources of RocksDB's optional parts that LedgerMQ never calls, about a tenth of its code. A

@@ -77,10 +77,10 @@ fn claim_from(base: u16) -> Result<Option<Alone>> {
     }
 }
 
-/// Returns the folder of the built executables. A test is in its subfolder `deps`, and the random
-/// test in the folder itself.
+/// Returns the folder of the built executables. Cargo keeps its lock there, and a test some levels
+/// below. For a copy of a test, the result is the copy's folder.
 pub fn build_dir() -> Result<PathBuf> {
     let own = std::env::current_exe().context("cannot find the path of the test executable")?;
-    let dir = own.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
+    let dir = own.ancestors().find(|folder| folder.join(".cargo-lock").is_file()).or(own.parent());
     Ok(dir.with_context(|| format!("{} is not in a build folder", own.display()))?.to_owned())
 }
