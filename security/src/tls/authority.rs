@@ -27,7 +27,7 @@ impl Authority {
     /// # Errors
     /// [`TlsError::Make`] if the key or the certificate cannot be generated.
     pub fn generate(name: &str) -> Result<Self, TlsError> {
-        Self::with_key(name, KeyPair::generate()?)
+        Self::with_key(name, new_key()?)
     }
 
     /// Restores a CA from its name and [its key](Self::key_pem). Its new certificates verify
@@ -79,7 +79,7 @@ impl Authority {
         // Strict verifiers, such as Python's, refuse a certificate without the Authority Key
         // Identifier extension.
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         Ok(Issued { cert_pem: params.signed_by(&key, &self.issuer)?.pem(), key_pem: key.serialize_pem() })
     }
 }
@@ -89,4 +89,9 @@ fn named(common_name: &str, hosts: &[&str]) -> Result<CertificateParams, TlsErro
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     Ok(params)
+}
+
+/// Makes a key on the curve P-256. The library's default is P-384, whose handshakes are slower.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
