@@ -41,6 +41,9 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     if ["K", "M", "G", "T", "P"].contains(&unit.as_str()) {
         return Err(format!("the unit {unit} is ambiguous: write {unit}iB (powers of 1024) or {unit}B (of 1000)"));
     }
+    if unit.is_empty() && digits.contains('.') {
+        return Err("a fraction needs a unit, as in \"1.5GiB\"".to_owned());
+    }
     let ByteSize(bytes) =
         text.parse().map_err(|_| "expected a number of bytes, or a size such as \"64MiB\" or \"1GB\"")?;
     if bytes == 0 && digits.contains(|digit| matches!(digit, '1'..='9')) {
