@@ -113,18 +113,14 @@ impl SegmentIndex {
             return None;
         }
         let (samples, runs) = body.split_at(samples_len);
+        let (samples, runs) = (samples.as_chunks::<SAMPLE_LEN>().0, runs.as_chunks::<RUN_LEN>().0);
         let decode_run = |run: &[u8; RUN_LEN]| Some((u64_le(run.first_chunk()?), u64_le(run.last_chunk()?)));
         let index = SegmentIndex {
             base,
             prev: decode_frame_pos(&head[32..64])?,
             last: decode_frame_pos(&head[64..96])?,
-            samples: samples
-                .as_chunks::<SAMPLE_LEN>()
-                .0
-                .iter()
-                .map(|it| decode_frame_pos(it))
-                .collect::<Option<_>>()?,
-            runs: runs.as_chunks::<RUN_LEN>().0.iter().map(decode_run).collect::<Option<_>>()?,
+            samples: samples.iter().map(|sample| decode_frame_pos(sample)).collect::<Option<_>>()?,
+            runs: runs.iter().map(decode_run).collect::<Option<_>>()?,
         };
         index.is_consistent(layout).then_some(index)
     }
