@@ -58,7 +58,7 @@ impl Language {
             Language::Go => built.clone(),
             Language::Python => "python3".into(),
             Language::Node => "node".into(),
-            Language::Rust => built.join("debug/grpc-peer"),
+            Language::Rust => built.join("target/debug/grpc-peer"),
         });
         match self {
             Language::Java => command
@@ -122,6 +122,8 @@ fn build_node_peer(project: &Path, dir: &Path) -> Result<()> {
 }
 
 fn build_rust_peer(project: &Path, dir: &Path) -> Result<()> {
+    // Cargo cleans only a folder that it has created.
+    let dir = &dir.join("target");
     let mut cargo = Command::new("cargo");
     // Clean first: Cargo compares file times, and would keep a program that was built from another
     // clone of the repository.
