@@ -26,7 +26,7 @@ impl LiveState {
         }
     }
 
-    fn begin_history(&mut self, index: u64, topic: &str) {
+    pub(super) fn begin_history(&mut self, index: u64, topic: &str) {
         let Some(live) = self.topics.get_mut(topic).filter(|live| live.history.is_none()) else { return };
         let mark = self.kept.index.max(live.topic.incarnation());
         live.history = Some(Arc::new(History::new(index, mark, &live.local)));

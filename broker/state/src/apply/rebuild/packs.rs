@@ -33,6 +33,7 @@ pub trait StoredPacks {
 impl Rebuilder<'_> {
     /// Applies an intact step that adds a pack.
     pub(super) fn add_pack(&mut self, pack: Pack, topics: Vec<PackedTopic>) -> Result<(), RebuildError> {
+        self.begin_hidden_histories(&topics);
         if topics.iter().any(|part| self.begins_too_late(part)) {
             self.list_unlisted(upload_of(&pack.id))?;
         }
@@ -41,13 +42,26 @@ impl Rebuilder<'_> {
 
     /// Lists the packs that no later step has asked for, if a history may lack messages.
     pub(super) fn list_last_packs(&mut self) -> Result<(), RebuildError> {
-        let may_hide_ends = self.gaps.reach_beyond(self.checkpoint_index);
+        let may_hide_steps = self.gaps.reach_beyond(self.checkpoint_index);
         let lacks_messages = self.machine.live.topics.values().any(|live| {
             let Some(history) = &live.history else { return false };
             let mut holes = self.holes.get(live.topic.key()).into_iter().flatten();
-            may_hide_ends || holes.any(|hole| hole.end > history.packed(hole.queue))
+            holes.any(|hole| hole.end > history.packed(hole.queue))
         });
-        if lacks_messages { self.list_unlisted((u64::MAX, u64::MAX)) } else { Ok(()) }
+        if may_hide_steps || lacks_messages { self.list_unlisted((u64::MAX, u64::MAX)) } else { Ok(()) }
+    }
+
+    /// Begins each history that a pack names, if a gap has hidden its beginning.
+    fn begin_hidden_histories(&mut self, topics: &[PackedTopic]) {
+        for part in topics {
+            let state = &mut self.machine.live;
+            let is_hidden = part.history > self.checkpoint_index && self.gaps.contain(part.history);
+            // A history that is older than the topic belongs to a deleted topic of the same name.
+            let topic = state.topics.get(part.topic.as_str());
+            if is_hidden && topic.is_some_and(|live| live.topic.incarnation() < part.history) {
+                state.begin_history(part.history, &part.topic);
+            }
+        }
     }
 
     fn begins_too_late(&self, part: &PackedTopic) -> bool {
@@ -71,6 +85,7 @@ impl Rebuilder<'_> {
             if pack.last_pos >= self.at.end().0 {
                 break;
             }
+            self.begin_hidden_histories(&topics);
             self.list_pack(pack, topics)?;
         }
         Ok(())

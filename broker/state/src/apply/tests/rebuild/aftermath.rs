@@ -6,18 +6,28 @@ use ledgermq_protocol::message::record;
 use super::super::super::BlindTime;
 use super::workload::{Leader, put_group, raise_level};
 use super::*;
+use crate::command::DeleteTopic;
 use crate::stamp::{Item, SendItem};
 use crate::wait::{self, Delay, Wait};
 
 /// Returns a leader with the group `pulling`, and with the topic `Kept`, which has a history.
 fn leader() -> Leader {
+    let mut leader = leader_without_history();
+    begin_history(&mut leader);
+    leader
+}
+
+fn leader_without_history() -> Leader {
     let mut machine = new_machine();
     let mut leader = Leader { log: Log::born(&mut machine), machine };
     raise_level(&mut leader.log, &mut leader.machine, ACCOUNT_LEVEL);
     leader.propose(put_group("pulling"));
     leader.put("Kept", 1, &[]);
-    leader.force(HistoryStep::Begin("Kept".into()).into());
     leader
+}
+
+fn begin_history(leader: &mut Leader) {
+    leader.force(HistoryStep::Begin("Kept".into()).into());
 }
 
 /// Returns the indexes of the entries that `write` appends.
@@ -72,6 +82,43 @@ fn a_last_pack_brings_back_what_no_entry_tells_of() {
     let restored = backup.restore(&one_gap(gap));
     assert_eq!(read_from_packs(&restored), [0, 1]);
     assert_eq!(restored.rebuilt.tables.topic("Kept").unwrap().next_offset(0), 2, "the later pack is of the future");
+}
+
+/// A leader begins a history some time after the topic's creation, so a gap can hide that step too.
+#[test]
+fn a_pack_counts_although_the_beginning_of_its_history_is_lost() {
+    for has_later_pack in [false, true] {
+        let mut leader = leader_without_history();
+        leader.send("Kept", 0, 2);
+        let checkpoint = leader.log.last_index();
+        let gap = entries_of(&mut leader, |leader| {
+            begin_history(leader);
+            leader.send("Kept", 0, 2);
+            leader.pack();
+        });
+        leader.send("Other", 0, 1);
+        if has_later_pack {
+            leader.send("Kept", 0, 2);
+            leader.pack();
+        }
+        let backup = Backup { packs: steps_with_packs(&leader.log), ..Backup::at(&leader.log, checkpoint) };
+        let restored = backup.restore(&one_gap(gap));
+        assert_eq!((read_from_packs(&restored), restored.rebuilt.lost), (Vec::from_iter(0..4), Vec::new()));
+    }
+}
+
+#[test]
+fn a_new_topic_gets_no_pack_of_its_deleted_namesake() {
+    let mut leader = leader_without_history();
+    let checkpoint = leader.log.last_index();
+    let gap = entries_of(&mut leader, |leader| {
+        begin_history(leader);
+        around_a_pack(leader);
+    });
+    leader.propose(Item::Command(Command::DeleteTopic(DeleteTopic { topic: "Kept".into() })));
+    leader.put("Kept", 1, &[]);
+    let backup = Backup { packs: steps_with_packs(&leader.log), ..Backup::at(&leader.log, checkpoint) };
+    assert_eq!(backup.restore(&one_gap(gap)).rebuilt.tables.topic("Kept").unwrap().next_offset(0), 0);
 }
 
 #[test]
