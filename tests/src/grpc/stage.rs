@@ -79,6 +79,27 @@ pub struct Stage {
     is_recovered: AtomicBool,
 }
 
+/// The Node client gives TLS the host of each address as the server's name, and Node.js refuses an
+/// IP address there.
+fn needs_host_names(language: Language, uses_tls: bool) -> bool {
+    language == Language::Node && uses_tls
+}
+
+fn with_host_name(addresses: &str) -> String {
+    addresses.replace("127.0.0.1", "localhost")
+}
+
+/// Kills a node, adds a table `[grpc]` with one key to its config, and waits for its return.
+fn restart_with_grpc_key(cluster: &Cluster, id: u64, key: &str, value: &str) -> Result<()> {
+    cluster.kill(id)?;
+    cluster.configure(id, "\n[", &format!("\n[grpc]\n{key} = '{value}'\n["))?;
+    cluster.restart(id)?;
+    await_that("the node is ready", PATIENCE, || {
+        Ok(http_get(&cluster.node(id)?.http, "/readyz").is_ok_and(|page| page.starts_with("HTTP/1.1 200")))
+    })?;
+    Ok(())
+}
+
 impl Stage {
     /// Starts a cluster with this number of Raft groups, in which no node will be killed.
     pub fn calm(language: Language, groups: usize) -> Result<Stage> {
@@ -103,12 +124,7 @@ impl Stage {
         let spare = |n: u64| format!("127.0.0.1:{}", u64::from(cluster.base_port()) + 90 + n);
         addresses.push(("10.0.0.5:8081".to_owned(), spare(0)));
         for id in 1..=NODES {
-            cluster.kill(id)?;
-            cluster.configure(id, "[limits]", &format!("[grpc]\nexternal_listen = '{}'\n[limits]", spare(id)))?;
-            cluster.restart(id)?;
-            await_that("the node is ready", PATIENCE, || {
-                Ok(http_get(&cluster.node(id)?.http, "/readyz").is_ok_and(|page| page.starts_with("HTTP/1.1 200")))
-            })?;
+            restart_with_grpc_key(cluster, id, "external_listen", &spare(id))?;
             addresses.push((format!("10.0.0.{id}:8082"), spare(id)));
         }
         cluster.await_led(&[(1, 1), (2, 1)])?;
@@ -160,6 +176,12 @@ impl Stage {
         // give up on the transaction.
         let patient = ["--set", "transaction_check_max=1000"];
         let cluster = shape.options(&LARGE_MESSAGES).options(&checks).options(&patient).start()?;
+        if needs_host_names(language, cluster.super_user().is_some()) {
+            for node in cluster.nodes()? {
+                let address = node.grpc.context("cluster.json names no gRPC address")?;
+                restart_with_grpc_key(&cluster, node.id, "advertise", &with_host_name(&address))?;
+            }
+        }
         Ok(Stage {
             peer: Peer::start(language, &cluster.dir().join(CLIENT_LOGS), &cluster.authority())?,
             user: cluster.super_user(),
@@ -260,7 +282,8 @@ impl Stage {
         let is_list = self.language == Language::Java || self.language.fails_over() && !self.uses_tls();
         let nodes = nodes.filter(|node| is_list || node.id == ACCESS_NODE);
         let addresses: Option<Vec<String>> = nodes.map(|node| node.grpc).collect();
-        Ok(addresses.context("cluster.json names no gRPC address")?.join(";"))
+        let addresses = addresses.context("cluster.json names no gRPC address")?.join(";");
+        Ok(if needs_host_names(self.language, self.uses_tls()) { with_host_name(&addresses) } else { addresses })
     }
 
     pub(super) fn await_that(&self, what: &str, holds: impl FnMut() -> Result<bool>) -> Result<()> {
