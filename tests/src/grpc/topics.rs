@@ -120,7 +120,8 @@ pub(super) fn create_topic(cluster: &Cluster, topic: &str, message_type: &str) -
     let (nodes, queue_count) = (cluster.nodes()?, cluster.brokers()?.len() * QUEUES as usize);
     let names_all_nodes = |queue: &pb::MessageQueue| {
         let endpoints = queue.broker.as_ref().and_then(|broker| broker.endpoints.as_ref());
-        endpoints.is_some_and(|endpoints| endpoints.addresses.len() == nodes.len())
+        // A route with a host name has only the leader.
+        endpoints.is_some_and(|it| it.addresses.len() == nodes.len() || it.scheme() == pb::AddressScheme::DomainName)
     };
     // The topic may have existed with another type. A mixed topic has several.
     let wanted_type = pb::MessageType::from_str_name(&message_type.to_uppercase());
