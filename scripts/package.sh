@@ -168,8 +168,7 @@ make_debian_package() {
     mkdir "$root/DEBIAN"
     touch "$work/debian/control"
     # Debian's libraries come first, because no package owns those of a newer compiler.
-    libraries=$(cd "$work" && CC="$processor-linux-gnu-gcc" dpkg-architecture --host-arch "$architecture" \
-        --command dpkg-shlibdeps -l"/lib/$processor-linux-gnu" -O "$program")
+    libraries=$(cd "$work" && DEB_HOST_ARCH=$architecture dpkg-shlibdeps -l"/lib/$processor-linux-gnu" -O "$program")
     control=$(<deploy/package/debian/control)
     control=${control/@VERSION@/"$version-$revision"}
     control=${control/@ARCHITECTURE@/"$architecture"}
