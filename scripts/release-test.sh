@@ -69,6 +69,7 @@ main_job() (
     "$@" dev --dir cluster >"$work/dev.log" 2>&1 &
     trap 'kill "$!"; wait' EXIT
     until_done "the cluster" says "all is well" "$@" admin health
+    until_done "the cluster's supervisor" says "ready after" cat "$work/dev.log"
     "$@" drill failover --dir cluster --messages "$MESSAGES" >"$work/drill.log" 2>&1 ||
         { cat "$work/dev.log" "$work/drill.log"; fail "the drill has failed"; }
     until_done "the manual in the console" serves_manual
