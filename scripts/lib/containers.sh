@@ -81,7 +81,10 @@ build_haproxy_image() {
     local root="$work/haproxy-image" haproxy library
     haproxy=$(command -v haproxy)
     install -D "$haproxy" "$root/usr/local/sbin/haproxy"
-    for library in $(ldd "$haproxy" | grep -o '/[^ ]*'); do install -D "$library" "$root$library"; done
+    # The image's loader searches only the system's folders, and no folder of a newer compiler.
+    for library in $(LD_LIBRARY_PATH="/lib/$(uname -m)-linux-gnu" ldd "$haproxy" | grep -o '/[^ ]*'); do
+        install -D "$library" "$root$library"
+    done
     tar --create --directory "$root" . |
         docker import --change 'ENV PATH=/usr/local/sbin' --change 'USER 99' - haproxy:2.6 >/dev/null
 }
