@@ -8,11 +8,12 @@
 
 #[path = "../../broker/state/src"]
 pub mod state {
+    pub mod books;
     pub mod command;
     pub mod plant;
     pub mod tables;
 }
-use state::{command, plant, tables};
+use state::{books, command, plant, tables};
 
 #[path = "../../broker/state/src/store/rows.rs"]
 mod rows;
