@@ -172,7 +172,9 @@ setup_rocksdb() {
         tr ' ' '\n' <"$sources/rocksdb_lib_sources.txt" | grep '\.cc$' | grep -Ev "$ROCKSDB_UNUSED" |
             sed 's/.*/#include "&"/' | split -d -l "$(sources_per_unit)" --additional-suffix=.cc - "$work/unit"
         cp "$sources/build_version.cc" "$work/unit-version.cc"
-        local flags=(-std=c++20 "${optimise[@]}" -fPIC -ffunction-sections -fdata-sections -w -include cstdint
+        # A compiler that guesses the target of a virtual call would refer to the parts that are left out.
+        local flags=(-std=c++20 "${optimise[@]}" -fno-devirtualize-speculatively
+            -fPIC -ffunction-sections -fdata-sections -w -include cstdint
             -I "$sources/rocksdb/include" -I "$sources/rocksdb" -I "$sources" -I "$lz4/liblz4/lib" -D LZ4=1 -D NDEBUG=1
             -D HAVE_ALIGNED_NEW -D HAVE_UINT128_EXTENSION -D OS_LINUX -D ROCKSDB_PLATFORM_POSIX -D ROCKSDB_LIB_IO_POSIX
             -D ROCKSDB_SCHED_GETCPU_PRESENT -D ROCKSDB_AUXV_GETAUXVAL_PRESENT -D ROCKSDB_FALLOCATE_PRESENT
