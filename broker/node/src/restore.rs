@@ -25,7 +25,7 @@ use ledgermq_state::tables::Tables;
 use super::data_dir::lock_data_dir;
 use super::error::StartError;
 use super::layer::set_up;
-use super::rebuild::rebuild;
+use super::rebuild::{notes_on_guessed_retentions, rebuild};
 use super::salvage::SurvivorError;
 
 /// Name of the subfolder. No broker name has a dot.
@@ -179,7 +179,8 @@ impl RestoreFolder {
         if rejoined_id(new.id.0) == new.id.0 && !new.origin.is_copy {
             note.fork = Some(fork_of(&fs, &setup.dir).map_err(SurvivorError::from)?);
         }
-        let commands = resume::closing_commands(&rebuilt.tables, earlier.as_ref(), note);
+        let mut commands = notes_on_guessed_retentions(&rebuilt);
+        commands.extend(resume::closing_commands(&rebuilt.tables, earlier.as_ref(), note));
         let new = NewGroup { commands: commands.iter().map(Command::encode).collect(), ..new };
 
         super::restored::mark(&setup.dir).map_err(self.failed()).map_err(SurvivorError::from)?;

@@ -53,7 +53,9 @@ pub use key_index::KeyIndex;
 pub use link::{CopiedRecord, copied_records};
 pub use machine::{BrokerMachine, MachineConfig, indexed_keys, unit_for};
 pub use pack_rows::{DeadPack, HistoryQueue, ListedSection, PackRows};
-pub use rebuild::{BlindTime, LostMessages, RebuildError, Rebuilt, StoreFailure, StoredPacks, Upload, rebuild};
+pub use rebuild::{
+    BlindTime, FoundPack, LostMessages, RebuildError, Rebuilt, StoreFailure, StoredPacks, Upload, rebuild,
+};
 pub use recovery::OpenError;
 pub use round::{ApplyObserver, QueueAdvance, Round};
 pub use snapshot::Reopen;

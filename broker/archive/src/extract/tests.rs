@@ -10,7 +10,7 @@ use ledgermq_dledger::{FrameKind, GroupId, LogPos};
 use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::extract::{Cursor, ExtractQuery, Gap, OffsetRange};
 use ledgermq_protocol::message::record::{self, Records};
-use ledgermq_state::apply::StoredPacks;
+use ledgermq_state::apply::{FoundPack, StoredPacks};
 use ledgermq_state::command::{Booking, Command, DeleteTopic, Pack, PackId, PackedTopic, Section};
 use uuid::Uuid;
 
@@ -290,7 +290,8 @@ async fn a_pack_is_described_by_its_object_alone() {
     };
     let sections = vec![Section { queue: 0, first: 3, end: 9, first_ms: 40, last_ms: 90 }];
     let topics = vec![PackedTopic { topic: "T".to_owned(), history: 5, mark: 0, sections }];
-    assert_eq!(tokio::task::block_in_place(described), Some((row.clone(), topics)));
+    let found = FoundPack { pack: row.clone(), topics, first_positions: [(5, row.id.first_pos)].into() };
+    assert_eq!(tokio::task::block_in_place(described), Some(found));
     scene.flip(&pack_name(&row.id), |_| 5).await;
     assert_eq!(tokio::task::block_in_place(described), None);
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ledgermq_dledger::GroupId;
 use ledgermq_dledger::log::payload_crc;
-use ledgermq_state::apply::{StoreFailure, StoredPacks, Upload};
+use ledgermq_state::apply::{FoundPack, StoreFailure, StoredPacks, Upload};
 use ledgermq_state::command::{Pack, PackId, PackedTopic, Section};
 use parking_lot::Mutex;
 
@@ -51,7 +51,7 @@ impl StoredPacks for UploadedPacks<'_> {
         Ok(uploads)
     }
 
-    fn describe(&self, (term, number): Upload) -> Result<Option<(Pack, Vec<PackedTopic>)>, StoreFailure> {
+    fn describe(&self, (term, number): Upload) -> Result<Option<FoundPack>, StoreFailure> {
         let id = PackId { group: self.group.0.as_bytes().to_vec(), term, number, first_pos: u64::MAX };
         for place in [Place::Original, Place::Spare] {
             if let Some(described) = self.read(place.name(&id))?.and_then(|object| describe(id.clone(), &object)) {
@@ -68,7 +68,7 @@ fn upload_in(name: &str) -> Option<Upload> {
 }
 
 /// Returns `None` unless the footer and all blocks are intact.
-fn describe(id: PackId, object: &Bytes) -> Option<(Pack, Vec<PackedTopic>)> {
+fn describe(id: PackId, object: &Bytes) -> Option<FoundPack> {
     let bytes = object.len() as u64;
     let footer_at = bytes.checked_sub(footer_len(object)?)?;
     let stored_footer = &object[footer_at as usize..];
@@ -76,17 +76,22 @@ fn describe(id: PackId, object: &Bytes) -> Option<(Pack, Vec<PackedTopic>)> {
     let footer = Footer::from_bytes(stored_footer, footer_crc).filter(|footer| is_plausible(footer, footer_at))?;
     let mut pack = Pack { id, first_ms: u64::MAX, bytes, footer_at, footer_crc, ..Pack::default() };
     let mut topics = Vec::new();
+    let mut first_positions = BTreeMap::new();
     for entries in footer.blocks.chunk_by(|a, b| a.history == b.history) {
         let mut part = PackedTopic { history: entries[0].history, ..PackedTopic::default() };
+        let mut first_pos = u64::MAX;
         for entry in entries {
             let stored = entry.extent.range();
             let block = Block::decode(entry, object.slice(stored.start as usize..stored.end as usize))?;
             add_block(&mut pack, &mut part, entry, &block)?;
+            let (first_record, _) = block.decoded().next()?;
+            first_pos = first_pos.min(first_record.physical_offset() as u64);
         }
+        first_positions.insert(part.history, first_pos);
         pack.histories.push(part.history);
         topics.push(part);
     }
-    (!topics.is_empty()).then_some((pack, topics))
+    (!topics.is_empty()).then_some(FoundPack { pack, topics, first_positions })
 }
 
 /// Returns `None` if the records contradict the footer, whose checksum only the lost step had.

@@ -33,7 +33,7 @@ impl LiveState {
         self.effects.extend(live.change_history(|_| {}));
     }
 
-    fn end_history(&mut self, topic: &str) {
+    pub(super) fn end_history(&mut self, topic: &str) {
         let Some(live) = self.topics.get_mut(topic) else { return };
         if (0..).zip(&live.local).all(|(queue, local)| live.first(queue) == *local) {
             live.history = None;

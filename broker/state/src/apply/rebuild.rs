@@ -12,6 +12,7 @@ mod blind;
 mod bridge;
 mod derive;
 mod gaps;
+mod hidden;
 mod losses;
 mod outlook;
 mod packs;
@@ -30,12 +31,13 @@ use prost::Message;
 pub use self::blind::BlindTime;
 use self::derive::Cursors;
 use self::gaps::Gaps;
-pub use self::packs::{StoreFailure, StoredPacks, Upload};
+pub use self::packs::{FoundPack, StoreFailure, StoredPacks, Upload};
 use super::consume_queue::{UNITS_PER_READ_MAX, Unit};
 use super::export::{ROWS_FILE, file_failed, read_rows, write_rows};
 use super::machine::{BrokerMachine, queue_failed};
 use super::recovery::OpenError;
 use super::snapshot::{KV_DIR, QUEUES_DIR, Reopen};
+use crate::command::PackId;
 use crate::store::rows::{IndexSyncedRow, meta};
 use crate::store::{Family, KvError, WriteBatch};
 use crate::tables::{LostRange, Tables, TopicKey};
@@ -57,7 +59,7 @@ pub struct Rebuilt {
     pub quiet_topics: Vec<String>,
     /// Number of the lost delayed and half messages. Some of them may have been delivered.
     pub lost_waiting: u64,
-    /// The sorted topics that were created in a gap, and have guessed settings.
+    /// The sorted topics whose settings were in a gap, and are guessed.
     pub guessed_topics: Vec<String>,
     /// The state's digest. Seeds with equal logs can differ in it, if a gap lies between their
     /// checkpoints.
@@ -149,6 +151,8 @@ struct Rebuilder<'a> {
     machine: BrokerMachine,
     log: ImportedLog,
     checkpoint_index: u64,
+    /// The log position after the checkpoint's last entry.
+    checkpoint_end_pos: u64,
     /// The last frame that was taken. Before the first one, only its index and position count.
     at: FramePos,
     /// Bytes of log since the last round.
@@ -160,8 +164,10 @@ struct Rebuilder<'a> {
     /// The holes that a history has passed, although no pack fills them.
     skipped_holes: BTreeMap<TopicKey, Vec<LostRange>>,
     stored_packs: &'a dyn StoredPacks,
-    /// The store's packs that were not looked at yet. `None` until a history lacks a pack.
-    unlisted: Option<BTreeSet<Upload>>,
+    /// The store's packs that may still be listed. `None` until a gap makes them necessary.
+    found_packs: Option<BTreeMap<Upload, FoundPack>>,
+    /// The packs that may have messages of a gap, but have continued no history at their turn.
+    refused_packs: BTreeSet<PackId>,
     blind_times: Vec<BlindTime>,
     guessed_topics: BTreeSet<TopicKey>,
     /// Number of the delayed and half messages in gaps after the checkpoint that no later entry has
@@ -174,6 +180,7 @@ impl<'a> Rebuilder<'a> {
         let (first_index, pos) = log.view().first();
         Rebuilder {
             checkpoint_index: machine.applied.at.index,
+            checkpoint_end_pos: machine.applied.at.end().0,
             machine,
             log,
             at: FramePos { index: first_index - 1, pos, ..FramePos::ORIGIN },
@@ -183,7 +190,8 @@ impl<'a> Rebuilder<'a> {
             holes: BTreeMap::new(),
             skipped_holes: BTreeMap::new(),
             stored_packs,
-            unlisted: None,
+            found_packs: None,
+            refused_packs: BTreeSet::new(),
             blind_times: Vec::new(),
             guessed_topics: BTreeSet::new(),
             unknown_waiting: 0,
@@ -256,7 +264,10 @@ impl<'a> Rebuilder<'a> {
     }
 
     fn finish(mut self) -> Result<Rebuilt, RebuildError> {
+        // A log that ends with no-op frames can end within a gap.
+        self.bridge_gap_before(self.at.index + 1)?;
         self.list_last_packs()?;
+        self.retire_refused_packs()?;
         self.recount_retries()?;
         let (lost, quiet_topics) = (self.store_lost_offsets(), self.quiet_topics());
         let lost_waiting = self.drop_lost_waiting()? + self.unknown_waiting;

@@ -224,7 +224,7 @@ impl BrokerMachine {
 
     /// Returns the ConsumeQueue entry of a message. Those from the current batch of applied entries
     /// come from memory, since they are not yet in the file.
-    fn unit_of(&self, key: &TopicKey, queue: u32, offset: u64) -> Result<Unit, QueueError> {
+    pub(super) fn unit_of(&self, key: &TopicKey, queue: u32, offset: u64) -> Result<Unit, QueueError> {
         let live = &self.live.topics[&key.name];
         // No record could prove the file's unit of a lost offset.
         if let Some(lost) = live.topic.lost().at(queue, offset) {

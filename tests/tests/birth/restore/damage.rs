@@ -9,8 +9,8 @@ use ledgermq_tests::program;
 use ledgermq_tests::site::Site;
 use ledgermq_tests::store::TestStore;
 
-use super::objects;
-use super::steps::{await_backup, destroy, empty_site, restore_command, start_restored, store_lines};
+use super::steps::{await_backup, await_output, destroy, empty_site, restore_command, start_restored, store_lines};
+use super::{objects, send_fillers};
 use crate::birth::{ONE_GROUP, empty};
 
 #[derive(Debug, Clone, Copy)]
@@ -137,6 +137,52 @@ fn a_pack_outlives_the_loss_of_its_step() -> Result<()> {
     assert!(said.contains("may have lost more") && said.contains("such a queue: Orders"), "{said}");
     let account = copy.run(&["admin", "offset", "show", "-g", "billing"])?;
     assert!(account.contains("the backup of broker-a had gaps"), "{account}");
+    Ok(())
+}
+
+/// A gap takes all that the log has said of a new topic, and the longer retention of an old one.
+#[test]
+fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
+    const TOPICS: [&str; 2] = ["New", "Old"];
+    let store = TestStore::folder()?;
+    let lines = format!("{ONE_GROUP}\n{}", store_lines(&store, ""));
+    let site = empty()?.beside(&[1])?;
+    site.found(&lines)?;
+    site.run(&["admin", "topic", "create", "Old", "--queues", "1", "--retention", "1h"])?;
+    await_backup(&site)?;
+    let intact_pieces = objects(&store, "/log/")?;
+
+    let labels = ["order-0-000", "order-0-001", "order-0-002"];
+    for topic in TOPICS {
+        site.run(&["admin", "topic", "create", topic, "--queues", "1", "--retention", "365d"])?;
+        site.run(&[&["produce", "-t", topic], &labels[..]].concat())?;
+    }
+    // The leader packs only full segments.
+    send_fillers(&site, 3_000)?;
+    await_that("both topics are packed", PATIENCE, || {
+        let packs = objects(&store, "/packs/")?.into_iter().map(std::fs::read).collect::<Result<Vec<_>, _>>()?;
+        let text = String::from_utf8_lossy(&packs.concat()).into_owned();
+        Ok(TOPICS.iter().all(|topic| text.contains(topic)))
+    })?;
+    await_backup(&site)?;
+    let lost_pieces = Vec::from_iter(objects(&store, "/log/")?.into_iter().filter(|it| !intact_pieces.contains(it)));
+    site.send("after the gap")?;
+    await_backup(&site)?;
+    destroy(&site)?;
+    lost_pieces.iter().try_for_each(std::fs::remove_file)?;
+
+    let copy = empty_site(&site, &[7], &lines)?;
+    let said = program::words(&program::output(&mut restore_command(&copy, 7, &["--rehearsal"])?)?);
+    start_restored(&copy).with_context(|| said.clone())?;
+    // The leader follows the whole catalogue before this order is done.
+    await_output(&copy, &["admin", "subscription", "set", "billing", "--tries", "5"], |_| true)?;
+    for topic in TOPICS {
+        assert!(said.contains(&format!("the settings of the topic {topic} were in a gap")), "{said}");
+        let shown = copy.run(&["admin", "topic", "show", topic])?;
+        assert!(shown.contains("forever"), "{shown}");
+        let restored = labels_in(&copy.run(&["consume", "-t", topic])?);
+        assert_eq!(Vec::from_iter(restored), labels, "{topic}: {said}");
+    }
     Ok(())
 }
 

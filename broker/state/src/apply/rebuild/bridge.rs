@@ -13,11 +13,12 @@ use ledgermq_protocol::names;
 use super::super::halves::new_half;
 use super::super::timers::WaitingMessage;
 use super::gaps::Gap;
+use super::hidden::PackedHistory;
 use super::outlook::{Outlook, Sighting, command_of};
 use super::{RebuildError, Rebuilder, records_of};
 use crate::command::{
-    Booking, ChangeHistory, Command, GroupSettings, HistoryStep, MoveTimers, PutSubscriptionGroup, PutTopic,
-    QUEUES_PER_TOPIC_MAX, TimerRef, TopicSettings, perm,
+    Booking, Command, GroupSettings, HistoryStep, MoveTimers, PutSubscriptionGroup, PutTopic, QUEUES_PER_TOPIC_MAX,
+    TimerRef, TopicSettings, perm,
 };
 use crate::tables::{Half, LostRange, TimerPlace};
 
@@ -28,9 +29,7 @@ impl Rebuilder<'_> {
     pub(super) fn apply_leniently(&mut self, frame: &Frame) -> Result<(), RebuildError> {
         let records = records_of(frame)?;
         self.note_blind_time(frame, &records);
-        if let Some(gap) = self.gaps.last().filter(|gap| gap.indexes.end == frame.at.index).cloned() {
-            self.bridge(&gap)?;
-        }
+        self.bridge_gap_before(frame.at.index)?;
         // The restore replaces all members, so their changes do not matter.
         if !matches!(frame.kind, FrameKind::Messages | FrameKind::Command | FrameKind::Transition) {
             return Ok(());
@@ -43,53 +42,85 @@ impl Rebuilder<'_> {
         self.fit_records(frame.at.index, command.as_ref(), &records)?;
         if let Some(mut command) = command {
             self.fit_command(frame.at.index, &mut command, &records)?;
-            if let Command::ChangeHistory(change) = command
-                && let ChangeHistory { step: Some(HistoryStep::Add(add)) } = *change
-            {
-                // A leader between the two terms may have deleted the pack as an orphan (H2).
-                let pack = add.pack.filter(|pack| pack.id.term == frame.at.term);
-                return pack.map_or(Ok(()), |pack| self.add_pack(pack, add.topics));
+            let step = if let Command::ChangeHistory(change) = command { change.step } else { None };
+            match step {
+                Some(HistoryStep::Add(add)) => {
+                    // A leader between the two terms may have deleted the pack as an orphan (H2).
+                    let pack = add.pack.filter(|pack| pack.id.term == frame.at.term);
+                    return pack.map_or(Ok(()), |pack| self.add_pack(pack, add.topics));
+                }
+                // The log had all messages then, but now only the packs may have those of the gap.
+                Some(HistoryStep::End(_)) => return Ok(()),
+                _ => {}
             }
         }
         Ok(self.machine.apply(frame)?)
     }
 
-    /// Gives the topics the state that the entries after `gap` expect.
-    fn bridge(&mut self, gap: &Gap) -> Result<(), RebuildError> {
-        let outlook = Outlook::read(self.view(), gap.indexes.end)?;
+    /// Gives the topics the state that the entry `index` expects, if a gap has hidden the one before.
+    pub(super) fn bridge_gap_before(&mut self, index: u64) -> Result<(), RebuildError> {
+        let Some(mut gap) = self.gaps.last().filter(|gap| gap.indexes.end == index).cloned() else { return Ok(()) };
+        // The checkpoint has the effects of the entries up to its own.
+        gap.indexes.start = gap.indexes.start.max(self.checkpoint_index + 1);
+        gap.positions.start = gap.positions.start.max(self.checkpoint_end_pos);
+        if gap.indexes.is_empty() {
+            return Ok(());
+        }
+        let mut outlook = Outlook::read(self.view(), index)?;
+        let histories = self.histories_in(&gap)?;
+        for name in histories.keys() {
+            outlook.topics.entry(name.clone()).or_default();
+        }
         // A long name is unique on disk only with its incarnation, so each topic gets its own.
-        let mut spare_indexes = gap.indexes.start.max(self.checkpoint_index + 1)..gap.indexes.end;
+        let mut spare_indexes = gap.indexes.clone();
         for (name, seen) in &outlook.topics {
-            if self.was_replaced(name, seen, gap) {
+            let mut history = histories.get(name).filter(|history| !history.is_of_deleted_topic(seen));
+            if self.was_replaced(name, seen, history, &gap) {
                 self.delete_topic(name)?;
+                history = history.filter(|history| !history.precedes_gap);
             }
             if !self.machine.live.topics.contains_key(name.as_str()) {
+                let has_hidden_messages = history.is_some() || (!seen.is_put_first && !seen.first_offsets.is_empty());
                 match seen.incarnation.filter(|index| self.gaps.contain(*index)) {
                     Some(incarnation) => self.guess_topic(name, incarnation),
-                    None if seen.is_put_first || seen.first_offsets.is_empty() => continue,
+                    None if !has_hidden_messages => continue,
                     None => self.guess_topic(name, spare_indexes.next_back().unwrap_or(self.at.index)),
                 }
             }
-            self.extend_queues(name, seen)?;
+            if let Some(history) = history {
+                self.begin_hidden_history(name, history.id);
+            }
+            self.extend_queues(name, seen, history)?;
         }
         Ok(())
     }
 
     /// Whether the gap has deleted the topic that the state has under this name.
-    fn was_replaced(&self, name: &str, seen: &Sighting, gap: &Gap) -> bool {
+    fn was_replaced(&self, name: &str, seen: &Sighting, history: Option<&PackedHistory>, gap: &Gap) -> bool {
         let Some(live) = self.machine.live.topics.get(name) else { return false };
         let goes_back = |(queue, first): (&u32, &u64)| live.next.get(*queue as usize).is_some_and(|next| first < next);
         let is_newer = |incarnation| incarnation >= gap.indexes.start && incarnation > live.topic.incarnation();
-        seen.first_offsets.iter().any(goes_back) || seen.incarnation.is_some_and(is_newer)
+        seen.first_offsets.iter().any(goes_back)
+            || seen.incarnation.is_some_and(is_newer)
+            || history.is_some_and(|history| history.goes_back_from(&live.next))
     }
 
     /// Extends each queue up to its next message, or else as far as a command has seen it.
-    fn extend_queues(&mut self, name: &str, seen: &Sighting) -> Result<(), ApplyError> {
+    fn extend_queues(
+        &mut self,
+        name: &str,
+        seen: &Sighting,
+        history: Option<&PackedHistory>,
+    ) -> Result<(), ApplyError> {
         let incarnation = self.machine.live.topics[name].topic.incarnation();
         let is_same_topic = seen.incarnation.is_none_or(|named| named == incarnation);
         let reached = seen.reached.iter().filter(|(queue, _)| is_same_topic && !seen.first_offsets.contains_key(queue));
         let reached = reached.filter(|(queue, end)| **queue < QUEUES_PER_TOPIC_MAX && **end > 0);
         for (queue, end) in seen.first_offsets.iter().chain(reached) {
+            // A link's queue begins at its first packed message, and not only at `end`.
+            if let Some(first_packed) = history.and_then(|history| history.first_offsets.get(queue)) {
+                self.extend_queue(name, *queue, *first_packed.min(end))?;
+            }
             self.extend_queue(name, *queue, *end)?;
         }
         Ok(())
@@ -163,7 +194,7 @@ impl Rebuilder<'_> {
         }
     }
 
-    fn put_topic(&mut self, name: &str, settings: TopicSettings, index: u64) {
+    pub(super) fn put_topic(&mut self, name: &str, settings: TopicSettings, index: u64) {
         let (machine, put) = (&mut self.machine, PutTopic { topic: name.to_owned(), settings, replace: true });
         let version = machine.live.topics_version.max(index);
         machine.live.command(index, Command::PutTopic(put), &machine.tables);

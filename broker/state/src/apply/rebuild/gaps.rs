@@ -1,6 +1,6 @@
 //! Finds the gaps in a restored log. A gap is a run of no-op frames with a filler among them.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use ledgermq_dledger::{Frame, FrameKind, FramePos};
 
@@ -61,6 +61,11 @@ impl Gaps {
     /// Whether the entry with this index is lost.
     pub(super) fn contain(&self, index: u64) -> bool {
         self.all.iter().any(|gap| gap.indexes.contains(&index))
+    }
+
+    /// Whether one of these log positions is lost.
+    pub(super) fn overlap(&self, positions: RangeInclusive<u64>) -> bool {
+        self.all.iter().any(|gap| *positions.start() < gap.positions.end && gap.positions.start <= *positions.end())
     }
 
     /// Returns the number of bytes in all gaps.

@@ -1,6 +1,7 @@
 //! A restored state: each stretch of a varied log is left out in turn.
 
 mod aftermath;
+mod hidden;
 mod workload;
 
 use std::ops::Range;
@@ -22,8 +23,8 @@ use uuid::Uuid;
 use self::workload::{commit, workload};
 use super::super::harness::*;
 use super::super::{
-    BrokerMachine, LostMessages, MachineConfig, Rebuilt, Reopen, StoreFailure, StoredPacks, Upload, indexed_keys,
-    rebuild,
+    BrokerMachine, FoundPack, LostMessages, MachineConfig, Rebuilt, Reopen, StoreFailure, StoredPacks, Upload,
+    indexed_keys, rebuild,
 };
 use crate::command::*;
 use crate::store::{Kv, SimKv};
@@ -37,18 +38,17 @@ struct Backup {
     state: Vec<u8>,
     log: LogView,
     last_index: u64,
-    /// The steps whose packs the store has.
-    packs: Vec<AddPack>,
+    /// The packs that the store has.
+    packs: Vec<FoundPack>,
 }
 
 impl StoredPacks for Backup {
     fn list(&self) -> Result<Vec<Upload>, StoreFailure> {
-        Ok(self.packs.iter().flat_map(|add| &add.pack).map(|pack| (pack.id.term, pack.id.number)).collect())
+        Ok(self.packs.iter().map(|found| (found.pack.id.term, found.pack.id.number)).collect())
     }
 
-    fn describe(&self, upload: Upload) -> Result<Option<(Pack, Vec<PackedTopic>)>, StoreFailure> {
-        let mut packs = self.packs.iter().map(|add| (add.pack.clone().unwrap(), add.topics.clone()));
-        Ok(packs.find(|(pack, _)| (pack.id.term, pack.id.number) == upload))
+    fn describe(&self, upload: Upload) -> Result<Option<FoundPack>, StoreFailure> {
+        Ok(self.packs.iter().find(|found| (found.pack.id.term, found.pack.id.number) == upload).cloned())
     }
 }
 
@@ -216,17 +216,23 @@ fn all_records(log: &Log) -> Vec<(u64, RecordRef<'_>)> {
     all
 }
 
-fn steps_with_packs(log: &Log) -> Vec<AddPack> {
-    let commands = log.frames.iter().filter(|frame| frame.kind == FrameKind::Command);
-    let mut steps = Vec::new();
-    for frame in commands {
+/// Returns the packs that the log's steps have listed.
+fn packs_of(log: &Log) -> Vec<FoundPack> {
+    let records = all_records(log);
+    let mut packs = Vec::new();
+    for frame in log.frames.iter().filter(|frame| frame.kind == FrameKind::Command) {
         if let Command::ChangeHistory(change) = Command::decode(frame.at.index, frame.payload.clone()).unwrap()
-            && let Some(HistoryStep::Add(add)) = change.step
+            && let Some(HistoryStep::Add(AddPack { pack: Some(pack), topics, .. })) = change.step
         {
-            steps.push(add);
+            let (part, section) = (&topics[0], topics[0].sections[0]);
+            let earlier = records.iter().filter(|(index, _)| *index < frame.at.index).map(|(_, record)| record);
+            let mut of_topic = earlier.filter(|record| record.topic() == part.topic);
+            let first = of_topic.rfind(|record| record.queue_offset() as u64 == section.first).unwrap();
+            let first_positions = [(part.history, first.physical_offset() as u64)].into();
+            packs.push(FoundPack { pack, topics, first_positions });
         }
     }
-    steps
+    packs
 }
 
 fn check(log: &Log, original: &BrokerMachine, backup: &Backup, gaps: &[Range<u64>]) {
@@ -241,7 +247,10 @@ fn check(log: &Log, original: &BrokerMachine, backup: &Backup, gaps: &[Range<u64
         }
         let context = format!("{context}: {}/{queue}/{offset} of entry {index}", record.topic());
         let topic = restored.machine.tables().topic(record.topic());
-        if !is_in(gaps, *index) {
+        let is_packed = backup.packs.iter().flat_map(|found| &found.topics).any(|part| {
+            part.topic == record.topic() && part.sections.iter().any(|it| it.queue == queue && offset < it.end)
+        });
+        if is_packed || !is_in(gaps, *index) {
             restored.assert_has(record, &context);
         } else if is_covered && !names::is_waiting_topic(record.topic()) {
             assert!(restored.names(record) != topic.unwrap().remote_offsets(queue).contains(&offset), "{context}");
@@ -270,7 +279,7 @@ fn a_gap_costs_only_its_own_messages() {
     let (log, original) = workload();
     let last = log.last_index();
     for checkpoint in [2, last / 2, last] {
-        let backup = Backup { packs: steps_with_packs(&log), ..Backup::at(&log, checkpoint) };
+        let backup = Backup { packs: packs_of(&log), ..Backup::at(&log, checkpoint) };
         for (first, len) in (1..last).flat_map(|first| [1, 3, 12].map(|len| (first, len))) {
             check(&log, &original, &backup, &one_gap(first..last.min(first + len)));
         }

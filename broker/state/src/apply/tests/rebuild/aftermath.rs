@@ -6,7 +6,6 @@ use ledgermq_protocol::message::record;
 use super::super::super::BlindTime;
 use super::workload::{Leader, put_group, raise_level};
 use super::*;
-use crate::command::DeleteTopic;
 use crate::stamp::{Item, SendItem};
 use crate::wait::{self, Delay, Wait};
 
@@ -17,7 +16,7 @@ fn leader() -> Leader {
     leader
 }
 
-fn leader_without_history() -> Leader {
+pub(super) fn leader_without_history() -> Leader {
     let mut machine = new_machine();
     let mut leader = Leader { log: Log::born(&mut machine), machine };
     raise_level(&mut leader.log, &mut leader.machine, ACCOUNT_LEVEL);
@@ -26,26 +25,26 @@ fn leader_without_history() -> Leader {
     leader
 }
 
-fn begin_history(leader: &mut Leader) {
+pub(super) fn begin_history(leader: &mut Leader) {
     leader.force(HistoryStep::Begin("Kept".into()).into());
 }
 
 /// Returns the indexes of the entries that `write` appends.
-fn entries_of(leader: &mut Leader, write: impl FnOnce(&mut Leader)) -> Range<u64> {
+pub(super) fn entries_of(leader: &mut Leader, write: impl FnOnce(&mut Leader)) -> Range<u64> {
     let first = leader.log.last_index() + 1;
     write(leader);
     first..leader.log.last_index() + 1
 }
 
 /// Writes two messages, a pack, and two more messages.
-fn around_a_pack(leader: &mut Leader) {
+pub(super) fn around_a_pack(leader: &mut Leader) {
     leader.send("Kept", 0, 2);
     leader.pack();
     leader.send("Kept", 0, 2);
 }
 
 /// Returns the offsets of `Kept` that a reader gets from packs.
-fn read_from_packs(restored: &Restored) -> Vec<u64> {
+pub(super) fn read_from_packs(restored: &Restored) -> Vec<u64> {
     restored.assert_consistent("the history");
     let tables = restored.machine.tables();
     let topic = tables.topic("Kept").unwrap();
@@ -64,7 +63,7 @@ fn a_pack_whose_step_is_lost_is_listed_with_the_later_ones() {
     let gap = entries_of(&mut leader, around_a_pack);
     leader.send("Kept", 0, 2);
     leader.pack();
-    let backup = Backup { packs: steps_with_packs(&leader.log), ..Backup::at(&leader.log, checkpoint) };
+    let backup = Backup { packs: packs_of(&leader.log), ..Backup::at(&leader.log, checkpoint) };
     let restored = backup.restore(&one_gap(gap));
     assert_eq!((read_from_packs(&restored), restored.rebuilt.lost), (Vec::from_iter(0..6), Vec::new()));
 }
@@ -78,47 +77,10 @@ fn a_last_pack_brings_back_what_no_entry_tells_of() {
     let mut backup = Backup::at(&leader.log, checkpoint);
     leader.send("Kept", 0, 2);
     leader.pack();
-    backup.packs = steps_with_packs(&leader.log);
+    backup.packs = packs_of(&leader.log);
     let restored = backup.restore(&one_gap(gap));
     assert_eq!(read_from_packs(&restored), [0, 1]);
     assert_eq!(restored.rebuilt.tables.topic("Kept").unwrap().next_offset(0), 2, "the later pack is of the future");
-}
-
-/// A leader begins a history some time after the topic's creation, so a gap can hide that step too.
-#[test]
-fn a_pack_counts_although_the_beginning_of_its_history_is_lost() {
-    for has_later_pack in [false, true] {
-        let mut leader = leader_without_history();
-        leader.send("Kept", 0, 2);
-        let checkpoint = leader.log.last_index();
-        let gap = entries_of(&mut leader, |leader| {
-            begin_history(leader);
-            leader.send("Kept", 0, 2);
-            leader.pack();
-        });
-        leader.send("Other", 0, 1);
-        if has_later_pack {
-            leader.send("Kept", 0, 2);
-            leader.pack();
-        }
-        let backup = Backup { packs: steps_with_packs(&leader.log), ..Backup::at(&leader.log, checkpoint) };
-        let restored = backup.restore(&one_gap(gap));
-        assert_eq!((read_from_packs(&restored), restored.rebuilt.lost), (Vec::from_iter(0..4), Vec::new()));
-    }
-}
-
-#[test]
-fn a_new_topic_gets_no_pack_of_its_deleted_namesake() {
-    let mut leader = leader_without_history();
-    let checkpoint = leader.log.last_index();
-    let gap = entries_of(&mut leader, |leader| {
-        begin_history(leader);
-        around_a_pack(leader);
-    });
-    leader.propose(Item::Command(Command::DeleteTopic(DeleteTopic { topic: "Kept".into() })));
-    leader.put("Kept", 1, &[]);
-    let backup = Backup { packs: steps_with_packs(&leader.log), ..Backup::at(&leader.log, checkpoint) };
-    assert_eq!(backup.restore(&one_gap(gap)).rebuilt.tables.topic("Kept").unwrap().next_offset(0), 0);
 }
 
 #[test]
@@ -129,6 +91,21 @@ fn a_later_pack_counts_although_an_earlier_one_is_gone() {
     leader.send("Kept", 0, 2);
     leader.pack();
     let restored = Backup::at(&leader.log, checkpoint).restore(&one_gap(gap));
+    assert_eq!(read_from_packs(&restored), [2, 3]);
+    assert_eq!(restored.rebuilt.lost, [LostMessages { topic: "Kept".into(), queue: 0, offsets: 0..2 }]);
+}
+
+#[test]
+fn a_last_pack_counts_although_an_earlier_one_is_gone() {
+    let mut leader = leader();
+    let checkpoint = leader.log.last_index();
+    let gap = entries_of(&mut leader, |leader| {
+        around_a_pack(leader);
+        leader.pack();
+    });
+    leader.send("Other", 0, 1);
+    let backup = Backup { packs: packs_of(&leader.log).split_off(1), ..Backup::at(&leader.log, checkpoint) };
+    let restored = backup.restore(&one_gap(gap));
     assert_eq!(read_from_packs(&restored), [2, 3]);
     assert_eq!(restored.rebuilt.lost, [LostMessages { topic: "Kept".into(), queue: 0, offsets: 0..2 }]);
 }
