@@ -57,7 +57,7 @@ impl Rebuilder<'_> {
         Ok(self.machine.apply(frame)?)
     }
 
-    /// Gives the topics the state that the entry `index` expects, if a gap has hidden the one before.
+    /// Gives the topics the state that the entry `index` expects, if that entry follows a gap.
     pub(super) fn bridge_gap_before(&mut self, index: u64) -> Result<(), RebuildError> {
         let Some(mut gap) = self.gaps.last().filter(|gap| gap.indexes.end == index).cloned() else { return Ok(()) };
         // The checkpoint has the effects of the entries up to its own.

@@ -100,8 +100,8 @@ impl Rebuilder<'_> {
         Ok(())
     }
 
-    /// Whether the log has newer messages at the offsets of `part`. The pack then belongs to a topic
-    /// of the same name, whose deletion a gap hides.
+    /// Whether the log has newer messages at the offsets of `part`. The pack then belongs to a
+    /// topic of the same name, whose deletion a gap hides.
     fn would_hide_messages(&self, pack: &Pack, part: &PackedTopic) -> Result<bool, ApplyError> {
         let Some(live) = self.machine.live.topics.get(part.topic.as_str()) else { return Ok(false) };
         let holes = self.holes_of(live.topic.key());
@@ -118,7 +118,7 @@ impl Rebuilder<'_> {
         Ok(false)
     }
 
-    /// Returns the store's packs that may still be listed. The first call reads those without a row.
+    /// Returns the packs that may still be listed. The first call reads all that have no row.
     pub(super) fn found_packs(&mut self) -> Result<&mut BTreeMap<Upload, FoundPack>, RebuildError> {
         let found = match self.found_packs.take() {
             Some(found) => found,
@@ -199,7 +199,7 @@ impl Rebuilder<'_> {
         topic: &TopicKey,
         &Section { queue, first, end, .. }: &Section,
     ) -> Result<(), ApplyError> {
-        // The pack may be the only witness of a link's first offset, and of the queue's last messages.
+        // The pack may be the only witness of a link's first offset, and of the last messages.
         self.extend_queue(&topic.name, queue, first)?;
         self.extend_queue(&topic.name, queue, end)?;
         let holes = self.holes_of(topic);

@@ -1,4 +1,4 @@
-//! Topics and histories that a gap hides. A leader begins a history some time after its topic's creation.
+//! Topics and histories that a gap hides.
 
 use std::ops::ControlFlow;
 
@@ -33,7 +33,7 @@ fn create_and_pack(leader: &mut Leader) {
     leader.pack();
 }
 
-/// Restores the log without the entries of `hidden`. The checkpoint precedes them, and `later` follows.
+/// Restores the log without the entries of `hidden`, which lie between the checkpoint and `later`.
 fn restore_without(mut leader: Leader, hidden: Entries, later: Entries) -> Restored {
     let checkpoint = leader.log.last_index();
     let gap = entries_of(&mut leader, hidden);
@@ -195,7 +195,7 @@ fn a_history_that_the_gap_has_ended_gives_way_to_the_next() {
     assert_eq!(read_from_packs(&restore_without(leader, hidden, send_to_another_topic)), Vec::from_iter(0..6));
 }
 
-/// The gap may hide a deletion of the log's messages, or else their pack is lost. In doubt they stay.
+/// The gap may hide a deletion of the log's messages, or their pack is lost. In doubt they stay.
 #[test]
 fn a_pack_that_skips_messages_of_the_log_stays_for_an_extraction() {
     let mut leader = leader_without_history();
