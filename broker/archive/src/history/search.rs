@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
-use ledgermq_state::apply::indexed_keys;
+use ledgermq_state::apply::{HistoryQueue, indexed_keys};
 use ledgermq_state::command::Pack;
 
 use super::bucket::Part;
@@ -70,6 +70,15 @@ impl Reader {
             }
         }
         not_found
+    }
+
+    /// Returns a log position after the message at `offset`, or 0 if no pack has that message.
+    ///
+    /// # Errors
+    /// The list of packs cannot be read.
+    pub fn position_after(&self, queue: HistoryQueue, offset: u64) -> Result<u64, HistoryError> {
+        let Some(section) = self.rows.section(queue, offset)? else { return Ok(0) };
+        Ok(self.rows.pack_of(&section)?.map_or(0, |pack| pack.last_pos + 1))
     }
 
     /// Visits the records that match `query`, newest first, until `visit` breaks. If too many packs

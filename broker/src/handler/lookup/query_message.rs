@@ -10,12 +10,13 @@
 //! Every replica serves queries from its applied state. The leader's response covers all messages
 //! acknowledged before the query. Results are sorted newest first, as in RocketMQ.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ledgermq_archive::history::KeyQuery;
+use ledgermq_archive::history::{HistoryError, KeyQuery, Reader};
 use ledgermq_dledger::LogPos;
 use ledgermq_dledger::log::view::ViewError;
 use ledgermq_protocol::message::id::parse_offset_id;
@@ -25,7 +26,9 @@ use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::pull::{QueryMessage, QueryMessageResponse, index_type};
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::retention::UNSEARCHED_REMARK;
+use ledgermq_state::apply::HistoryQueue;
 use ledgermq_state::stamp::{Refusal, unreadable};
+use ledgermq_state::tables::Topic;
 use tokio::sync::Semaphore;
 
 use super::shown_host::{shown_host, with_host};
@@ -220,8 +223,18 @@ impl Search {
 
     fn in_history(&mut self, history: u64, end_pos: u64) -> Result<(), Refusal> {
         let (replica, key) = (Arc::clone(&self.replica), self.query.key.clone());
-        let query = KeyQuery { history, key: &key, stored_ms: self.query.begin_ms..=self.query.end_ms, end_pos };
-        match history::look_up(&replica, |reader| reader.with_key(&query, &mut |record| self.examine(record))) {
+        let Some(topic) = replica.tables().topic(&self.query.topic) else { return Ok(()) };
+        let stored_ms = self.query.begin_ms..=self.query.end_ms;
+        let found_in_log = HashSet::<i64>::from_iter(self.found.records.iter().filter_map(position_of));
+        let search = |reader: &Reader| {
+            // After a restore, packs may fill a gap in the log. The key index lacks their messages.
+            let end_pos = end_pos.max(remote_end_pos(reader, history, &topic)?);
+            reader.with_key(&KeyQuery { history, key: &key, stored_ms, end_pos }, &mut |record| {
+                let is_repeat = position_of(&record).is_some_and(|position| found_in_log.contains(&position));
+                if is_repeat { ControlFlow::Continue(()) } else { self.examine(record) }
+            })
+        };
+        match history::look_up(&replica, search) {
             Ok(None) => {}
             Ok(Some(end_ms)) => self.found.omission = Some(format!("{UNSEARCHED_REMARK}{end_ms}")),
             Err(refusal) if self.found.records.is_empty() => return Err(refusal),
@@ -248,6 +261,21 @@ impl Search {
         let Matches { records, strangers, omission, .. } = &self.found;
         records.len() >= self.query.messages_max || *strangers >= COLLISIONS_MAX || omission.is_some()
     }
+}
+
+fn position_of(record: &Bytes) -> Option<i64> {
+    RecordRef::decode(record).ok().map(|record| record.physical_offset())
+}
+
+/// Returns a log position after all messages that only the topic's history has.
+fn remote_end_pos(reader: &Reader, history: u64, topic: &Topic) -> Result<u64, HistoryError> {
+    let mut end_pos = 0;
+    for queue in 0..topic.queue_count() {
+        if let Some(last) = topic.remote_offsets(queue).next_back() {
+            end_pos = end_pos.max(reader.position_after(HistoryQueue { history, queue }, last)?);
+        }
+    }
+    Ok(end_pos)
 }
 
 /// Reads the record at a position from the key index. Returns `None` if retention has deleted it.
