@@ -155,7 +155,14 @@ async fn cut(reader: &mut Reader, source: &Source, time_ms: Option<u64>) -> Resu
         }
         (error, _) => with_advice(error),
     })?;
-    if time_ms.is_some_and(|time_ms| time_ms.saturating_sub(cut.reached_ms) > USUAL_SHORTFALL_MS) {
+    let shortfall_ms = time_ms.map_or(0, |time_ms| time_ms.saturating_sub(cut.reached_ms));
+    if let Some(gap) = reader.gap_after(cut).filter(|_| shortfall_ms > 0) {
+        note(format_args!(
+            "warning: {} is complete only until {} UTC, because {gap}: a later --time may bring more",
+            source.card.name,
+            written(cut.reached_ms)
+        ));
+    } else if shortfall_ms > USUAL_SHORTFALL_MS {
         note(format_args!(
             "warning: {} is surely complete only until {} UTC. Its backup ends there, or lacks the times of the next \
              entries: a later --time may bring more",

@@ -131,6 +131,12 @@ fn warn_of_hidden_losses(name: &str, Refounded { blind_times_ms, quiet_topics, .
             written(*to_ms)
         ));
     }
+    if !blind_times_ms.is_empty() {
+        note(format_args!(
+            "warning: in {name}, the changes of that time may be undone. Deleted messages may be back, and a longer \
+             retention may be lost: repeat those changes while retention is paused"
+        ));
+    }
     if !quiet_topics.is_empty() {
         let (named, others) = quiet_topics.split_at(quiet_topics.len().min(TOPICS_NAMED_MAX));
         let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };

@@ -52,6 +52,13 @@ impl Reader {
         self.losses.iter().cloned().chain(lost_end).collect()
     }
 
+    /// Names the lost entries that follow `cut`. Their times are lost with them.
+    pub fn gap_after(&self, cut: Cut) -> Option<String> {
+        let next = cut.index + 1;
+        let gap = self.inventory.first_gap(next, self.inventory.declared_index());
+        gap.filter(|gap| gap.contains(&next)).map(|gap| describe_gap(&gap))
+    }
+
     /// Says what the log up to `cut` lacks, as far as the names of the objects show that.
     pub fn lack(&self, cut: Cut) -> Option<String> {
         self.inventory.base_for(cut.index).err()

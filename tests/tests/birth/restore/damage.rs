@@ -9,7 +9,9 @@ use ledgermq_tests::program;
 use ledgermq_tests::site::Site;
 use ledgermq_tests::store::TestStore;
 
-use super::steps::{await_backup, await_output, destroy, empty_site, restore_command, start_restored, store_lines};
+use super::steps::{
+    await_backup, await_output, destroy, empty_site, now_ms, restore_command, start_restored, store_lines,
+};
 use super::{objects, send_fillers};
 use crate::birth::{ONE_GROUP, empty};
 
@@ -155,8 +157,9 @@ fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
     let labels = ["order-0-000", "order-0-001", "order-0-002"];
     for topic in TOPICS {
         site.run(&["admin", "topic", "create", topic, "--queues", "1", "--retention", "365d"])?;
-        site.run(&[&["produce", "-t", topic], &labels[..]].concat())?;
+        site.run(&[&["produce", "-t", topic, "--key", "lost"], &labels[..]].concat())?;
     }
+    let in_gap_ms = now_ms().to_string();
     // The leader packs only full segments.
     send_fillers(&site, 3_000)?;
     await_that("both topics are packed", PATIENCE, || {
@@ -172,7 +175,10 @@ fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
     lost_pieces.iter().try_for_each(std::fs::remove_file)?;
 
     let copy = empty_site(&site, &[7], &lines)?;
+    let said = program::words(&program::output(&mut restore_command(&copy, 7, &["--dry-run", "--time", &in_gap_ms])?)?);
+    assert!(said.contains("because the backup lacks the entries"), "{said}");
     let said = program::words(&program::output(&mut restore_command(&copy, 7, &["--rehearsal"])?)?);
+    assert!(said.contains("repeat those changes"), "{said}");
     start_restored(&copy).with_context(|| said.clone())?;
     // The leader follows the whole catalogue before this order is done.
     await_output(&copy, &["admin", "subscription", "set", "billing", "--tries", "5"], |_| true)?;
@@ -182,6 +188,8 @@ fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
         assert!(shown.contains("forever"), "{shown}");
         let restored = labels_in(&copy.run(&["consume", "-t", topic])?);
         assert_eq!(Vec::from_iter(restored), labels, "{topic}: {said}");
+        let found = copy.run(&["admin", "message", "find", "lost", "-t", topic, "--json"])?;
+        assert_eq!(found.matches("order-0-").count(), labels.len(), "{found}");
     }
     Ok(())
 }
