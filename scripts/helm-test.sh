@@ -237,6 +237,7 @@ until_done "HAProxy to find the pods' new addresses" uses_stable_addresses admin
 nothing_is_lost "upgraded in $((SECONDS - from)) s without a failed send"
 
 before=$(uids 0 1 2)
+working_revision=$(helm get metadata ledgermq | sed -n 's/^REVISION: //p')
 quietly upgrade --set 'settings=retension_ms = "1h"' && fail "an upgrade began with a misspelt setting"
 says "retention_ms" check_log || fail "the upgrade's check does not name the key that was meant"
 [ "$(uids 0 1 2)" = "$before" ] || fail "a misspelt setting has restarted a pod"
@@ -246,7 +247,7 @@ says retension_ms field pod/ledgermq-0 .metadata.annotations && fail "an old pod
 # The manual warns of this case, and promises that a rollback repairs it.
 kubectl delete pod ledgermq-1 >/dev/null
 until_done "the deleted pod to return with the bad setting" says "retension_ms" kubectl logs ledgermq-1
-helm rollback ledgermq 4 >/dev/null
+helm rollback ledgermq "$working_revision" >/dev/null
 rolled_out
 nothing_is_lost "a misspelt setting was refused, then forced on two pods, and rolled back"
 
