@@ -12,7 +12,7 @@ use super::outlook::Sighting;
 use super::{FoundPack, RebuildError, Rebuilder};
 use crate::command::{HISTORY_LEVEL, PackedTopic};
 
-/// What the packs say of one history, seen from one gap.
+/// A summary of one history's packs, and of their place relative to one gap.
 #[derive(Default)]
 pub(super) struct PackedHistory {
     /// The Raft index that began the history.
