@@ -1,6 +1,6 @@
 //! A checkpoint of a running replica's state, made on request for a backup.
 //!
-//! Unlike a snapshot, an export never holds the log back. [`crate::log::import`] is its reverse.
+//! Unlike a snapshot, an export never holds the log back. `dledger/restore` is its reverse.
 
 use std::sync::Arc;
 

@@ -67,9 +67,10 @@ use crate::types::{FrameKind, FramePos, GroupId, LogPos, RaftId};
 pub use change::{ChangeError, MemberChange, PROMOTE_LAG_MAX, StepError};
 pub use gathering::ROUND_INTERVAL_MAX;
 pub use measures::{ElectionReason, Measures};
+pub use members::at_birth;
+pub(crate) use members::encode as encode_members;
 pub use members::{ADDRESS_MAX, MEMBERS_MAX};
-pub(crate) use members::{at_birth, encode as encode_members};
-pub(crate) use offline::membership_after;
+pub use offline::membership_after;
 pub use outputs::{
     ApplyTask, CheckpointOrder, Clock, GroupError, Outputs, PullOrder, ReadError, ReadTicket, Restore, WriteTask,
 };

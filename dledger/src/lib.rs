@@ -24,7 +24,7 @@
 //! plain                         the hooks of an application that appends its records unchanged
 //! node                          starts the threads, and opens and closes groups in them
 //! handle, raft_loop             the interface of a running group, and the thread that drives Raft
-//! export, imported              a checkpoint for a backup; the log that a restore has downloaded
+//! export                        a checkpoint for a backup, which `dledger/restore` imports
 //! replica, inspect              open the files of a replica: to run it, or to examine it
 //! apply, log_io, scrub          the threads that apply, write and verify the log
 //! transport, snapshot_worker    move messages and snapshots between nodes
@@ -51,7 +51,6 @@ pub mod fs;
 pub mod group;
 mod handle;
 mod histogram;
-mod imported;
 mod inbox;
 pub mod inspect;
 pub mod log;
@@ -81,7 +80,6 @@ pub use group::status::{GroupStatus, PeerStatus};
 pub use group::{GroupClock, ReadError, Role, RoleView, StandbyLag, Standing, Unfit};
 pub use handle::{GroupHandle, PROPOSAL_BYTES_MAX};
 pub use histogram::{Distribution, Histogram};
-pub use imported::{ImportedError, ImportedLog};
 pub use node::{
     COPY_RATE_DEFAULT, COPY_RATE_MIN, GroupSetup, Groups, Layer, MemberAddress, Node, NodeConfig, NodeError,
 };

@@ -10,10 +10,8 @@
 
 pub mod costs;
 pub mod doubts;
-pub(crate) mod fillers;
 pub mod frame;
 mod freeing;
-pub mod import;
 pub mod index;
 pub(crate) mod install;
 pub mod lineage;
@@ -38,6 +36,7 @@ pub use index::SparseIndex;
 pub use lineage::{Lineage, Origin};
 pub use meta::{FirstFrame, GroupFormat, Identity, Member, Meta, MetaError, MetaFile};
 pub use recovery::{RecoveredLog, RecoveryError, TailState, recover};
+pub use scan::intact_prefix;
 pub use segment::SegmentSupply;
 pub use view::{LogView, ViewError};
 pub use writer::{LogWriter, MetaWrite, WriteJob};

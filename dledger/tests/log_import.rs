@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use ledgermq_dledger::fs::Fs;
 use ledgermq_dledger::fs::sim::SimFs;
-use ledgermq_dledger::log::import::{Import, ImportError};
 use ledgermq_dledger::log::manifest::Manifest;
 use ledgermq_dledger::log::{FirstFrame, Layout, LogView};
-use ledgermq_dledger::{Frame, FrameKind, ImportedLog, Membership, inspect};
+use ledgermq_dledger::{Frame, FrameKind, LogPos, Membership, inspect};
+use ledgermq_dledger_restore::{Import, ImportError, ImportedLog};
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -98,6 +98,36 @@ proptest! {
         log.close(1).unwrap();
         let verified = inspect::verify(&fs, Path::new(DIR)).unwrap();
         prop_assert_eq!((verified.first.0, verified.tail), (2, imported.last().unwrap().at));
+    }
+
+    /// No later frame may get a position at which a pack has a message of the lost end.
+    #[test]
+    fn fillers_extend_a_log_over_any_index_and_position(
+        lengths in lengths(),
+        kept in 1..40u64,
+        (index, pos) in (0..400u64, 0..10 * SMALL),
+    ) {
+        let source = written(&entries(&lengths));
+        let kept = kept.min(lengths.len() as u64);
+        let (fs, mut import) = begin(&source, kept);
+        add(&mut import, &source, 1, kept);
+        import.finish(Uuid::nil()).unwrap();
+
+        let mut log = ImportedLog::open(&fs, Path::new(DIR)).unwrap();
+        log.extend_over(index, LogPos(pos)).unwrap();
+        let extended = frames(log.view());
+        let (intact, added) = extended.split_at(kept as usize);
+        let covers = |frame: &Frame| frame.at.index >= index && frame.at.end().0 > pos;
+        prop_assert_eq!(intact, &frames(&source)[..kept as usize]);
+        prop_assert!(added.iter().all(Frame::is_filler) && covers(extended.last().unwrap()));
+        prop_assert!(!added.iter().rev().skip(1).any(covers), "a filler is needless");
+
+        if !added.is_empty() {
+            log.forbid_replay().unwrap();
+        }
+        let last = log.last();
+        log.close(1).unwrap();
+        prop_assert_eq!(inspect::verify(&fs, Path::new(DIR)).unwrap().tail, last);
     }
 }
 

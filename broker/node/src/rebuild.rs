@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use ledgermq_archive::history::{Bucket, UploadedPacks};
 use ledgermq_catalogue::{Item, RetentionNote};
-use ledgermq_dledger::ImportedError;
 use ledgermq_dledger::fs::{Fs, OsFs};
 use ledgermq_dledger::log::MetaFile;
+use ledgermq_dledger_restore::ImportedError;
 use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
-use ledgermq_state::apply::{self, MachineConfig, RebuildError, Rebuilt, Reopen};
+use ledgermq_state::apply::{self, LostEnd, MachineConfig, RebuildError, Rebuilt, Reopen};
 use ledgermq_state::command::{Command, ItemNote, NotedChange};
 use ledgermq_state::store::{Kv, RocksBudget, RocksKv};
 use ledgermq_state::tables::Tables;
@@ -19,6 +19,7 @@ use ledgermq_state::tables::Tables;
 pub(crate) fn rebuild(
     dir: &Path,
     bucket: &dyn Bucket,
+    lost_end: Option<LostEnd>,
     pause_index: u64,
     at_pause: impl FnOnce(&Tables),
 ) -> Result<Rebuilt, RebuildError> {
@@ -28,7 +29,7 @@ pub(crate) fn rebuild(
         Ok((kv, MachineConfig::new(dir.join("cq"))))
     });
     let source = MetaFile::peek(&fs, dir).map_err(ImportedError::from)?.identity.group;
-    apply::rebuild(&fs, dir, &open_store, &UploadedPacks::new(bucket, source), pause_index, at_pause)
+    apply::rebuild(&fs, dir, &open_store, &UploadedPacks::new(bucket, source), lost_end, pause_index, at_pause)
 }
 
 /// Returns the commands that note each guessed retention as an operator's change. The leader would

@@ -10,13 +10,13 @@ use ledgermq_archive::history::{BlockingStore, missing_history};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig, NodeIdentity};
 use ledgermq_dledger::fs::{Fs, OsFs};
-use ledgermq_dledger::log::import::IMPORTED_ID;
+use ledgermq_dledger::log::meta::IMPORTED_ID;
 use ledgermq_dledger::log::{MetaFile, meta};
 use ledgermq_dledger::salvage::{self, NewGroup, SalvageError};
 use ledgermq_dledger::{FramePos, RaftId};
 use ledgermq_placement::rejoined_id;
 use ledgermq_security::whole_file::{self, Readers};
-use ledgermq_state::apply::{BlindTime, LostMessages, RebuildError, Rebuilt};
+use ledgermq_state::apply::{BlindTime, LostEnd, LostMessages, RebuildError, Rebuilt};
 use ledgermq_state::command::{Command, Fork, NoteRestore};
 use ledgermq_state::resume::{self, Positions, QueueEnd};
 use ledgermq_state::store::RocksBudget;
@@ -45,6 +45,10 @@ pub struct RestoreFolder {
 pub struct Ending {
     /// The entry whose consumer offsets count. `None` means the last entry.
     pub offsets_index: Option<u64>,
+    /// The lost entries after the log, of which packs may have messages.
+    pub lost_end: Option<LostEnd>,
+    /// The time up to which those entries reach, in ms since 1970, or 0.
+    pub lost_until_ms: u64,
     /// What the account records.
     pub note: NoteRestore,
 }
@@ -169,16 +173,16 @@ impl RestoreFolder {
         let at_pause = |tables: &Tables| {
             (earlier, paused_index) = (ending.offsets_index.map(|_| Positions::of(tables)), tables.applied_index());
         };
-        let rebuilt = rebuild(&setup.dir, &bucket, pause_index, at_pause)?;
-        let blind_times_ms = blind_times_ms(&rebuilt, &ending.note);
-        let mut note = ending.note;
-        note.gaps_from_ms = blind_times_ms.iter().map(|(from_ms, _)| *from_ms).min().unwrap_or(0);
-        note.gaps_to_ms = blind_times_ms.iter().map(|(_, to_ms)| *to_ms).max().unwrap_or(0);
-        let fs: Arc<dyn Fs> = Arc::new(OsFs);
-        // Only a group that returns into its living cluster can meet its old replicas.
+        let (mut note, fs) = (ending.note, Arc::new(OsFs) as Arc<dyn Fs>);
+        // Only a group that returns into its living cluster can meet its old replicas. The rebuild
+        // may add fillers, whose entries those replicas must not take for restored.
         if rejoined_id(new.id.0) == new.id.0 && !new.origin.is_copy {
             note.fork = Some(fork_of(&fs, &setup.dir).map_err(SurvivorError::from)?);
         }
+        let rebuilt = rebuild(&setup.dir, &bucket, ending.lost_end, pause_index, at_pause)?;
+        let blind_times_ms = blind_times_ms(&rebuilt, note.complete_until_ms.max(ending.lost_until_ms));
+        note.gaps_from_ms = blind_times_ms.iter().map(|(from_ms, _)| *from_ms).min().unwrap_or(0);
+        note.gaps_to_ms = blind_times_ms.iter().map(|(_, to_ms)| *to_ms).max().unwrap_or(0);
         let mut commands = notes_on_guessed_retentions(&rebuilt);
         commands.extend(resume::closing_commands(&rebuilt.tables, earlier.as_ref(), note));
         let new = NewGroup { commands: commands.iter().map(Command::encode).collect(), ..new };
@@ -198,6 +202,12 @@ impl RestoreFolder {
         }
         for topic in &rebuilt.guessed_topics {
             warnings.push(format!("the settings of the topic {topic} were in a gap: check them"));
+        }
+        for topic in &rebuilt.extractable_topics {
+            warnings.push(format!(
+                "the store may have messages of {topic} from a gap that the restore cannot put back: copy them with \
+                 `ledgermq admin backup extract -t {topic}` within store.backup_keep_ms"
+            ));
         }
         let queue_ends = resume::queue_ends(&rebuilt.tables);
         let mut quiet_topics = Vec::from_iter(queue_ends.iter().map(|end| end.topic.clone()));
@@ -259,9 +269,9 @@ fn fork_of(fs: &Arc<dyn Fs>, dir: &Path) -> Result<Fork, SalvageError> {
 }
 
 /// Returns the times around each gap after the checkpoint. Without a later message, a gap reaches
-/// to the end of the backup.
-fn blind_times_ms(rebuilt: &Rebuilt, note: &NoteRestore) -> Vec<(u64, u64)> {
-    let bounds = |time: &BlindTime| (time.from_ms, time.to_ms.unwrap_or(note.complete_until_ms).max(time.from_ms));
+/// to `end_ms`.
+fn blind_times_ms(rebuilt: &Rebuilt, end_ms: u64) -> Vec<(u64, u64)> {
+    let bounds = |time: &BlindTime| (time.from_ms, time.to_ms.unwrap_or(end_ms).max(time.from_ms));
     rebuilt.blind_times.iter().map(bounds).collect()
 }
 

@@ -52,9 +52,9 @@ pub use consume_queue::{ConsumeQueues, QueueError, UNIT_LEN, UNITS_PER_READ_MAX,
 pub use key_index::KeyIndex;
 pub use link::{CopiedRecord, copied_records};
 pub use machine::{BrokerMachine, MachineConfig, indexed_keys, unit_for};
-pub use pack_rows::{DeadPack, HistoryQueue, ListedSection, PackRows};
+pub use pack_rows::{DeadPack, HistoryQueue, ListedSection, PackLimit, PackRows};
 pub use rebuild::{
-    BlindTime, FoundPack, LostMessages, RebuildError, Rebuilt, StoreFailure, StoredPacks, Upload, rebuild,
+    BlindTime, FoundPack, LostEnd, LostMessages, RebuildError, Rebuilt, StoreFailure, StoredPacks, Upload, rebuild,
 };
 pub use recovery::OpenError;
 pub use round::{ApplyObserver, QueueAdvance, Round};

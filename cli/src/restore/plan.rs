@@ -10,7 +10,9 @@ use ledgermq_bootstrap::config::MEMBERS_MAX;
 use ledgermq_commands::terminal::{grouped, note, table};
 use ledgermq_dledger::GroupId;
 use ledgermq_dledger::log::Origin;
+use ledgermq_node::restore::Ending;
 use ledgermq_placement::{rejoined_id, restored_id};
+use ledgermq_state::apply::LostEnd;
 use ledgermq_state::command::NoteRestore;
 use ledgermq_state::trail::CLOCK_MARGIN_MS;
 use serde::{Deserialize, Serialize};
@@ -29,6 +31,8 @@ pub(super) struct Plan {
     pub(super) groups: Vec<GroupPlan>,
     /// Names the new owners in the store.
     pub(super) reign: Uuid,
+    /// The time to go back to. `None` means the backup's end.
+    time_ms: Option<u64>,
     restored_ms: u64,
     is_rehearsal: bool,
     /// Whether the groups that go on running must take their consumers back.
@@ -42,6 +46,10 @@ pub(super) struct GroupPlan {
     /// The id under which the store has the backup.
     pub(super) source: Uuid,
     pub(super) cut: Cut,
+    /// The last one of the lost entries that follow `cut`.
+    last_lost_index: Option<u64>,
+    /// The time up to which the backup has reached, with those entries.
+    last_ms: u64,
     /// The entry whose consumer offsets count, if that is not the last one.
     pub(super) offsets_at: Option<Cut>,
     /// The entry of the checkpoint. A living cluster adds checkpoints while the seeds download.
@@ -68,6 +76,8 @@ impl Plan {
                     name: source.card.name,
                     source: source.id,
                     cut,
+                    last_lost_index: reader.last_lost_index(cut),
+                    last_ms: source.last_ms,
                     offsets_at: None,
                     state_index: cut.index,
                     shortfalls: reader.shortfalls(cut, wanted.time_ms),
@@ -87,12 +97,25 @@ impl Plan {
             group.state_index = reader.state_index(group.cut.index, group.offsets_at.unwrap_or(group.cut).index)?;
         }
         let (is_rehearsal, rewinds_others) = (args.rehearsal, wanted.group.is_some() && !args.keep_offsets);
-        Ok(Plan { cluster_id, groups, reign: Uuid::new_v4(), restored_ms, is_rehearsal, rewinds_others })
+        let (reign, time_ms) = (Uuid::new_v4(), wanted.time_ms);
+        Ok(Plan { cluster_id, groups, reign, time_ms, restored_ms, is_rehearsal, rewinds_others })
     }
 
     /// Returns the new id of each broker name.
     pub(super) fn owners(&self) -> BTreeMap<String, Uuid> {
         self.groups.iter().map(|group| (group.name.clone(), group.id)).collect()
+    }
+
+    pub(super) fn ending_of(&self, group: &GroupPlan) -> Ending {
+        let until_ms = self.time_ms.unwrap_or(u64::MAX);
+        let lost_end = group.last_lost_index.map(|last_index| LostEnd { last_index, until_ms });
+        let lost_until_ms = if lost_end.is_some() { group.last_ms.min(until_ms) } else { 0 };
+        Ending {
+            offsets_index: group.offsets_at.map(|it| it.index),
+            lost_end,
+            lost_until_ms,
+            note: self.note_of(group),
+        }
     }
 
     pub(super) fn note_of(&self, group: &GroupPlan) -> NoteRestore {
@@ -158,9 +181,12 @@ async fn cut(reader: &mut Reader, source: &Source, time_ms: Option<u64>) -> Resu
     let shortfall_ms = time_ms.map_or(0, |time_ms| time_ms.saturating_sub(cut.reached_ms));
     if let Some(gap) = reader.gap_after(cut).filter(|_| shortfall_ms > 0) {
         note(format_args!(
-            "warning: {} is complete only until {} UTC, because {gap}: a later --time may bring more",
+            "warning: {} is complete only until {} UTC, because the backup lacks the entries {} to {}: a later --time \
+             may bring more",
             source.card.name,
-            written(cut.reached_ms)
+            written(cut.reached_ms),
+            gap.start(),
+            gap.end()
         ));
     } else if shortfall_ms > USUAL_SHORTFALL_MS {
         note(format_args!(

@@ -7,7 +7,7 @@ use ledgermq_bootstrap::config::{GroupIdentity, MemberConfig, NodeIdentity, Seed
 use ledgermq_commands::terminal::{note, say};
 use ledgermq_dledger::salvage::NewGroup;
 use ledgermq_dledger::{GroupId, MemberInfo};
-use ledgermq_node::restore::{Ending, Refounded, RestoreFolder};
+use ledgermq_node::restore::{Refounded, RestoreFolder};
 use ledgermq_state::apply::LostMessages;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
@@ -78,7 +78,7 @@ impl Replica<'_> {
         let config = self.seeded.resolve(&NodeIdentity { groups: vec![self.entry(1)], ..node.clone() })?;
         let (id, origin, members) = (GroupId(group.id), plan.origin_of(group), self.members.clone());
         let new = NewGroup { id, origin, members, commands: Vec::new() };
-        let ending = Ending { offsets_index: group.offsets_at.map(|it| it.index), note: plan.note_of(group) };
+        let ending = plan.ending_of(group);
         let refound = || self.folder.refound((&config, &config.groups[0]), (new, self.own), ending, self.store);
         let refounded = block_in_place(refound).with_context(|| format!("cannot restore {name}"))?;
         for LostMessages { topic, queue, offsets } in &refounded.lost {

@@ -95,7 +95,7 @@ pub(super) fn take_in(membership: &mut Membership, told: Vec<(RaftId, MemberInfo
 
 /// Returns the membership with which a group is created. Addresses are added by the first
 /// membership change.
-pub(crate) fn at_birth(members: &[Member]) -> Membership {
+pub fn at_birth(members: &[Member]) -> Membership {
     let info = |replica| MemberInfo { replica, ..MemberInfo::default() };
     let mut voters: Vec<RaftId> = members.iter().map(|member| member.raft_id).collect();
     voters.sort_unstable();

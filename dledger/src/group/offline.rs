@@ -5,13 +5,13 @@ use raft::{Config, RawNode};
 
 use super::members::{self, conf_state_membership};
 use crate::entry;
-use crate::log::import::IMPORTED_ID;
 use crate::log::manifest::conf_state;
+use crate::log::meta::IMPORTED_ID;
 use crate::seam::Membership;
 use crate::types::Frame;
 
 /// Returns the membership that a running replica has after the change in `frame`.
-pub(crate) fn membership_after(before: Membership, frame: &Frame) -> Result<Membership, String> {
+pub fn membership_after(before: Membership, frame: &Frame) -> Result<Membership, String> {
     let entry = entry::entry_of_frame(frame).map_err(|error| error.to_string())?;
     let (change, told) = (entry::conf_change(&entry)?, members::decode(&entry.context)?);
     let storage = MemStorage::new_with_conf_state(conf_state(&before));

@@ -36,6 +36,9 @@ const LEVEL_AT: usize = 80;
 /// log.
 pub const BIRTH_MEMBERS_MAX: usize = 16;
 
+/// The Raft id of an imported replica. No member has an id this high.
+pub const IMPORTED_ID: RaftId = 1 << 48;
+
 /// Name of the meta file in a group's folder.
 pub const FILE_NAME: &str = "meta";
 
@@ -446,7 +449,7 @@ impl MetaFile {
     /// Atomically replaces the file, which must not be open, with one that has `meta` in both
     /// slots. An identity must be changed this way: a crash between two slot writes would leave
     /// slots of different replicas.
-    pub(crate) fn replace(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<(), MetaError> {
+    pub fn replace(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<(), MetaError> {
         let replaced = write_whole(fs, dir, meta).map(drop);
         replaced.map_err(|source| MetaError::Io { path: dir.join(FILE_NAME), source })
     }

@@ -169,7 +169,7 @@ pub(crate) fn recover_download(
 }
 
 /// Like [`recover`], but opens the files read-only and syncs nothing. Used by the offline tools.
-pub(crate) fn recover_offline(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<RecoveredLog, RecoveryError> {
+pub fn recover_offline(fs: &Arc<dyn Fs>, dir: &Path, meta: &Meta) -> Result<RecoveredLog, RecoveryError> {
     recover_with(fs, dir, meta, Purpose::Offline)
 }
 

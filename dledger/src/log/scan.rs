@@ -280,7 +280,7 @@ pub(super) fn follows(layout: &Layout, header: &Header, pos: LogPos, prev: &Fram
 
 /// Verifies the frames at the start of `bytes` that follow `prev` within one segment, up to the
 /// index `to`. Returns their length in bytes and the last of them, or 0 and `prev`.
-pub(super) fn intact_prefix(layout: &Layout, mut prev: FramePos, bytes: &[u8], to: u64) -> (usize, FramePos) {
+pub fn intact_prefix(layout: &Layout, mut prev: FramePos, bytes: &[u8], to: u64) -> (usize, FramePos) {
     let mut len = 0;
     while prev.index < to
         && let Ok(header) = Header::decode(&bytes[len..])

@@ -29,7 +29,7 @@ pub(crate) const STATE_DIR: &str = "state";
 
 /// Returns the name of the folder (`gen-<n>`) that holds this generation of the state machine's
 /// files. A new generation starts when the state is discarded or replaced by a snapshot.
-pub(crate) fn generation_name(generation: u64) -> String {
+pub fn generation_name(generation: u64) -> String {
     format!("gen-{generation}")
 }
 

@@ -185,7 +185,7 @@ impl LogView {
     }
 
     /// Creates a view of a log that has no writer, for the offline tools.
-    pub(crate) fn offline(dir: &Path, meta: &Meta, recovered: RecoveredLog) -> io::Result<LogView> {
+    pub fn offline(dir: &Path, meta: &Meta, recovered: RecoveredLog) -> io::Result<LogView> {
         let layout = meta.format.layout();
         let segments = recovered
             .segments

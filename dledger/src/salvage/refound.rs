@@ -11,7 +11,7 @@ use raft::eraftpb::ConfChangeType;
 
 use super::{EntryId, SalvageError, TERM_JUMP, apply_up_to, close_with, closing_entries, offline, removals, step};
 use crate::fs::Fs;
-use crate::log::import::IMPORTED_ID;
+use crate::log::meta::IMPORTED_ID;
 use crate::log::{Doubts, Identity, Lineage, LogView, Meta, MetaFile, Origin};
 use crate::replica::{self, Replica};
 use crate::seam::{MemberInfo, Stamper, StateMachine};
@@ -63,7 +63,7 @@ pub fn apply_log<S: Stamper, M: StateMachine>(
     close_with(opened, meta, Vec::new()).map(drop).map_err(SalvageError::io(dir))
 }
 
-/// Replaces the members of the [imported](crate::log::import) or [detached](detach) replica in
+/// Replaces the members of the imported or [detached](detach) replica in
 /// `dir`, and makes it the member at position `own` of `group`. Returns the first member's Raft ID,
 /// and the last entry.
 ///

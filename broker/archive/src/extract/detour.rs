@@ -86,7 +86,7 @@ impl Reading<'_> {
             if blocks.iter().any(Option::is_none) {
                 self.report_damage(known, detour);
             }
-            blocks.iter().flatten().for_each(|block| self.take_block(block, detour));
+            blocks.iter().flatten().for_each(|block| self.take_block(known, block, detour));
             detour.block = run.last().map_or(detour.block, |it| it.number + 1);
             if self.is_full() {
                 return Ok(Break(End::OfPage));
@@ -95,11 +95,12 @@ impl Reading<'_> {
         Ok(Continue(()))
     }
 
-    fn take_block(&mut self, block: &Block, detour: &mut Detour) {
+    fn take_block(&mut self, known: &KnownPack, block: &Block, detour: &mut Detour) {
         let topic = self.topic;
         for record in records(block).filter(|record| record.topic() == topic) {
+            let (pos, store_ms) = (record.physical_offset() as u64, record.store_timestamp_ms() as u64);
             // The pieces have the records outside the gap, and two packs can have the same ones.
-            if (self.cursor.pos..detour.end_pos).contains(&(record.physical_offset() as u64)) {
+            if (self.cursor.pos..detour.end_pos).contains(&pos) && known.limit.admits(pos, store_ms) {
                 let message = Stored::new(&record, Bytes::copy_from_slice(record.bytes()));
                 detour.pack_pos = detour.pack_pos.max(message.pos + 1);
                 self.offer(&message);

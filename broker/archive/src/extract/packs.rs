@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, RangeInclusive};
 
-use ledgermq_state::apply::PackRows;
+use ledgermq_state::apply::{DeadPack, PackLimit, PackRows};
 use ledgermq_state::command::{Pack, PackId};
 use ledgermq_state::store::KvError;
 
@@ -15,7 +15,7 @@ use crate::store::{Store, StoreError};
 #[derive(Debug, Default)]
 pub struct KnownPacks {
     pub(super) living: Vec<Pack>,
-    pub(super) dead: Vec<PackId>,
+    pub(super) dead: Vec<DeadPack>,
 }
 
 /// A pack. The row of a dead pack has only its first position, so its other bounds are open.
@@ -29,6 +29,8 @@ pub(super) struct KnownPack {
     pub(super) times_ms: RangeInclusive<u64>,
     /// The histories of a living pack.
     pub(super) histories: Vec<u64>,
+    /// A restore has given up the messages beyond this limit.
+    pub(super) limit: PackLimit,
 }
 
 impl KnownPacks {
@@ -44,7 +46,7 @@ impl KnownPacks {
             ControlFlow::Continue(())
         })?;
         rows.each_dead(|dead| {
-            packs.dead.push(dead.id);
+            packs.dead.push(dead);
             ControlFlow::Continue(())
         })?;
         Ok(packs)
@@ -53,7 +55,10 @@ impl KnownPacks {
     /// Returns the packs in the order of their uploads, except the dead ones that are deleted.
     pub(super) async fn with_sizes(self, store: &Store) -> Result<Vec<KnownPack>, StoreError> {
         let sizes = pack_sizes(store, &self.dead).await?;
-        let dead = self.dead.iter().filter_map(|id| Some(KnownPack::new(id, *sizes.get(&pack_name(id))?)));
+        let dead = self.dead.iter().filter_map(|DeadPack { id, limit, .. }| {
+            let pack = KnownPack::new(id, *sizes.get(&pack_name(id))?);
+            Some(KnownPack { limit: limit.unwrap_or(PackLimit::NONE), ..pack })
+        });
         let living = self.living.into_iter().map(|pack| {
             let (positions, times_ms) = (pack.id.first_pos..=pack.last_pos, pack.first_ms..=pack.last_ms);
             KnownPack { positions, times_ms, histories: pack.histories, ..KnownPack::new(&pack.id, pack.bytes) }
@@ -71,6 +76,7 @@ impl KnownPack {
             positions: id.first_pos..=u64::MAX,
             times_ms: 0..=u64::MAX,
             histories: Vec::new(),
+            limit: PackLimit::NONE,
         }
     }
 }

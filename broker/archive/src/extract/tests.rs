@@ -10,7 +10,7 @@ use ledgermq_dledger::{FrameKind, GroupId, LogPos};
 use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::extract::{Cursor, ExtractQuery, Gap, OffsetRange};
 use ledgermq_protocol::message::record::{self, Records};
-use ledgermq_state::apply::{FoundPack, StoredPacks};
+use ledgermq_state::apply::{DeadPack, FoundPack, PackLimit, StoredPacks};
 use ledgermq_state::command::{Booking, Command, DeleteTopic, Pack, PackId, PackedTopic, Section};
 use uuid::Uuid;
 
@@ -95,7 +95,7 @@ struct Scene {
     store: Store,
     earlier: Vec<GroupId>,
     living: Vec<Pack>,
-    dead: Vec<PackId>,
+    dead: Vec<DeadPack>,
 }
 
 /// The result of all pages. The end of a topic shows as the body "|".
@@ -138,7 +138,7 @@ impl Scene {
         let id = PackId { group: GROUP.0.as_bytes().to_vec(), term: 1, number, first_pos: 0 };
         let (pack, parts) = pack_of(id, history, records, 200);
         self.store.put(&pack_name(&pack.id), parts).await.unwrap();
-        self.dead.push(pack.id.clone());
+        self.dead.push(DeadPack { id: pack.id.clone(), ..DeadPack::default() });
         pack
     }
 
@@ -275,6 +275,18 @@ async fn each_gap_of_a_restore_has_the_times_of_its_neighbours() {
 
     scene.pack(1, &log.records).await;
     assert_eq!(scene.all().await.bodies, numbers(0..10), "the history stands in");
+}
+
+#[tokio::test]
+async fn a_dead_pack_gives_no_message_that_a_restore_has_given_up() {
+    let (mut scene, log) = (Scene::new(), Log::of(12));
+    scene.upload(GROUP, &log, 10..12, 2, None).await;
+    scene.pack(1, &log.records[..10]).await;
+    let last_pos = Header::decode(&log.frames[4]).unwrap().pos.0;
+    for limit in [PackLimit { last_pos, ..PackLimit::NONE }, PackLimit { last_ms: 40, ..PackLimit::NONE }] {
+        scene.dead[0].limit = Some(limit);
+        assert_eq!(scene.all().await.bodies, numbers([0, 1, 2, 3, 10, 11]), "{limit:?}");
+    }
 }
 
 /// A restore must get the very row that the lost step had.

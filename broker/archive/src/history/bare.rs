@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ledgermq_dledger::log::frame::FRAME_LEN_MAX;
 use ledgermq_dledger::log::payload_crc;
 use ledgermq_net::blocking;
+use ledgermq_state::apply::DeadPack;
 use ledgermq_state::command::PackId;
 
 use super::block::Block;
@@ -97,9 +98,9 @@ pub(crate) fn pack_name(id: &PackId) -> String {
 }
 
 /// Lists the folders of some packs. Returns the size of each pack there, by its name.
-pub(crate) async fn pack_sizes(store: &Store, packs: &[PackId]) -> Result<BTreeMap<String, u64>, StoreError> {
+pub(crate) async fn pack_sizes(store: &Store, packs: &[DeadPack]) -> Result<BTreeMap<String, u64>, StoreError> {
     let mut sizes = BTreeMap::new();
-    for group in BTreeSet::from_iter(packs.iter().map(group_of)) {
+    for group in BTreeSet::from_iter(packs.iter().map(|dead| group_of(&dead.id))) {
         let mut objects = store.list(&packs_folder(group)).await?;
         // A spare's size replaces that of its damaged original.
         objects.sort_by_key(|object| original_of(&object.name) != object.name);

@@ -83,9 +83,7 @@ fn describe(id: PackId, object: &Bytes) -> Option<FoundPack> {
         for entry in entries {
             let stored = entry.extent.range();
             let block = Block::decode(entry, object.slice(stored.start as usize..stored.end as usize))?;
-            add_block(&mut pack, &mut part, entry, &block)?;
-            let (first_record, _) = block.decoded().next()?;
-            first_pos = first_pos.min(first_record.physical_offset() as u64);
+            first_pos = first_pos.min(add_block(&mut pack, &mut part, entry, &block)?);
         }
         first_positions.insert(part.history, first_pos);
         pack.histories.push(part.history);
@@ -94,8 +92,10 @@ fn describe(id: PackId, object: &Bytes) -> Option<FoundPack> {
     (!topics.is_empty()).then_some(FoundPack { pack, topics, first_positions })
 }
 
-/// Returns `None` if the records contradict the footer, whose checksum only the lost step had.
-fn add_block(pack: &mut Pack, part: &mut PackedTopic, entry: &BlockEntry, block: &Block) -> Option<()> {
+/// Returns the log position of the block's first record. Returns `None` if the records contradict
+/// the footer, whose checksum only the lost step had.
+fn add_block(pack: &mut Pack, part: &mut PackedTopic, entry: &BlockEntry, block: &Block) -> Option<u64> {
+    let mut first_pos = None;
     for ((record, _), offset) in block.decoded().zip(block.offsets()) {
         let (queue, pos, ms) = (entry.queue, record.physical_offset() as u64, record.store_timestamp_ms() as u64);
         if part.sections.last().is_none_or(|section| section.queue != queue) {
@@ -106,9 +106,10 @@ fn add_block(pack: &mut Pack, part: &mut PackedTopic, entry: &BlockEntry, block:
         if (record.queue_id() as u32, record.queue_offset() as u64, section.end) != (queue, offset, offset) {
             return None;
         }
+        first_pos.get_or_insert(pos);
         (section.end, section.last_ms) = (offset + 1, ms);
         (pack.id.first_pos, pack.last_pos) = (pack.id.first_pos.min(pos), pack.last_pos.max(pos));
         (pack.first_ms, pack.last_ms) = (pack.first_ms.min(ms), pack.last_ms.max(ms));
     }
-    Some(())
+    first_pos
 }

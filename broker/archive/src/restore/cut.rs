@@ -1,11 +1,16 @@
 //! Maps a time to the last entry that a group had committed by then.
 
+use std::ops::RangeInclusive;
+
 use ledgermq_state::plant::{self, Bug};
 use serde::{Deserialize, Serialize};
 
 use super::error::RestoreError;
 use super::reader::{Reader, read_piece};
 use crate::backup::inventory::describe_gap;
+
+/// Number of entries that are taken for lost at the end of a backup whose heads are lost.
+const UNDECLARED_ENTRIES: u64 = 1 << 20;
 
 /// The end of a restored log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,11 +57,22 @@ impl Reader {
         self.losses.iter().cloned().chain(lost_end).collect()
     }
 
-    /// Names the lost entries that follow `cut`. Their times are lost with them.
-    pub fn gap_after(&self, cut: Cut) -> Option<String> {
-        let next = cut.index + 1;
-        let gap = self.inventory.first_gap(next, self.inventory.declared_index());
-        gap.filter(|gap| gap.contains(&next)).map(|gap| describe_gap(&gap))
+    /// Returns the lost entries that follow `cut`. Their times are lost with them.
+    pub fn gap_after(&self, cut: Cut) -> Option<RangeInclusive<u64>> {
+        self.gap_from(cut.index + 1, self.inventory.declared_index())
+    }
+
+    /// Returns the last one of the entries after `cut` that may be lost, whether or not a head has
+    /// declared them.
+    pub fn last_lost_index(&self, cut: Cut) -> Option<u64> {
+        let inventory = &self.inventory;
+        let of_heads = inventory.heads.last().map_or(cut.index + UNDECLARED_ENTRIES, |head| head.index);
+        let last = inventory.damaged.iter().map(|piece| piece.last).fold(of_heads, u64::max);
+        self.gap_from(cut.index + 1, last).map(|gap| *gap.end())
+    }
+
+    fn gap_from(&self, first: u64, last: u64) -> Option<RangeInclusive<u64>> {
+        self.inventory.first_gap(first, last).filter(|gap| gap.contains(&first))
     }
 
     /// Says what the log up to `cut` lacks, as far as the names of the objects show that.

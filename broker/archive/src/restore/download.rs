@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use ledgermq_dledger::fs::{Fs, OsFs};
-use ledgermq_dledger::log::import::{Import, ImportError};
 use ledgermq_dledger::snapshot::{Manifest, ManifestError};
+use ledgermq_dledger_restore::{Import, ImportError};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 use uuid::Uuid;

@@ -52,6 +52,30 @@ pub struct DeadPack {
     /// No state from this Raft index on needs the pack.
     #[prost(uint64, tag = "2")]
     pub since_index: u64,
+    /// Only a restore sets this, because it may give up the later messages of a pack.
+    #[prost(message, optional, tag = "3")]
+    pub limit: Option<PackLimit>,
+}
+
+/// The end of the messages that count in a pack.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct PackLimit {
+    /// The last log position.
+    #[prost(uint64, tag = "1")]
+    pub last_pos: u64,
+    /// The last store time, in ms since 1970.
+    #[prost(uint64, tag = "2")]
+    pub last_ms: u64,
+}
+
+impl PackLimit {
+    /// The limit within which all messages lie.
+    pub const NONE: PackLimit = PackLimit { last_pos: u64::MAX, last_ms: u64::MAX };
+
+    /// Whether a message with this log position and this store time counts.
+    pub fn admits(self, pos: u64, store_ms: u64) -> bool {
+        pos <= self.last_pos && store_ms <= self.last_ms
+    }
 }
 
 /// Reads the list of packs. Calls block on the disk, and fail with [`KvError`] if it fails.
@@ -169,7 +193,11 @@ pub(super) fn retire(batch: &mut WriteBatch, PackContents { id, topics }: PackCo
     }
     batch.delete(Family::Meta, &pack_key(PACK, &id));
     batch.delete(Family::Meta, &pack_key(CONTENTS, &id));
-    batch.put(Family::Meta, &pack_key(DEAD, &id), &DeadPack { id, since_index }.encode_to_vec());
+    add_dead(batch, &DeadPack { id, since_index, limit: None });
+}
+
+pub(super) fn add_dead(batch: &mut WriteBatch, dead: &DeadPack) {
+    batch.put(Family::Meta, &pack_key(DEAD, &dead.id), &dead.encode_to_vec());
 }
 
 pub(super) fn forget(batch: &mut WriteBatch, id: &PackId) {

@@ -14,8 +14,10 @@ mod derive;
 mod gaps;
 mod hidden;
 mod losses;
+mod lost_end;
 mod outlook;
 mod packs;
+mod unknown;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,20 +26,23 @@ use std::sync::Arc;
 
 use ledgermq_dledger::fs::Fs;
 use ledgermq_dledger::log::{LogView, ViewError};
-use ledgermq_dledger::{ApplyError, Frame, FrameKind, FramePos, ImportedError, ImportedLog, StateMachine};
+use ledgermq_dledger::{ApplyError, Frame, FrameKind, FramePos, StateMachine};
+use ledgermq_dledger_restore::{ImportedError, ImportedLog};
 use ledgermq_protocol::message::record::{RecordRef, Records};
 use prost::Message;
 
 pub use self::blind::BlindTime;
 use self::derive::Cursors;
 use self::gaps::Gaps;
-pub use self::packs::{FoundPack, StoreFailure, StoredPacks, Upload};
+pub use self::lost_end::LostEnd;
+use self::packs::RefusedPack;
+pub use self::unknown::{FoundPack, StoreFailure, StoredPacks, Upload};
 use super::consume_queue::{UNITS_PER_READ_MAX, Unit};
 use super::export::{ROWS_FILE, file_failed, read_rows, write_rows};
 use super::machine::{BrokerMachine, queue_failed};
+use super::pack_rows::PackLimit;
 use super::recovery::OpenError;
 use super::snapshot::{KV_DIR, QUEUES_DIR, Reopen};
-use crate::command::PackId;
 use crate::store::rows::{IndexSyncedRow, meta};
 use crate::store::{Family, KvError, WriteBatch};
 use crate::tables::{LostRange, Tables, TopicKey};
@@ -61,6 +66,9 @@ pub struct Rebuilt {
     pub lost_waiting: u64,
     /// The sorted topics whose settings were in a gap, and are guessed.
     pub guessed_topics: Vec<String>,
+    /// The sorted topics whose packs may have messages of a gap, and fit no history. Only an
+    /// extraction gets those messages.
+    pub extractable_topics: Vec<String>,
     /// The state's digest. Seeds with equal logs can differ in it, if a gap lies between their
     /// checkpoints.
     pub digest: u64,
@@ -102,7 +110,7 @@ pub enum RebuildError {
 
 /// Brings the state of the finished import in `dir` to the log's last entry, durably. Calls
 /// `at_pause` once, after the entry `pause_index` or at the checkpoint, whichever is later. A log
-/// that ends earlier pauses at its end.
+/// that ends earlier pauses at its end. With a `lost_end`, the log may get fillers.
 ///
 /// # Errors
 /// Fails with [`RebuildError`].
@@ -111,12 +119,16 @@ pub fn rebuild(
     dir: &Path,
     open_store: &Reopen,
     stored_packs: &dyn StoredPacks,
+    lost_end: Option<LostEnd>,
     pause_index: u64,
     at_pause: impl FnOnce(&Tables),
 ) -> Result<Rebuilt, RebuildError> {
-    let log = ImportedLog::open(fs, dir)?;
+    let mut log = ImportedLog::open(fs, dir)?;
     let machine = open_checkpoint(fs, &log, open_store)?;
-    let mut rebuilder = Rebuilder::new(machine, log, stored_packs);
+    let covered_packs = lost_end.map(|end| end.cover_packs(&mut log, &machine, stored_packs)).transpose()?;
+    let limit = PackLimit { last_pos: log.last().end().0 - 1, last_ms: lost_end.map_or(u64::MAX, |end| end.until_ms) };
+    let mut rebuilder = Rebuilder::new(machine, log, stored_packs, limit);
+    rebuilder.found_packs = covered_packs.map(|packs| rebuilder.refuse_beyond_limit(packs));
     rebuilder.take_up_to(pause_index.max(rebuilder.checkpoint_index))?;
     at_pause(&rebuilder.machine.tables);
     rebuilder.take_up_to(u64::MAX)?;
@@ -166,8 +178,10 @@ struct Rebuilder<'a> {
     stored_packs: &'a dyn StoredPacks,
     /// The store's packs that may still be listed. `None` until a gap makes them necessary.
     found_packs: Option<BTreeMap<Upload, FoundPack>>,
-    /// The packs that may have messages of a gap, but have continued no history at their turn.
-    refused_packs: BTreeSet<PackId>,
+    /// The packs that go beyond `limit`, or that a history could not take at their turn.
+    refused_packs: Vec<RefusedPack>,
+    /// The end of the messages that the restore may bring back.
+    limit: PackLimit,
     blind_times: Vec<BlindTime>,
     guessed_topics: BTreeSet<TopicKey>,
     /// Number of the delayed and half messages in gaps after the checkpoint that no later entry has
@@ -176,7 +190,7 @@ struct Rebuilder<'a> {
 }
 
 impl<'a> Rebuilder<'a> {
-    fn new(machine: BrokerMachine, log: ImportedLog, stored_packs: &'a dyn StoredPacks) -> Rebuilder<'a> {
+    fn new(machine: BrokerMachine, log: ImportedLog, stored_packs: &'a dyn StoredPacks, limit: PackLimit) -> Self {
         let (first_index, pos) = log.view().first();
         Rebuilder {
             checkpoint_index: machine.applied.at.index,
@@ -191,7 +205,8 @@ impl<'a> Rebuilder<'a> {
             skipped_holes: BTreeMap::new(),
             stored_packs,
             found_packs: None,
-            refused_packs: BTreeSet::new(),
+            refused_packs: Vec::new(),
+            limit,
             blind_times: Vec::new(),
             guessed_topics: BTreeSet::new(),
             unknown_waiting: 0,
@@ -267,7 +282,7 @@ impl<'a> Rebuilder<'a> {
         // A log that ends with no-op frames can end within a gap.
         self.bridge_gap_before(self.at.index + 1)?;
         self.list_last_packs()?;
-        self.retire_refused_packs()?;
+        let extractable_topics = self.retire_refused_packs()?;
         self.recount_retries()?;
         let (lost, quiet_topics) = (self.store_lost_offsets(), self.quiet_topics());
         let lost_waiting = self.drop_lost_waiting()? + self.unknown_waiting;
@@ -286,7 +301,16 @@ impl<'a> Rebuilder<'a> {
         let (tables, digest) = (machine.tables(), machine.digest()?);
         let exists = |key: &&TopicKey| tables.topic(&key.name).is_some_and(|topic| topic.key() == *key);
         let guessed_topics = guessed_topics.iter().filter(exists).map(|key| key.name.to_string()).collect();
-        Ok(Rebuilt { tables, lost, blind_times, quiet_topics, lost_waiting, guessed_topics, digest })
+        Ok(Rebuilt {
+            tables,
+            lost,
+            blind_times,
+            quiet_topics,
+            lost_waiting,
+            guessed_topics,
+            extractable_topics,
+            digest,
+        })
     }
 }
 

@@ -194,6 +194,50 @@ fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
     Ok(())
 }
 
+/// The newest pieces are lost, and one pack has messages from both sides of a wanted time.
+#[test]
+fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
+    let store = TestStore::folder()?;
+    let lines = format!("{ONE_GROUP}\n{}", store_lines(&store, ""));
+    let site = empty()?.beside(&[1])?;
+    site.found(&lines)?;
+    site.run(&["admin", "topic", "create", "Orders", "--queues", "1", "--retention", "forever"])?;
+    await_backup(&site)?;
+    let intact_pieces = objects(&store, "/log/")?;
+
+    let labels = ["order-0-000", "order-0-001"];
+    site.run(&["produce", "-t", "Orders", labels[0]])?;
+    let between_ms = now_ms();
+    await_that("the clock moves on", PATIENCE, || Ok(now_ms() > between_ms))?;
+    site.run(&["produce", "-t", "Orders", labels[1]])?;
+    send_fillers(&site, 3_000)?;
+    await_that("a pack is uploaded", PATIENCE, || Ok(!objects(&store, "/packs/")?.is_empty()))?;
+    await_backup(&site)?;
+    destroy(&site)?;
+    let mut lost_pieces = objects(&store, "/log/")?.into_iter().filter(|it| !intact_pieces.contains(it));
+    lost_pieces.try_for_each(std::fs::remove_file)?;
+
+    let copy = empty_site(&site, &[7], &lines)?;
+    let (said, restored) = rehearse(&copy)?;
+    assert_eq!(Vec::from_iter(restored), labels, "{said}");
+
+    objects(&store, "/heads/")?.iter().try_for_each(std::fs::remove_file)?;
+    let (said, restored) = rehearse(&copy)?;
+    assert_eq!(Vec::from_iter(restored), labels, "without a head: {said}");
+
+    let options = ["--take-over", "--time", &between_ms.to_string()];
+    let said = program::words(&program::output(&mut restore_command(&copy, 7, &options)?)?);
+    assert!(said.contains("backup extract -t Orders"), "{said}");
+    start_restored(&copy).with_context(|| said.clone())?;
+    assert_eq!(labels_in(&copy.run(&["consume", "-t", "Orders"])?), BTreeSet::new());
+    await_backup(&copy)?;
+    // The command names the gap, and so ends with status 1.
+    let extract = ["admin", "backup", "extract", "-t", "Orders", "--from", "1h", "--into", "Orders"];
+    let said = program::words(&copy.command(&extract)?.output()?);
+    assert_eq!(Vec::from_iter(labels_in(&copy.run(&["consume", "-t", "Orders"])?)), labels[..1], "{said}");
+    Ok(())
+}
+
 /// Restores and starts a copy. Returns the command's output, and the labels that a consumer reads.
 fn rehearse(copy: &Site) -> Result<(String, BTreeSet<String>)> {
     let output = program::output(&mut restore_command(copy, 7, &["--rehearsal"])?)?;

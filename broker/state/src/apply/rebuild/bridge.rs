@@ -13,7 +13,7 @@ use ledgermq_protocol::names;
 use super::super::halves::new_half;
 use super::super::timers::WaitingMessage;
 use super::gaps::Gap;
-use super::hidden::PackedHistory;
+use super::hidden::{PackedHistory, offsets_go_back};
 use super::outlook::{Outlook, Sighting, command_of};
 use super::{RebuildError, Rebuilder, records_of};
 use crate::command::{
@@ -23,7 +23,7 @@ use crate::command::{
 use crate::tables::{Half, LostRange, TimerPlace};
 
 /// No record is shorter. The size of the gaps thus limits the number of lost messages.
-const RECORD_BYTES_MIN: u64 = 64;
+pub(super) const RECORD_BYTES_MIN: u64 = 64;
 
 impl Rebuilder<'_> {
     pub(super) fn apply_leniently(&mut self, frame: &Frame) -> Result<(), RebuildError> {
@@ -98,9 +98,8 @@ impl Rebuilder<'_> {
     /// Whether the gap has deleted the topic that the state has under this name.
     fn was_replaced(&self, name: &str, seen: &Sighting, history: Option<&PackedHistory>, gap: &Gap) -> bool {
         let Some(live) = self.machine.live.topics.get(name) else { return false };
-        let goes_back = |(queue, first): (&u32, &u64)| live.next.get(*queue as usize).is_some_and(|next| first < next);
         let is_newer = |incarnation| incarnation >= gap.indexes.start && incarnation > live.topic.incarnation();
-        seen.first_offsets.iter().any(goes_back)
+        offsets_go_back(&seen.first_offsets, &live.next)
             || seen.incarnation.is_some_and(is_newer)
             || history.is_some_and(|history| history.goes_back_from(&live.next))
     }

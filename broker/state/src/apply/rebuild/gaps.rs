@@ -11,6 +11,13 @@ pub(super) struct Gap {
     pub(super) positions: Range<u64>,
 }
 
+impl Gap {
+    /// Whether the gap has one of these log positions.
+    pub(super) fn overlaps(&self, positions: &RangeInclusive<u64>) -> bool {
+        *positions.start() < self.positions.end && self.positions.start <= *positions.end()
+    }
+}
+
 /// The gaps up to the last noted frame, in log order.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
@@ -64,8 +71,8 @@ impl Gaps {
     }
 
     /// Whether one of these log positions is lost.
-    pub(super) fn overlap(&self, positions: RangeInclusive<u64>) -> bool {
-        self.all.iter().any(|gap| *positions.start() < gap.positions.end && gap.positions.start <= *positions.end())
+    pub(super) fn overlap(&self, positions: &RangeInclusive<u64>) -> bool {
+        self.all.iter().any(|gap| gap.overlaps(positions))
     }
 
     /// Returns the number of bytes in all gaps.

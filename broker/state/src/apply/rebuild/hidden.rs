@@ -34,8 +34,7 @@ impl PackedHistory {
         self.id = part.history;
         self.topic.clone_from(&part.topic);
         self.precedes_gap |= self.id < gap.indexes.start || first_pos < gap.positions.start;
-        self.touches_gap |= gap.indexes.contains(&self.id);
-        self.touches_gap |= first_pos < gap.positions.end && last_pos >= gap.positions.start;
+        self.touches_gap |= gap.indexes.contains(&self.id) || gap.overlaps(&(first_pos..=last_pos));
         for section in &part.sections {
             let first = self.first_offsets.entry(section.queue).or_insert(section.first);
             *first = section.first.min(*first);
@@ -55,9 +54,13 @@ impl PackedHistory {
 
     /// Whether the history belongs to a newer topic than the one with these next offsets.
     pub(super) fn goes_back_from(&self, next_offsets: &[u64]) -> bool {
-        let goes_back = |(queue, first): (&u32, &u64)| next_offsets.get(*queue as usize).is_some_and(|it| first < it);
-        !self.precedes_gap && self.first_offsets.iter().any(goes_back)
+        !self.precedes_gap && offsets_go_back(&self.first_offsets, next_offsets)
     }
+}
+
+/// Whether a queue goes on before its next offset. Both arguments are by queue id.
+pub(super) fn offsets_go_back(first_offsets: &BTreeMap<u32, u64>, next_offsets: &[u64]) -> bool {
+    first_offsets.iter().any(|(queue, first)| next_offsets.get(*queue as usize).is_some_and(|next| first < next))
 }
 
 impl Rebuilder<'_> {

@@ -5,41 +5,22 @@
 //! The marks stay, because the gap hides what they rest on. The next leader moves them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
-use std::ops::ControlFlow;
 
 use ledgermq_dledger::ApplyError;
 
+use super::super::live::LiveTopic;
 use super::super::machine::{BrokerMachine, queue_failed};
-use super::super::pack_rows::{self, PackRows};
+use super::super::pack_rows::{self, DeadPack};
+use super::unknown::{FoundPack, Upload, known_uploads, read_unknown_packs, upload_of};
 use super::{RebuildError, Rebuilder};
-use crate::command::{HISTORY_LEVEL, Pack, PackContents, PackId, PackedTopic, QUEUES_PER_TOPIC_MAX, Section};
-use crate::tables::{LostOffsets, TopicKey};
+use crate::command::{HISTORY_LEVEL, Pack, PackedTopic, QUEUES_PER_TOPIC_MAX, Section};
+use crate::tables::{History, LostOffsets, TopicKey};
 
-/// A pack's term and number, which grow with each upload.
-pub type Upload = (u64, u64);
-
-/// Why the store has not answered.
-pub type StoreFailure = Box<dyn Error + Send + Sync>;
-
-/// The packs that the store has under the id whose log is restored.
-pub trait StoredPacks {
-    /// Returns all packs, in any order.
-    fn list(&self) -> Result<Vec<Upload>, StoreFailure>;
-
-    /// Reads a whole pack. A damaged pack gives `None`.
-    fn describe(&self, upload: Upload) -> Result<Option<FoundPack>, StoreFailure>;
-}
-
-/// What the object of a pack tells without the step that has listed it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundPack {
-    /// The pack's row.
-    pub pack: Pack,
-    /// The pack's topics, without their marks.
-    pub topics: Vec<PackedTopic>,
-    /// By the id of each topic's history: the log position of its first record in the pack.
-    pub first_positions: BTreeMap<u64, u64>,
+/// A pack with messages that no history has taken.
+pub(super) struct RefusedPack {
+    pack: Pack,
+    /// The topics of those messages.
+    topics: Vec<String>,
 }
 
 impl Rebuilder<'_> {
@@ -62,36 +43,47 @@ impl Rebuilder<'_> {
         if may_hide_steps || lacks_messages { self.list_unlisted((u64::MAX, u64::MAX)) } else { Ok(()) }
     }
 
-    /// Lists the packs that no history has taken as dead ones. An extraction then finds a gap's
-    /// messages in them. Call it last, because the sweeper deletes a pack that has such a row.
-    pub(super) fn retire_refused_packs(&mut self) -> Result<(), ApplyError> {
-        let refused = std::mem::take(&mut self.refused_packs);
+    /// Lists the refused packs that may have messages of a gap as dead ones, which an extraction
+    /// reads. Returns their sorted topics. Call it last, because the sweeper deletes dead packs.
+    pub(super) fn retire_refused_packs(&mut self) -> Result<Vec<String>, ApplyError> {
+        let mut refused = std::mem::take(&mut self.refused_packs);
+        refused.retain(|it| self.gaps.overlap(&(it.pack.id.first_pos..=it.pack.last_pos)));
         if refused.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        let known = self.known_uploads()?;
+        self.end_round()?;
+        let (known, mut all_topics) = (known_uploads(&self.machine)?, BTreeSet::new());
         let BrokerMachine { live, batch, .. } = &mut self.machine;
         live.raise_level(HISTORY_LEVEL, live.last_store_ms);
-        for id in refused.into_iter().filter(|id| !known.contains(&upload_of(id))) {
-            pack_rows::retire(batch, PackContents { id, topics: Vec::new() }, self.at.index);
+        for RefusedPack { pack: Pack { id, .. }, topics } in refused {
+            // A pack has its row already if another of its topics has taken it.
+            if !known.contains(&upload_of(&id)) {
+                pack_rows::add_dead(batch, &DeadPack { id, since_index: self.at.index, limit: Some(self.limit) });
+            }
+            all_topics.extend(topics);
         }
-        Ok(())
+        Ok(Vec::from_iter(all_topics))
     }
 
     fn begins_too_late(&self, part: &PackedTopic) -> bool {
-        let history = self.machine.live.topics.get(part.topic.as_str()).and_then(|live| live.history.as_ref());
-        let Some(history) = history.filter(|history| history.id == part.history) else { return false };
+        let Some((_, history)) = self.history_of(part) else { return false };
         part.sections.iter().any(|section| section.first > history.packed(section.queue))
     }
 
     /// Lists the store's unknown packs that were uploaded before `end`.
     fn list_unlisted(&mut self, end: Upload) -> Result<(), RebuildError> {
         let earlier = Vec::from_iter(self.found_packs()?.extract_if(..end, |_, _| true));
-        let known = self.known_uploads()?;
+        if earlier.is_empty() {
+            return Ok(());
+        }
+        self.end_round()?;
+        let known = known_uploads(&self.machine)?;
         for (_, found) in earlier.into_iter().filter(|(upload, _)| !known.contains(upload)) {
             let mut topics = Vec::new();
             for part in found.topics {
-                if !self.would_hide_messages(&found.pack, &part)? {
+                if self.would_hide_messages(&found.pack, &part)? {
+                    self.refused_packs.push(RefusedPack { pack: found.pack.clone(), topics: vec![part.topic] });
+                } else {
                     topics.push(part);
                 }
             }
@@ -122,76 +114,80 @@ impl Rebuilder<'_> {
     pub(super) fn found_packs(&mut self) -> Result<&mut BTreeMap<Upload, FoundPack>, RebuildError> {
         let found = match self.found_packs.take() {
             Some(found) => found,
-            None => self.read_unknown_packs()?,
+            None => {
+                self.end_round()?;
+                self.refuse_beyond_limit(read_unknown_packs(self.stored_packs, &self.machine, self.limit)?)
+            }
         };
         Ok(self.found_packs.insert(found))
     }
 
-    fn read_unknown_packs(&mut self) -> Result<BTreeMap<Upload, FoundPack>, RebuildError> {
-        let stored = BTreeSet::from_iter(self.stored_packs.list().map_err(RebuildError::Packs)?);
-        let end_pos = self.log.last().end().0;
-        let mut packs = BTreeMap::new();
-        for upload in stored.difference(&self.known_uploads()?) {
-            let Some(found) = self.stored_packs.describe(*upload).map_err(RebuildError::Packs)? else { continue };
-            // The uploads have passed the end of the restored log.
-            if found.pack.id.first_pos >= end_pos {
-                break;
-            }
-            // The restored group will give the offsets of later messages to others.
-            if found.pack.last_pos < end_pos {
-                packs.insert(*upload, found);
-            }
+    /// Returns the packs that end within the limit. The restored group will give the later offsets
+    /// of the others to new messages.
+    pub(super) fn refuse_beyond_limit(
+        &mut self,
+        mut packs: BTreeMap<Upload, FoundPack>,
+    ) -> BTreeMap<Upload, FoundPack> {
+        let limit = self.limit;
+        for (_, found) in packs.extract_if(.., |_, found| !limit.admits(found.pack.last_pos, found.pack.last_ms)) {
+            let begins_in_time = |part: &&PackedTopic| {
+                part.sections.iter().any(|section| limit.admits(found.first_positions[&part.history], section.first_ms))
+            };
+            let topics = found.topics.iter().filter(begins_in_time).map(|part| part.topic.clone()).collect();
+            self.refused_packs.push(RefusedPack { pack: found.pack, topics });
         }
-        Ok(packs)
-    }
-
-    /// Returns the packs that have a row.
-    fn known_uploads(&mut self) -> Result<BTreeSet<Upload>, ApplyError> {
-        self.end_round()?;
-        let mut known = BTreeSet::new();
-        let mut note = |id: &PackId| {
-            known.insert(upload_of(id));
-            ControlFlow::Continue(())
-        };
-        let rows = PackRows(self.machine.timers.clone());
-        let living = rows.each_pack(u64::MAX, |pack| note(&pack.id));
-        let all = living.and_then(|()| rows.each_dead(|dead| note(&dead.id)));
-        all.map_err(|error| self.machine.store_failed(self.at.index, &error))?;
-        Ok(known)
+        packs
     }
 
     /// Lists the pack under each topic whose history the pack continues.
     fn list_pack(&mut self, mut pack: Pack, topics: Vec<PackedTopic>) -> Result<(), ApplyError> {
-        let mut listed = Vec::new();
+        let (mut listed, mut refused) = (Vec::new(), Vec::new());
         for mut part in topics {
-            let Some(topic) = self.continued_by(&part) else { continue };
+            if self.is_packed_already(&part) {
+                continue;
+            }
+            let Some(topic) = self.continued_by(&part) else {
+                refused.push(part.topic);
+                continue;
+            };
             for section in &part.sections {
                 self.add_section(&topic, section)?;
             }
             part.mark = part.mark.max(topic.incarnation);
             listed.push(part);
         }
+        if !refused.is_empty() {
+            self.refused_packs.push(RefusedPack { pack: pack.clone(), topics: refused });
+        }
         if !listed.is_empty() {
             pack.histories = listed.iter().map(|part| part.history).collect();
             pack_rows::add(&mut self.machine.batch, pack, listed);
-        } else if self.gaps.overlap(pack.id.first_pos..=pack.last_pos) {
-            self.refused_packs.insert(pack.id);
         }
         Ok(())
     }
 
-    /// Returns the topic whose history gains by `part`, unless that would skip messages of the log.
-    fn continued_by(&self, part: &PackedTopic) -> Option<TopicKey> {
+    /// Whether another upload has brought the same messages, as after a change of leader.
+    fn is_packed_already(&self, part: &PackedTopic) -> bool {
+        let Some((_, history)) = self.history_of(part) else { return false };
+        part.sections.iter().all(|section| section.end <= history.packed(section.queue))
+    }
+
+    /// Returns the topic of `part`, and its history, if that is the history of `part`.
+    fn history_of(&self, part: &PackedTopic) -> Option<(&LiveTopic, &History)> {
         let live = self.machine.live.topics.get(part.topic.as_str())?;
-        let history = live.history.as_ref().filter(|history| history.id == part.history)?;
+        Some((live, live.history.as_deref().filter(|history| history.id == part.history)?))
+    }
+
+    /// Returns the topic whose history `part` continues without skipping messages of the log.
+    fn continued_by(&self, part: &PackedTopic) -> Option<TopicKey> {
+        let (live, history) = self.history_of(part)?;
         let holes = self.holes_of(live.topic.key());
         let fits = |it: &Section| {
             // The offsets from the queue's end on are lost, although they have no hole yet.
             let next = live.next.get(it.queue as usize).copied().unwrap_or(0);
             it.queue < QUEUES_PER_TOPIC_MAX && it.first.min(next) <= holes.skip(it.queue, history.packed(it.queue))
         };
-        let gains = part.sections.iter().any(|section| section.end > history.packed(section.queue));
-        (gains && part.sections.iter().all(fits)).then(|| live.topic.key().clone())
+        part.sections.iter().all(fits).then(|| live.topic.key().clone())
     }
 
     fn add_section(
@@ -214,8 +210,4 @@ impl Rebuilder<'_> {
     fn holes_of(&self, topic: &TopicKey) -> LostOffsets {
         LostOffsets::new(self.holes.get(topic).cloned().unwrap_or_default())
     }
-}
-
-fn upload_of(id: &PackId) -> Upload {
-    (id.term, id.number)
 }

@@ -2,18 +2,19 @@
 
 mod aftermath;
 mod hidden;
+mod lost_end;
 mod workload;
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 
 use ledgermq_dledger::fs::sim::SimFs;
 use ledgermq_dledger::fs::{Fs, OpenMode};
-use ledgermq_dledger::log::import::Import;
 use ledgermq_dledger::log::manifest::{Manifest, ManifestFile};
 use ledgermq_dledger::log::{FirstFrame, GroupFormat, LogView, MetaFile};
-use ledgermq_dledger::{Applier, CheckpointFile, FrameKind, GroupId, ImportedLog, Membership, StateMachine};
+use ledgermq_dledger::{Applier, CheckpointFile, FrameKind, GroupId, Membership, StateMachine};
+use ledgermq_dledger_restore::{Import, ImportedLog};
 use ledgermq_protocol::account::Cause;
 use ledgermq_protocol::message::record::{RecordRef, Records};
 use ledgermq_protocol::names;
@@ -23,11 +24,12 @@ use uuid::Uuid;
 use self::workload::{commit, workload};
 use super::super::harness::*;
 use super::super::{
-    BrokerMachine, FoundPack, LostMessages, MachineConfig, Rebuilt, Reopen, StoreFailure, StoredPacks, Upload,
-    indexed_keys, rebuild,
+    BrokerMachine, DeadPack, FoundPack, LostEnd, LostMessages, MachineConfig, PackRows, Rebuilt, Reopen, StoreFailure,
+    StoredPacks, Upload, indexed_keys, rebuild,
 };
 use crate::command::*;
 use crate::store::{Kv, SimKv};
+use crate::tables::Tables;
 
 const DIR: &str = "/data/restored";
 const GROUP: GroupId = GroupId(Uuid::from_u128(2));
@@ -40,6 +42,8 @@ struct Backup {
     last_index: u64,
     /// The packs that the store has.
     packs: Vec<FoundPack>,
+    /// The wanted time, if the last entries are lost.
+    until_ms: u64,
 }
 
 impl StoredPacks for Backup {
@@ -79,7 +83,7 @@ impl Backup {
             membership: Membership::default(),
             files: files.into_iter().map(listed).collect(),
         };
-        Backup { manifest, state, log, last_index, packs: Vec::new() }
+        Backup { manifest, state, log, last_index, packs: Vec::new(), until_ms: u64::MAX }
     }
 
     /// Restores all entries but those in `gaps`, and opens the result as a node does.
@@ -104,9 +108,12 @@ impl Backup {
             Ok((Arc::new(kv), config_in(dir)))
         });
         let (pause_index, mut paused_at) = (self.last_index / 2, 0);
-        let rebuilt = rebuild(&fs, Path::new(DIR), &open_store, self, pause_index, |it| paused_at = it.applied_index());
+        let lost_end = LostEnd { last_index: self.last_index, until_ms: self.until_ms };
+        let lost_end = is_in(gaps, self.last_index).then_some(lost_end);
+        let at_pause = |tables: &Tables| paused_at = tables.applied_index();
+        let rebuilt = rebuild(&fs, Path::new(DIR), &open_store, self, lost_end, pause_index, at_pause);
         let rebuilt = rebuilt.unwrap_or_else(|error| panic!("{gaps:?}: {error}"));
-        assert_eq!(paused_at, pause_index.max(self.manifest.tail.index));
+        assert_eq!(paused_at, pause_index.clamp(self.manifest.tail.index, rebuilt.tables.applied_index()));
 
         let (kv, log) = (last_store.lock().clone(), ImportedLog::open(&fs, Path::new(DIR)).unwrap());
         kv.crash();
@@ -158,6 +165,16 @@ impl Restored {
         let mut member = Applier::new(GROUP, BrokerMachine::open(fs, kv, &config_in(dir)).unwrap());
         member.replay(&self.log).unwrap();
         member.machine().digest().unwrap()
+    }
+
+    fn dead_packs(&self) -> Vec<DeadPack> {
+        let mut all = Vec::new();
+        let collect = |dead| {
+            all.push(dead);
+            ControlFlow::Continue(())
+        };
+        PackRows(self.machine.timers.clone()).each_dead(collect).unwrap();
+        all
     }
 
     fn names(&self, record: &RecordRef<'_>) -> bool {
@@ -226,9 +243,12 @@ fn packs_of(log: &Log) -> Vec<FoundPack> {
         {
             let (part, section) = (&topics[0], topics[0].sections[0]);
             let earlier = records.iter().filter(|(index, _)| *index < frame.at.index).map(|(_, record)| record);
-            let mut of_topic = earlier.filter(|record| record.topic() == part.topic);
-            let first = of_topic.rfind(|record| record.queue_offset() as u64 == section.first).unwrap();
-            let first_positions = [(part.history, first.physical_offset() as u64)].into();
+            let of_topic = Vec::from_iter(earlier.filter(|record| record.topic() == part.topic));
+            let pos_of =
+                |offset| of_topic.iter().rfind(|it| it.queue_offset() as u64 == offset).unwrap().physical_offset();
+            let first_positions = [(part.history, pos_of(section.first) as u64)].into();
+            let id = PackId { first_pos: pos_of(section.first) as u64, ..pack.id };
+            let pack = Pack { id, last_pos: pos_of(section.end - 1) as u64, ..pack };
             packs.push(FoundPack { pack, topics, first_positions });
         }
     }

@@ -1,13 +1,10 @@
 //! Topics and histories that a gap hides.
 
-use std::ops::ControlFlow;
-
 use ledgermq_protocol::retention::{FOREVER_MS, RETENTION_MS, topic_retention_ms};
 
 use super::aftermath::{around_a_pack, begin_history, entries_of, leader_without_history, read_from_packs};
 use super::workload::{Leader, raise_level};
 use super::*;
-use crate::apply::PackRows;
 use crate::stamp::Item;
 
 /// Appends entries to the log.
@@ -206,16 +203,12 @@ fn a_pack_that_skips_messages_of_the_log_stays_for_an_extraction() {
         leader.propose(Item::Command(Command::TrimQueues(trim)));
         create_and_pack(leader);
     };
-    let Restored { machine, rebuilt, .. } = restore_without(leader, hidden, |leader| leader.send("Kept", 0, 1));
+    let restored = restore_without(leader, hidden, |leader| leader.send("Kept", 0, 1));
+    let rebuilt = &restored.rebuilt;
     assert_eq!(rebuilt.tables.topic("Kept").unwrap().local_offsets(0), 0..7);
     assert_eq!(rebuilt.lost, [LostMessages { topic: "Kept".into(), queue: 0, offsets: 2..6 }]);
-    let mut dead_count = 0;
-    let count = |_| {
-        dead_count += 1;
-        ControlFlow::Continue(())
-    };
-    PackRows(machine.timers.clone()).each_dead(count).unwrap();
-    assert_eq!(dead_count, 1);
+    assert_eq!(restored.dead_packs().len(), 1);
+    assert_eq!(rebuilt.extractable_topics, ["Kept"]);
 }
 
 #[test]

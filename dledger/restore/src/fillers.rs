@@ -5,8 +5,8 @@
 //! Each filler is as large as the later ones allow. It therefore ends no earlier than the lost
 //! frame with its index, and the last filler reaches the frame after the gap.
 
-use super::frame::{ALIGN, HEADER_LEN, Header, Layout, chained_crc};
-use crate::types::{FrameKind, FramePos, LogPos};
+use ledgermq_dledger::log::frame::{ALIGN, HEADER_LEN, Header, Layout, chained_crc};
+use ledgermq_dledger::{FrameKind, FramePos, LogPos};
 
 /// Length of a frame without a payload.
 const EMPTY_LEN: u32 = HEADER_LEN as u32;
@@ -16,7 +16,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// Yields the length of each filler between two frames.
 #[derive(Clone)]
-pub(super) struct Fillers {
+pub(crate) struct Fillers {
     layout: Layout,
     /// Index of the next filler.
     index: u64,
@@ -28,7 +28,7 @@ pub(super) struct Fillers {
 
 impl Fillers {
     /// Returns `None` if no log can have both frames.
-    pub(super) fn between(layout: Layout, prev: &FramePos, next: &FramePos) -> Option<Fillers> {
+    pub(crate) fn between(layout: Layout, prev: &FramePos, next: &FramePos) -> Option<Fillers> {
         let count = next.index.checked_sub(prev.index + 1)?;
         let bytes = next.pos.0.checked_sub(prev.end().0)?;
         if count > bytes / u64::from(EMPTY_LEN) || next.term < prev.term.max(1) {
@@ -81,6 +81,16 @@ impl Iterator for Fillers {
         (self.index, self.end) = (self.index + 1, self.end_with(len));
         Some(len)
     }
+}
+
+/// Returns the length of a filler that follows `prev`, and brings the log closer to the byte at
+/// `pos`. The filler has a payload, which tells it from a leader's no-op.
+pub(crate) fn len_towards(layout: &Layout, prev: &FramePos, pos: LogPos) -> u32 {
+    let len_min = EMPTY_LEN + ALIGN as u32;
+    // Entries 1 and 2 must fit into one frame.
+    let len_max = if prev.index == 1 { len_min } else { layout.max_frame_len() };
+    let missing = (pos.0 + 1).saturating_sub(prev.end().0).next_multiple_of(ALIGN);
+    missing.min(layout.room(prev.end())).clamp(len_min.into(), len_max.into()) as u32
 }
 
 /// Returns the end of `count` frames without a payload that follow the position `from`.

@@ -1,19 +1,20 @@
-//! The log of a finished [import](crate::log::import), while the application brings its state to
+//! The log of a finished [import](crate::Import), while the application brings its state to
 //! the log's end. No Raft runs meanwhile, because a filler is no Raft entry.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::fs::{Fs, OpenMode};
-use crate::group::{at_birth, membership_after};
-use crate::log::fillers::merged_start;
-use crate::log::recovery::recover_offline;
-use crate::log::segment::segment_path;
-use crate::log::staged::generation_name;
-use crate::log::{FirstFrame, LogView, Meta, MetaError, MetaFile, RecoveryError, ViewError};
-use crate::seam::{ApplyError, Membership};
-use crate::types::{Frame, FramePos, LogPos};
+use ledgermq_dledger::fs::{Fs, OpenMode};
+use ledgermq_dledger::group::{at_birth, membership_after};
+use ledgermq_dledger::log::recovery::recover_offline;
+use ledgermq_dledger::log::segment::segment_path;
+use ledgermq_dledger::log::staged::generation_name;
+use ledgermq_dledger::log::{FirstFrame, LogView, Meta, MetaError, MetaFile, RecoveryError, ViewError};
+use ledgermq_dledger::{ApplyError, Frame, FramePos, LogPos, Membership};
+
+use crate::appender::Appender;
+use crate::fillers::{len_towards, merged_start};
 
 /// An imported log, which is open for reading.
 pub struct ImportedLog {
@@ -77,6 +78,29 @@ impl ImportedLog {
     pub fn membership_after(&self, before: Option<Membership>, frame: &Frame) -> Result<Membership, ApplyError> {
         let before = before.unwrap_or_else(|| at_birth(&self.meta.birth_members));
         membership_after(before, frame).map_err(|reason| ApplyError::Malformed { index: frame.at.index, reason })
+    }
+
+    /// Appends fillers until the log has the entry `index`, and the byte at `pos`. They stand for
+    /// the lost entries at the end of a backup, of which no frame is known.
+    ///
+    /// # Errors
+    /// [`ImportedError`]. The folder must then be imported again.
+    pub fn extend_over(&mut self, index: u64, pos: LogPos) -> Result<(), ImportedError> {
+        let is_short = |tail: FramePos| tail.index < index || tail.end() <= pos;
+        if !is_short(self.last()) {
+            return Ok(());
+        }
+        let (layout, term) = (self.view.layout(), self.last().term);
+        let mut log = Appender::resume(&self.fs, &self.dir, layout, self.last())?;
+        while is_short(log.tail()) {
+            log.add_filler(len_towards(&layout, &log.tail(), pos), term)?;
+        }
+        self.meta.durable = log.close()?;
+        self.meta.commit_hint = self.meta.durable.index;
+        self.fs.sync_fs(&self.dir)?;
+        MetaFile::replace(&self.fs, &self.dir, &self.meta)?;
+        *self = ImportedLog::open(&self.fs, &self.dir)?;
+        Ok(())
     }
 
     /// Makes the log begin after entry 1. A log with fillers needs that: no member then replays it

@@ -1,30 +1,25 @@
 //! Builds a replica's folder from a backup: an exported state, and excerpts of the log.
 //!
 //! The meta file comes last, so an unfinished folder is no replica. The finished replica is no
-//! member of its group until [`crate::salvage::refound`] has run. Before that, the application
-//! brings the state to the log's end with [`crate::ImportedLog`].
+//! member of its group until [`ledgermq_dledger::salvage::refound`] has run. Before that, the
+//! application brings the state to the log's end with [`crate::ImportedLog`].
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ledgermq_dledger::FramePos;
+use ledgermq_dledger::fs::{File, Fs, OpenMode};
+use ledgermq_dledger::log::frame::{HEADER_LEN, Header};
+use ledgermq_dledger::log::intact_prefix;
+use ledgermq_dledger::log::manifest::Manifest;
+use ledgermq_dledger::log::meta::{BIRTH_MEMBERS_MAX, IMPORTED_ID, Identity, Member, Meta, MetaFile};
+use ledgermq_dledger::log::segment::LOG_DIR;
+use ledgermq_dledger::log::staged::generation_name;
 use uuid::Uuid;
 
-use super::fillers::Fillers;
-use super::frame::{HEADER_LEN, Header, blank_header, make_header};
-use super::manifest::Manifest;
-use super::meta::{Identity, Member, Meta, MetaFile};
-use super::scan::intact_prefix;
-use super::segment::{LOG_DIR, segment_path};
-use super::staged::generation_name;
-use crate::fs::{File, Fs, OpenMode};
-use crate::types::{FrameKind, FramePos, LogPos, RaftId};
-
-/// The Raft id of an imported replica. No member has an id this high.
-pub const IMPORTED_ID: RaftId = 1 << 48;
-
-/// Size of one write of zeros.
-const ZEROS_BYTES: u64 = 1 << 20;
+use crate::appender::Appender;
+use crate::fillers::Fillers;
 
 /// Why an import cannot go on.
 #[derive(Debug, thiserror::Error)]
@@ -49,16 +44,14 @@ pub struct Import {
     files_done: usize,
     /// The state's next file, and the offset of its next byte.
     file: Option<(Arc<dyn File>, u64)>,
-    /// The segment that holds `tail`.
-    segment: Option<Arc<dyn File>>,
-    tail: FramePos,
-    /// The chain value that `tail` has in the backup. Fillers give all later frames another one.
+    log: Appender,
+    /// The chain value that the last frame has in the backup. Fillers change all later ones.
     backup_chain: u32,
     allows_gaps: bool,
 }
 
 impl Import {
-    /// Empties the folder `dir`. `manifest` comes from a [`crate::Export`].
+    /// Empties the folder `dir`. `manifest` comes from a [`ledgermq_dledger::Export`].
     ///
     /// # Errors
     /// The folder cannot be written.
@@ -71,11 +64,10 @@ impl Import {
         Ok(Import {
             fs: Arc::clone(fs),
             dir: dir.to_owned(),
+            log: Appender::begin(fs, dir, manifest.format.layout(), tail),
             manifest,
             files_done: 0,
             file: None,
-            segment: None,
-            tail,
             backup_chain: tail.chain,
             allows_gaps: false,
         })
@@ -89,10 +81,10 @@ impl Import {
 
     /// Returns the index of the entry after the log's end.
     pub fn next_index(&self) -> u64 {
-        self.tail.index + 1
+        self.log.tail().index + 1
     }
 
-    /// Writes the next bytes of the state, as [`crate::Export::read`] has returned them.
+    /// Writes the next bytes of the state, as [`ledgermq_dledger::Export::read`] has returned them.
     ///
     /// # Errors
     /// [`ImportError`] if the state is complete already, or the disk fails.
@@ -128,13 +120,13 @@ impl Import {
     /// [`ImportError`] unless the log then reaches `to`. After [`ImportError::Frame`], the import
     /// is unchanged.
     pub fn add_frames(&mut self, mut bytes: &[u8], to: u64) -> Result<(), ImportError> {
-        while let Some(known) = Header::decode(bytes).ok().filter(|header| header.index <= self.tail.index) {
+        while let Some(known) = Header::decode(bytes).ok().filter(|header| header.index <= self.log.tail().index) {
             bytes = bytes.get(known.frame_len as usize..).unwrap_or_default();
         }
         match Header::decode(bytes) {
             Ok(first) if self.allows_gaps && first.index > self.next_index() => self.add_after_gap(&first, bytes, to),
             _ => {
-                let (len, last) = self.verify(FramePos { chain: self.backup_chain, ..self.tail }, bytes, to)?;
+                let (len, last) = self.verify(FramePos { chain: self.backup_chain, ..self.log.tail() }, bytes, to)?;
                 self.append(&bytes[..len], last)
             }
         }
@@ -149,7 +141,7 @@ impl Import {
         if payload.is_none_or(|payload| first.check_payload(payload).is_err()) {
             return Err(ImportError::Frame(at.index));
         }
-        let fillers = Fillers::between(layout, &self.tail, &at).ok_or(ImportError::Frame(at.index))?;
+        let fillers = Fillers::between(layout, &self.log.tail(), &at).ok_or(ImportError::Frame(at.index))?;
         self.check_state(&at)?;
         let (rest_len, last) = if at.index == to { (0, at) } else { self.verify(at, &bytes[at.len as usize..], to)? };
         if layout.base_of(last.pos) != layout.base_of(at.pos) {
@@ -182,16 +174,16 @@ impl Import {
 
     /// Appends verified frames that follow the log's end. `last` is the backup's last one.
     fn append(&mut self, frames: &[u8], last: FramePos) -> Result<(), ImportError> {
-        if self.backup_chain != self.tail.chain {
+        if self.backup_chain != self.log.tail().chain {
             return self.append_rechained(frames, last);
         }
         self.backup_chain = last.chain;
-        Ok(self.write(frames, last)?)
+        Ok(self.log.write(frames, last)?)
     }
 
     /// Like [`Self::append`], but chains the headers to the log's end anew.
     fn append_rechained(&mut self, frames: &[u8], last: FramePos) -> Result<(), ImportError> {
-        let (mut frames, mut start, mut chain) = (frames.to_vec(), 0, self.tail.chain);
+        let (mut frames, mut start, mut chain) = (frames.to_vec(), 0, self.log.tail().chain);
         while let Ok(header) = Header::decode(&frames[start..]) {
             let encoded = header.encode(chain);
             chain = u32::from_le_bytes(*encoded.last_chunk().expect("a header ends with its checksum"));
@@ -199,60 +191,21 @@ impl Import {
             start += header.frame_len as usize;
         }
         self.backup_chain = last.chain;
-        Ok(self.write(&frames, FramePos { chain, ..last })?)
+        Ok(self.log.write(&frames, FramePos { chain, ..last })?)
     }
 
     fn add_fillers(&mut self, fillers: Fillers) -> io::Result<()> {
-        let term = self.tail.term.max(1);
-        fillers.into_iter().try_for_each(|len| self.add_filler(len, term))
-    }
-
-    fn add_filler(&mut self, len: u32, term: u64) -> io::Result<()> {
-        let (layout, mut frame) = (self.manifest.format.layout(), vec![0; len as usize]);
-        let (at, header, _) =
-            make_header(&layout, &self.tail, self.next_index(), term, FrameKind::Noop, 0, &frame[HEADER_LEN..]);
-        frame[..HEADER_LEN].copy_from_slice(&header);
-        self.write(&frame, at)
-    }
-
-    /// Writes frames of one segment that end with the frame `last`.
-    fn write(&mut self, frames: &[u8], last: FramePos) -> io::Result<()> {
-        let layout = self.manifest.format.layout();
-        let base = layout.base_of(last.pos);
-        if base != layout.base_of(self.tail.pos) {
-            self.fill_segment(true)?;
-        }
-        let segment = match &self.segment {
-            Some(segment) => segment,
-            None => self.segment.insert(self.fs.open(&segment_path(&self.dir, base), OpenMode::CreateNew)?),
-        };
-        segment.write_at(&[frames], last.end().0 - frames.len() as u64 - base.0)?;
-        self.tail = last;
-        Ok(())
+        let term = self.log.tail().term.max(1);
+        fillers.into_iter().try_for_each(|len| self.log.add_filler(len, term))
     }
 
     /// Fills the log up to and including the state's last frame.
     fn fill_up_to_state(&mut self) -> Result<(), ImportError> {
         let (layout, of_state) = (self.manifest.format.layout(), self.manifest.tail);
         let is_frame = (HEADER_LEN as u32..=layout.max_frame_len()).contains(&of_state.len);
-        let fillers = Fillers::between(layout, &self.tail, &of_state).filter(|_| is_frame);
+        let fillers = Fillers::between(layout, &self.log.tail(), &of_state).filter(|_| is_frame);
         self.add_fillers(fillers.ok_or(ImportError::State)?)?;
-        Ok(self.add_filler(of_state.len, of_state.term)?)
-    }
-
-    /// Writes zeros up to the end of the open segment, and closes it. A full segment gets a blank.
-    fn fill_segment(&mut self, is_full: bool) -> io::Result<()> {
-        let Some(segment) = self.segment.take() else { return Ok(()) };
-        let layout = self.manifest.format.layout();
-        let LogPos(base) = layout.base_of(self.tail.pos);
-        let (used, zeros) = (self.tail.end().0 - base, vec![0; ZEROS_BYTES as usize]);
-        for offset in (used..layout.segment_size).step_by(zeros.len()) {
-            segment.write_at(&[&zeros[..(layout.segment_size - offset).min(ZEROS_BYTES) as usize]], offset)?;
-        }
-        if is_full && let Some(header) = blank_header((self.tail.end(), layout.segment_size - used)) {
-            segment.write_at(&[&header], used)?;
-        }
-        segment.sync_data()
+        Ok(self.log.add_filler(of_state.len, of_state.term)?)
     }
 
     /// Makes the folder a durable replica of the exported group, whose whole log is committed.
@@ -261,26 +214,26 @@ impl Import {
     /// [`ImportError`] if the state or its log is incomplete, or the disk fails.
     pub fn finish(mut self, cluster_id: Uuid) -> Result<(), ImportError> {
         self.add_state(&[])?;
-        if self.allows_gaps && self.tail.index < self.manifest.tail.index {
+        if self.allows_gaps && self.log.tail().index < self.manifest.tail.index {
             self.fill_up_to_state()?;
         }
-        if self.files_done < self.manifest.files.len() || self.tail.index < self.manifest.tail.index {
+        if self.files_done < self.manifest.files.len() || self.log.tail().index < self.manifest.tail.index {
             return Err(ImportError::State);
         }
-        self.fill_segment(false)?;
+        let tail = self.log.close()?;
         self.fs.sync_fs(&self.dir)?;
         let Manifest { group, format, first, membership, .. } = self.manifest;
         let founders = membership.members.into_iter().map(|(raft_id, info)| Member { raft_id, replica: info.replica });
         let identity = Identity { cluster_id, group, replica: Uuid::nil(), raft_id: IMPORTED_ID };
         let meta = Meta {
             first,
-            durable: self.tail,
-            term: self.tail.term,
-            commit_hint: self.tail.index,
+            durable: tail,
+            term: tail.term,
+            commit_hint: tail.index,
             clean_shutdown: true,
             ..Meta::new(identity, format, founders.collect())
         };
-        if meta.birth_members.len() > super::meta::BIRTH_MEMBERS_MAX {
+        if meta.birth_members.len() > BIRTH_MEMBERS_MAX {
             return Err(ImportError::State);
         }
         MetaFile::create(&self.fs, &self.dir, &meta).map_err(io::Error::other)?;
