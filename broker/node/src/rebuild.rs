@@ -3,11 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ledgermq_archive::history::{Bucket, UploadedPacks};
+use ledgermq_archive::history::UploadedPacks;
 use ledgermq_catalogue::{Item, RetentionNote};
 use ledgermq_dledger::fs::{Fs, OsFs};
-use ledgermq_dledger::log::MetaFile;
-use ledgermq_dledger_restore::ImportedError;
 use ledgermq_protocol::retention::{FOREVER_MS, topic_retention_ms};
 use ledgermq_state::apply::{self, LostEnd, MachineConfig, RebuildError, Rebuilt, Reopen};
 use ledgermq_state::command::{Command, ItemNote, NotedChange};
@@ -18,7 +16,7 @@ use ledgermq_state::tables::Tables;
 /// once, before [`ledgermq_dledger::salvage::refound`]. The seeds must compare [`Rebuilt::digest`].
 pub(crate) fn rebuild(
     dir: &Path,
-    bucket: &dyn Bucket,
+    packs: &UploadedPacks<'_>,
     lost_end: Option<LostEnd>,
     pause_index: u64,
     at_pause: impl FnOnce(&Tables),
@@ -28,8 +26,7 @@ pub(crate) fn rebuild(
         let kv: Arc<dyn Kv> = Arc::new(RocksKv::open(&dir.join("kv"), &RocksBudget::default())?);
         Ok((kv, MachineConfig::new(dir.join("cq"))))
     });
-    let source = MetaFile::peek(&fs, dir).map_err(ImportedError::from)?.identity.group;
-    apply::rebuild(&fs, dir, &open_store, &UploadedPacks::new(bucket, source), lost_end, pause_index, at_pause)
+    apply::rebuild(&fs, dir, &open_store, packs, lost_end, pause_index, at_pause)
 }
 
 /// Returns the commands that note each guessed retention as an operator's change. The leader would

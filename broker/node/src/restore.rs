@@ -1,12 +1,13 @@
 //! The data folder during `ledgermq restore`. The replicas grow in a subfolder, where no node would
 //! open them, and move into place once all seeds have theirs.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ledgermq_archive::history::{BlockingStore, missing_history};
+use ledgermq_archive::history::{BlockingStore, UploadedPacks, missing_history};
 use ledgermq_archive::store::Store;
 use ledgermq_bootstrap::config::{BrokerConfig, GroupConfig, NodeIdentity};
 use ledgermq_dledger::fs::{Fs, OsFs};
@@ -16,7 +17,7 @@ use ledgermq_dledger::salvage::{self, NewGroup, SalvageError};
 use ledgermq_dledger::{FramePos, RaftId};
 use ledgermq_placement::rejoined_id;
 use ledgermq_security::whole_file::{self, Readers};
-use ledgermq_state::apply::{BlindTime, LostEnd, LostMessages, RebuildError, Rebuilt};
+use ledgermq_state::apply::{BlindTime, Extraction, LostEnd, LostMessages, RebuildError, Rebuilt};
 use ledgermq_state::command::{Command, Fork, NoteRestore};
 use ledgermq_state::resume::{self, Positions, QueueEnd};
 use ledgermq_state::store::RocksBudget;
@@ -70,6 +71,10 @@ pub struct Refounded {
     pub blind_times_ms: Vec<(u64, u64)>,
     /// The applications' topics that have a queue without a message after the last of those gaps.
     pub quiet_topics: Vec<String>,
+    /// The messages of gaps that only an extraction gets, by topic.
+    pub extractions: BTreeMap<String, Extraction>,
+    /// The latest store time of the packed messages beyond the intact log, or 0.
+    pub packed_until_ms: u64,
     /// Each warning is one sentence about a further thing that the replica or its history lacks.
     pub warnings: Vec<String>,
     /// Whether the consumers' offsets come from a later entry than [`Ending::offsets_index`].
@@ -179,8 +184,11 @@ impl RestoreFolder {
         if rejoined_id(new.id.0) == new.id.0 && !new.origin.is_copy {
             note.fork = Some(fork_of(&fs, &setup.dir).map_err(SurvivorError::from)?);
         }
-        let rebuilt = rebuild(&setup.dir, &bucket, ending.lost_end, pause_index, at_pause)?;
-        let blind_times_ms = blind_times_ms(&rebuilt, note.complete_until_ms.max(ending.lost_until_ms));
+        let source = MetaFile::peek(&fs, &setup.dir).map_err(SalvageError::from).map_err(SurvivorError::from)?;
+        let packs = UploadedPacks::new(&bucket, source.identity.group);
+        let rebuilt = rebuild(&setup.dir, &packs, ending.lost_end, pause_index, at_pause)?;
+        let end_ms = note.complete_until_ms.max(ending.lost_until_ms).max(rebuilt.packed_until_ms);
+        let blind_times_ms = blind_times_ms(&rebuilt, end_ms);
         note.gaps_from_ms = blind_times_ms.iter().map(|(from_ms, _)| *from_ms).min().unwrap_or(0);
         note.gaps_to_ms = blind_times_ms.iter().map(|(_, to_ms)| *to_ms).max().unwrap_or(0);
         let mut commands = notes_on_guessed_retentions(&rebuilt);
@@ -203,11 +211,9 @@ impl RestoreFolder {
         for topic in &rebuilt.guessed_topics {
             warnings.push(format!("the settings of the topic {topic} were in a gap: check them"));
         }
-        for topic in &rebuilt.extractable_topics {
-            warnings.push(format!(
-                "the store may have messages of {topic} from a gap that the restore cannot put back: copy them with \
-                 `ledgermq admin backup extract -t {topic}` within store.backup_keep_ms"
-            ));
+        for name in packs.damaged() {
+            warnings
+                .push(format!("the object {name} of a history is damaged: put it back if you can, and restore again"));
         }
         let queue_ends = resume::queue_ends(&rebuilt.tables);
         let mut quiet_topics = Vec::from_iter(queue_ends.iter().map(|end| end.topic.clone()));
@@ -215,7 +221,7 @@ impl RestoreFolder {
         quiet_topics.retain(|topic| rebuilt.quiet_topics.binary_search(topic).is_ok());
         let lacks_moment = paused_index > pause_index && earlier.is_some_and(|it| it.has_consumers());
         let level = rebuilt.tables.level();
-        let Rebuilt { digest, lost, .. } = rebuilt;
+        let Rebuilt { digest, lost, extractions, packed_until_ms, .. } = rebuilt;
         Ok(Refounded {
             first_id,
             last,
@@ -224,6 +230,8 @@ impl RestoreFolder {
             lost,
             blind_times_ms,
             quiet_topics,
+            extractions,
+            packed_until_ms,
             warnings,
             lacks_moment,
             queue_ends,

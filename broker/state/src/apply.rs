@@ -54,7 +54,8 @@ pub use link::{CopiedRecord, copied_records};
 pub use machine::{BrokerMachine, MachineConfig, indexed_keys, unit_for};
 pub use pack_rows::{DeadPack, HistoryQueue, ListedSection, PackLimit, PackRows};
 pub use rebuild::{
-    BlindTime, FoundPack, LostEnd, LostMessages, RebuildError, Rebuilt, StoreFailure, StoredPacks, Upload, rebuild,
+    BlindTime, Extraction, FoundPack, LostEnd, LostMessages, RebuildError, Rebuilt, StoreFailure, StoredPacks, Upload,
+    rebuild,
 };
 pub use recovery::OpenError;
 pub use round::{ApplyObserver, QueueAdvance, Round};

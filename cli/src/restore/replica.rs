@@ -8,7 +8,8 @@ use ledgermq_commands::terminal::{note, say};
 use ledgermq_dledger::salvage::NewGroup;
 use ledgermq_dledger::{GroupId, MemberInfo};
 use ledgermq_node::restore::{Refounded, RestoreFolder};
-use ledgermq_state::apply::LostMessages;
+use ledgermq_protocol::loss::quoted;
+use ledgermq_state::apply::{Extraction, LostMessages};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 use uuid::Uuid;
@@ -89,6 +90,7 @@ impl Replica<'_> {
             ));
         }
         warn_of_hidden_losses(name, &refounded);
+        tell_of_packed_messages(name, &refounded);
         refounded.warnings.iter().for_each(|warning| note(format_args!("warning: in {name}, {warning}")));
         if let Some(moment) = group.offsets_at.filter(|_| refounded.lacks_moment) {
             note(format_args!(
@@ -118,6 +120,28 @@ impl Replica<'_> {
             advertise: None,
             members: (first_id..).zip(self.members.clone()).map(listed).collect(),
         }
+    }
+}
+
+/// Says what the history has of the gaps, so that no producer sends those messages again.
+fn tell_of_packed_messages(name: &str, Refounded { packed_until_ms, extractions, .. }: &Refounded) {
+    if *packed_until_ms > 0 {
+        note(format_args!(
+            "in {name}, the topics with a history have later messages, at most until {} UTC: look at the ends of their \
+             queues before you send any again",
+            written(*packed_until_ms)
+        ));
+    }
+    for (topic, Extraction { offsets, to_ms }) in extractions {
+        let (topic, mut ranges) = (quoted(topic), Vec::new());
+        for (queue, of_queue) in offsets {
+            ranges.extend(of_queue.iter().map(|range| format!("{name}:{queue}={}-{}", range.start, range.end - 1)));
+        }
+        note(format_args!(
+            "warning: in {name}, the store has messages of {topic} that the restore cannot put back. Copy them within \
+             store.backup_keep_ms: ledgermq admin backup extract -t {topic} --into {topic} --to {to_ms} {}",
+            ranges.join(" ")
+        ));
     }
 }
 

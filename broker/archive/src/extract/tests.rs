@@ -298,14 +298,21 @@ async fn a_pack_is_described_by_its_object_alone() {
     let described = || {
         let packs = UploadedPacks::new(&bucket, GROUP);
         assert_eq!(packs.list().unwrap(), [(1, 1)]);
-        packs.describe((1, 1)).unwrap()
+        (packs.describe((1, 1)).unwrap(), packs.damaged().len())
     };
     let sections = vec![Section { queue: 0, first: 3, end: 9, first_ms: 40, last_ms: 90 }];
     let topics = vec![PackedTopic { topic: "T".to_owned(), history: 5, mark: 0, sections }];
-    let found = FoundPack { pack: row.clone(), topics, first_positions: [(5, row.id.first_pos)].into() };
-    assert_eq!(tokio::task::block_in_place(described), Some(found));
+    let found =
+        FoundPack { pack: row.clone(), topics, first_positions: [(5, row.id.first_pos)].into(), is_damaged: false };
+    assert_eq!(tokio::task::block_in_place(described), (Some(found), 0));
+
     scene.flip(&pack_name(&row.id), |_| 5).await;
-    assert_eq!(tokio::task::block_in_place(described), None);
+    let (Some(rest), 1) = tokio::task::block_in_place(described) else { panic!("the intact blocks are missing") };
+    let [Section { first, end: 9, .. }] = rest.topics[0].sections[..] else { panic!("{rest:?}") };
+    assert!(rest.is_damaged && first > 3, "{rest:?}");
+
+    scene.flip(&pack_name(&row.id), |len| len - 1).await;
+    assert_eq!(tokio::task::block_in_place(described), (None, 1));
 }
 
 #[tokio::test]

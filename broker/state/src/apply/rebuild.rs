@@ -17,6 +17,7 @@ mod losses;
 mod lost_end;
 mod outlook;
 mod packs;
+mod refused;
 mod unknown;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,8 @@ pub use self::blind::BlindTime;
 use self::derive::Cursors;
 use self::gaps::Gaps;
 pub use self::lost_end::LostEnd;
-use self::packs::RefusedPack;
+pub use self::refused::Extraction;
+use self::refused::RefusedPack;
 pub use self::unknown::{FoundPack, StoreFailure, StoredPacks, Upload};
 use super::consume_queue::{UNITS_PER_READ_MAX, Unit};
 use super::export::{ROWS_FILE, file_failed, read_rows, write_rows};
@@ -66,9 +68,10 @@ pub struct Rebuilt {
     pub lost_waiting: u64,
     /// The sorted topics whose settings were in a gap, and are guessed.
     pub guessed_topics: Vec<String>,
-    /// The sorted topics whose packs may have messages of a gap, and fit no history. Only an
-    /// extraction gets those messages.
-    pub extractable_topics: Vec<String>,
+    /// The messages of gaps that only an extraction gets, by topic.
+    pub extractions: BTreeMap<String, Extraction>,
+    /// The latest store time of a wanted message in a pack beyond the intact log, or 0.
+    pub packed_until_ms: u64,
     /// The state's digest. Seeds with equal logs can differ in it, if a gap lies between their
     /// checkpoints.
     pub digest: u64,
@@ -125,14 +128,17 @@ pub fn rebuild(
 ) -> Result<Rebuilt, RebuildError> {
     let mut log = ImportedLog::open(fs, dir)?;
     let machine = open_checkpoint(fs, &log, open_store)?;
+    let intact_end_pos = log.last().end().0;
     let covered_packs = lost_end.map(|end| end.cover_packs(&mut log, &machine, stored_packs)).transpose()?;
     let limit = PackLimit { last_pos: log.last().end().0 - 1, last_ms: lost_end.map_or(u64::MAX, |end| end.until_ms) };
+    let later_packs = covered_packs.iter().flat_map(BTreeMap::values).filter(|it| it.pack.last_pos >= intact_end_pos);
+    let packed_until_ms = later_packs.map(|it| it.pack.last_ms.min(limit.last_ms)).max().unwrap_or(0);
     let mut rebuilder = Rebuilder::new(machine, log, stored_packs, limit);
-    rebuilder.found_packs = covered_packs.map(|packs| rebuilder.refuse_beyond_limit(packs));
+    rebuilder.found_packs = covered_packs.map(|packs| rebuilder.refuse_unfit(packs));
     rebuilder.take_up_to(pause_index.max(rebuilder.checkpoint_index))?;
     at_pause(&rebuilder.machine.tables);
     rebuilder.take_up_to(u64::MAX)?;
-    rebuilder.finish()
+    rebuilder.finish(packed_until_ms)
 }
 
 /// Opens the checkpoint's rows in a new store, without queues and keys.
@@ -178,7 +184,7 @@ struct Rebuilder<'a> {
     stored_packs: &'a dyn StoredPacks,
     /// The store's packs that may still be listed. `None` until a gap makes them necessary.
     found_packs: Option<BTreeMap<Upload, FoundPack>>,
-    /// The packs that go beyond `limit`, or that a history could not take at their turn.
+    /// The packs that are unfit, or that a history could not take at their turn.
     refused_packs: Vec<RefusedPack>,
     /// The end of the messages that the restore may bring back.
     limit: PackLimit,
@@ -278,13 +284,14 @@ impl<'a> Rebuilder<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Rebuilt, RebuildError> {
+    fn finish(mut self, packed_until_ms: u64) -> Result<Rebuilt, RebuildError> {
         // A log that ends with no-op frames can end within a gap.
         self.bridge_gap_before(self.at.index + 1)?;
         self.list_last_packs()?;
-        let extractable_topics = self.retire_refused_packs()?;
+        self.retire_refused_packs()?;
         self.recount_retries()?;
         let (lost, quiet_topics) = (self.store_lost_offsets(), self.quiet_topics());
+        let extractions = self.extractions();
         let lost_waiting = self.drop_lost_waiting()? + self.unknown_waiting;
         if !self.gaps.is_empty() {
             self.log.forbid_replay()?;
@@ -308,7 +315,8 @@ impl<'a> Rebuilder<'a> {
             quiet_topics,
             lost_waiting,
             guessed_topics,
-            extractable_topics,
+            extractions,
+            packed_until_ms,
             digest,
         })
     }

@@ -227,14 +227,18 @@ fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
 
     let options = ["--take-over", "--time", &between_ms.to_string()];
     let said = program::words(&program::output(&mut restore_command(&copy, 7, &options)?)?);
-    assert!(said.contains("backup extract -t Orders"), "{said}");
+    let advice = said.lines().find_map(|line| line.split_once(": ledgermq admin backup extract"));
+    let (_, advice) = advice.with_context(|| said.clone())?;
     start_restored(&copy).with_context(|| said.clone())?;
     assert_eq!(labels_in(&copy.run(&["consume", "-t", "Orders"])?), BTreeSet::new());
+    // The new message gets the offset of the one that is to be extracted.
+    copy.run(&["produce", "-t", "Orders", "order-1-000"])?;
     await_backup(&copy)?;
-    // The command names the gap, and so ends with status 1.
-    let extract = ["admin", "backup", "extract", "-t", "Orders", "--from", "1h", "--into", "Orders"];
-    let said = program::words(&copy.command(&extract)?.output()?);
-    assert_eq!(Vec::from_iter(labels_in(&copy.run(&["consume", "-t", "Orders"])?)), labels[..1], "{said}");
+    // The command names the offset from after the wanted time, and so ends with status 1.
+    let extract = format!("admin backup extract{advice}");
+    let said = program::words(&copy.command(&Vec::from_iter(extract.split_whitespace()))?.output()?);
+    let read = copy.run(&["consume", "-t", "Orders"])?;
+    assert_eq!(Vec::from_iter(read.lines()), ["order-1-000", labels[0]], "{extract}: {said}");
     Ok(())
 }
 

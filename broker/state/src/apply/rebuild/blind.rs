@@ -29,11 +29,16 @@ impl Rebuilder<'_> {
     /// Returns the sorted topics with a queue whose last messages a gap may hide.
     pub(super) fn quiet_topics(&self) -> Vec<String> {
         let Some(gap) = self.gaps.last().filter(|_| !self.blind_times.is_empty()) else { return Vec::new() };
-        let is_quiet = |last_pos: &u64| !(gap.positions.end..u64::MAX).contains(last_pos);
         let older = self.machine.live.topics.values().filter(|live| live.topic.incarnation() < gap.indexes.end);
-        let quiet = older.filter(|live| live.last_pos.iter().any(is_quiet));
+        let quiet = older.filter(|live| live.last_pos.iter().any(|pos| self.is_quiet(Some(*pos))));
         let mut names = Vec::from_iter(quiet.map(|live| live.topic.name().to_string()));
         names.sort_unstable();
         names
+    }
+
+    /// Whether a queue with this last position has no message after the last gap.
+    pub(super) fn is_quiet(&self, last_pos: Option<u64>) -> bool {
+        let after_gaps = self.gaps.last().map_or(0, |gap| gap.positions.end)..u64::MAX;
+        last_pos.is_none_or(|pos| !after_gaps.contains(&pos))
     }
 }

@@ -4,24 +4,18 @@
 //! The store still has that pack. Each pack holds only committed messages, so it is safe to list.
 //! The marks stay, because the gap hides what they rest on. The next leader moves them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ledgermq_dledger::ApplyError;
 
 use super::super::live::LiveTopic;
-use super::super::machine::{BrokerMachine, queue_failed};
-use super::super::pack_rows::{self, DeadPack};
+use super::super::machine::queue_failed;
+use super::super::pack_rows;
+use super::refused::RefusedPack;
 use super::unknown::{FoundPack, Upload, known_uploads, read_unknown_packs, upload_of};
 use super::{RebuildError, Rebuilder};
-use crate::command::{HISTORY_LEVEL, Pack, PackedTopic, QUEUES_PER_TOPIC_MAX, Section};
+use crate::command::{Pack, PackedTopic, QUEUES_PER_TOPIC_MAX, Section};
 use crate::tables::{History, LostOffsets, TopicKey};
-
-/// A pack with messages that no history has taken.
-pub(super) struct RefusedPack {
-    pack: Pack,
-    /// The topics of those messages.
-    topics: Vec<String>,
-}
 
 impl Rebuilder<'_> {
     /// Applies an intact step that adds a pack.
@@ -43,28 +37,6 @@ impl Rebuilder<'_> {
         if may_hide_steps || lacks_messages { self.list_unlisted((u64::MAX, u64::MAX)) } else { Ok(()) }
     }
 
-    /// Lists the refused packs that may have messages of a gap as dead ones, which an extraction
-    /// reads. Returns their sorted topics. Call it last, because the sweeper deletes dead packs.
-    pub(super) fn retire_refused_packs(&mut self) -> Result<Vec<String>, ApplyError> {
-        let mut refused = std::mem::take(&mut self.refused_packs);
-        refused.retain(|it| self.gaps.overlap(&(it.pack.id.first_pos..=it.pack.last_pos)));
-        if refused.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.end_round()?;
-        let (known, mut all_topics) = (known_uploads(&self.machine)?, BTreeSet::new());
-        let BrokerMachine { live, batch, .. } = &mut self.machine;
-        live.raise_level(HISTORY_LEVEL, live.last_store_ms);
-        for RefusedPack { pack: Pack { id, .. }, topics } in refused {
-            // A pack has its row already if another of its topics has taken it.
-            if !known.contains(&upload_of(&id)) {
-                pack_rows::add_dead(batch, &DeadPack { id, since_index: self.at.index, limit: Some(self.limit) });
-            }
-            all_topics.extend(topics);
-        }
-        Ok(Vec::from_iter(all_topics))
-    }
-
     fn begins_too_late(&self, part: &PackedTopic) -> bool {
         let Some((_, history)) = self.history_of(part) else { return false };
         part.sections.iter().any(|section| section.first > history.packed(section.queue))
@@ -82,7 +54,7 @@ impl Rebuilder<'_> {
             let mut topics = Vec::new();
             for part in found.topics {
                 if self.would_hide_messages(&found.pack, &part)? {
-                    self.refused_packs.push(RefusedPack { pack: found.pack.clone(), topics: vec![part.topic] });
+                    self.refused_packs.push(RefusedPack { pack: found.pack.clone(), parts: vec![part] });
                 } else {
                     topics.push(part);
                 }
@@ -116,27 +88,10 @@ impl Rebuilder<'_> {
             Some(found) => found,
             None => {
                 self.end_round()?;
-                self.refuse_beyond_limit(read_unknown_packs(self.stored_packs, &self.machine, self.limit)?)
+                self.refuse_unfit(read_unknown_packs(self.stored_packs, &self.machine, self.limit)?)
             }
         };
         Ok(self.found_packs.insert(found))
-    }
-
-    /// Returns the packs that end within the limit. The restored group will give the later offsets
-    /// of the others to new messages.
-    pub(super) fn refuse_beyond_limit(
-        &mut self,
-        mut packs: BTreeMap<Upload, FoundPack>,
-    ) -> BTreeMap<Upload, FoundPack> {
-        let limit = self.limit;
-        for (_, found) in packs.extract_if(.., |_, found| !limit.admits(found.pack.last_pos, found.pack.last_ms)) {
-            let begins_in_time = |part: &&PackedTopic| {
-                part.sections.iter().any(|section| limit.admits(found.first_positions[&part.history], section.first_ms))
-            };
-            let topics = found.topics.iter().filter(begins_in_time).map(|part| part.topic.clone()).collect();
-            self.refused_packs.push(RefusedPack { pack: found.pack, topics });
-        }
-        packs
     }
 
     /// Lists the pack under each topic whose history the pack continues.
@@ -147,7 +102,7 @@ impl Rebuilder<'_> {
                 continue;
             }
             let Some(topic) = self.continued_by(&part) else {
-                refused.push(part.topic);
+                refused.push(part);
                 continue;
             };
             for section in &part.sections {
@@ -157,7 +112,7 @@ impl Rebuilder<'_> {
             listed.push(part);
         }
         if !refused.is_empty() {
-            self.refused_packs.push(RefusedPack { pack: pack.clone(), topics: refused });
+            self.refused_packs.push(RefusedPack { pack: pack.clone(), parts: refused });
         }
         if !listed.is_empty() {
             pack.histories = listed.iter().map(|part| part.history).collect();

@@ -22,7 +22,7 @@ pub trait StoredPacks {
     /// Returns all packs, in any order.
     fn list(&self) -> Result<Vec<Upload>, StoreFailure>;
 
-    /// Reads a whole pack. A damaged pack gives `None`.
+    /// Reads a whole pack. Returns `None` if no part of it can be trusted.
     fn describe(&self, upload: Upload) -> Result<Option<FoundPack>, StoreFailure>;
 }
 
@@ -35,9 +35,11 @@ pub struct FoundPack {
     pub topics: Vec<PackedTopic>,
     /// By the id of each topic's history: the log position of its first record in the pack.
     pub first_positions: BTreeMap<u64, u64>,
+    /// Whether some blocks are damaged. The other fields then describe the intact ones.
+    pub is_damaged: bool,
 }
 
-/// Returns the intact packs without a row that begin within `limit`. Any upload can be one of them,
+/// Returns the packs without a row that begin within `limit`. Any upload can be one of them,
 /// because the first packs of a new history go back in the log.
 pub(super) fn read_unknown_packs(
     stored_packs: &dyn StoredPacks,

@@ -167,6 +167,17 @@ impl Restored {
         member.machine().digest().unwrap()
     }
 
+    /// Returns each topic, queue and range of offsets that the operator is asked to extract.
+    fn extractions(&self) -> Vec<(&str, u32, Range<u64>)> {
+        let mut all = Vec::new();
+        for (topic, extraction) in &self.rebuilt.extractions {
+            for (queue, ranges) in &extraction.offsets {
+                all.extend(ranges.iter().map(|range| (topic.as_str(), *queue, range.clone())));
+            }
+        }
+        all
+    }
+
     fn dead_packs(&self) -> Vec<DeadPack> {
         let mut all = Vec::new();
         let collect = |dead| {
@@ -249,7 +260,7 @@ fn packs_of(log: &Log) -> Vec<FoundPack> {
             let first_positions = [(part.history, pos_of(section.first) as u64)].into();
             let id = PackId { first_pos: pos_of(section.first) as u64, ..pack.id };
             let pack = Pack { id, last_pos: pos_of(section.end - 1) as u64, ..pack };
-            packs.push(FoundPack { pack, topics, first_positions });
+            packs.push(FoundPack { pack, topics, first_positions, is_damaged: false });
         }
     }
     packs

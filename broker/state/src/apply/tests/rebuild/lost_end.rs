@@ -89,7 +89,7 @@ fn no_message_from_after_the_wanted_time_comes_back() {
     assert_eq!(restored.rebuilt.tables.topic("Kept").unwrap().next_offset(0), 2);
     let [dead] = &restored.dead_packs()[..] else { panic!("{:?}", restored.dead_packs()) };
     assert_eq!((&dead.id, dead.limit.unwrap().last_ms), (&backup.packs[1].pack.id, 25));
-    assert_eq!(restored.rebuilt.extractable_topics, ["Kept"]);
+    assert_eq!((restored.extractions(), restored.rebuilt.packed_until_ms), (vec![("Kept", 0, 2..6)], 25));
 }
 
 /// The first pack of a new history goes back behind the packs that were uploaded before it.
@@ -119,7 +119,18 @@ fn only_a_topic_that_lacks_packed_messages_is_named_for_an_extraction() {
     backup.packs.push(orphan);
     let restored = backup.restore(&one_gap(end));
     assert_eq!((read_from_packs(&restored), restored.dead_packs()), (vec![0, 1], Vec::new()));
-    assert_eq!(restored.rebuilt.extractable_topics, ["Stranger"]);
+    assert_eq!(restored.extractions(), [("Stranger", 0, 0..2)]);
+}
+
+#[test]
+fn the_intact_blocks_of_damaged_packs_stay_for_one_extraction() {
+    let mut leader = leader_with_history();
+    let checkpoint = leader.log.last_index();
+    let end = entries_of(&mut leader, |leader| (0..2).for_each(|_| around_a_pack(leader)));
+    let mut backup = Backup { packs: packs_of(&leader.log), ..Backup::at(&leader.log, checkpoint) };
+    backup.packs.iter_mut().for_each(|found| found.is_damaged = true);
+    let restored = backup.restore(&one_gap(end));
+    assert_eq!((restored.dead_packs().len(), restored.extractions()), (2, vec![("Kept", 0, 0..6)]));
 }
 
 #[test]
@@ -137,5 +148,5 @@ fn a_pack_across_the_wanted_entry_stays_for_an_extraction_of_a_gap() {
     assert_eq!(restored.rebuilt.tables.topic("Kept").unwrap().next_offset(0), 3);
     let limit = PackLimit { last_pos: restored.machine.applied().at.end().0 - 1, ..PackLimit::NONE };
     assert_eq!(Vec::from_iter(restored.dead_packs().iter().map(|dead| dead.limit)), [Some(limit)]);
-    assert_eq!(restored.rebuilt.extractable_topics, ["Kept"]);
+    assert_eq!(restored.extractions(), [("Kept", 0, 0..2)]);
 }
