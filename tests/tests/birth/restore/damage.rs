@@ -238,7 +238,8 @@ fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
     let extract = format!("admin backup extract{advice}");
     let said = program::words(&copy.command(&Vec::from_iter(extract.split_whitespace()))?.output()?);
     let read = copy.run(&["consume", "-t", "Orders"])?;
-    assert_eq!(Vec::from_iter(read.lines()), ["order-1-000", labels[0]], "{extract}: {said}");
+    let bodies = Vec::from_iter(read.lines().filter_map(|line| line.split(' ').next_back()));
+    assert_eq!(bodies, ["order-1-000", labels[0]], "{extract}: {said}");
     Ok(())
 }
 
