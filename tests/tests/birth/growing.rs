@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use ledgermq_tests::cluster::{PATIENCE, await_that};
 use ledgermq_tests::site::{Service, Site, raft_address};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{ONE_GROUP, empty};
@@ -253,4 +254,33 @@ fn health_reports_a_vanished_ordering_group() -> Result<()> {
     let is_created =
         || Ok(site.run(&["admin", "topic", "create", "Orders"]).is_ok_and(|it| it.contains("on broker-b")));
     await_that("the topic is created in the other group", PATIENCE, is_created).map(drop)
+}
+
+/// The balancer forgets a silent removed node. Only a new start with `join` may bring it back.
+#[test]
+#[ignore = "drill: the balancer must find a node silent twice"]
+fn a_removed_node_stays_removed_after_a_silence() -> Result<()> {
+    let site = found(large()?, ONE_GROUP)?;
+    let await_state = |wanted: Option<&str>| {
+        await_that(&format!("mq-4 has the state {wanted:?}"), DELETION_PATIENCE, || {
+            let Ok(Value::Array(nodes)) = site.admin_json(&["node", "list"]) else { return Ok(false) };
+            Ok(nodes.iter().find(|node| node["name"] == "mq-4").and_then(|node| node["state"].as_str()) == wanted)
+        })
+    };
+    start(&site, 4, "join = 'add'")?;
+    await_state(Some("up"))?;
+    site.run(&["admin", "--yes", "node", "remove", "mq-4"])?;
+    // The node must have seen a layout that lists it.
+    site.await_log(4, "this node has joined")?;
+
+    site.signal(4, Service::Node, Signal::STOP)?;
+    await_state(None)?;
+    site.signal(4, Service::Node, Signal::CONT)?;
+    await_state(Some("removed"))?;
+
+    site.kill_node(4)?;
+    await_state(None)?;
+    site.start_node(4)?;
+    await_state(Some("up"))?;
+    Ok(())
 }

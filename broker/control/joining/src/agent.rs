@@ -87,7 +87,7 @@ async fn report_and_follow(
     tokio::join!(reporter.run(reports, publish), agent.follow(layouts));
 }
 
-/// Returns the parts of a node's report that never change.
+/// Returns the parts of a node's first report that come from its config.
 fn describe(config: &BrokerConfig, seeded: Option<&SeededConfig>) -> NodeReport {
     let address = config.own_raft_address();
     let host_of = |address: &String| HostPort::parse(address).map(|address| address.host);
@@ -170,6 +170,11 @@ impl Agent {
         let made_room = self.set_replaced_aside(layout).await.and(self.examine_old_replicas(layout).await);
         let identity = self.read_identity().await?;
         let folder = identity.history.folder.context("the data folder has no id")?;
+        // The config's key asks once for each start. A removed node that has only been cut off for
+        // a while would otherwise take its removal back.
+        if layout.nodes.values().any(|node| node.folder == Some(folder)) {
+            self.own.send_modify(|own| own.asks_to_join = false);
+        }
         let held = Vec::from_iter(identity.groups.iter().filter_map(held));
         let deleted = identity.history.deleted();
         // A restart forgets the refusals, and the balancer would wait for such a replica for ever.

@@ -122,7 +122,8 @@ pub struct NodeReport {
     pub runs_namesrv: bool,
     /// Whether the node is among the seeds in its config.
     pub is_seed: bool,
-    /// Whether the node's config has `join = "add"`, which also takes an earlier removal back.
+    /// Whether the node has started with `join = "add"`, and no layout has listed it since. Such a
+    /// node takes an earlier removal back.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub asks_to_join: bool,
     /// Size of the file system that holds the data folder.

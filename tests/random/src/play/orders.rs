@@ -88,6 +88,8 @@ pub(super) fn remove_node(scene: &Scene, pick: usize) -> Result<Effect> {
     let place = |machine: u8| (SiteName::of(machine), zone_of(machine));
     let has_neighbour = |machine: u8| members.iter().any(|other| *other != machine && place(*other) == place(machine));
     on_member(scene, pick, has_neighbour, |machine| {
+        // The manual asks for this. A fault could otherwise restart the node with `JOIN_LINE`.
+        scene.configure(machine, "")?;
         let reply = scene.order(&format!("node remove mq-{machine} --no-wait"))?;
         scene.model.lock().order(Fact::Node(machine), REMOVED, reply.is_success());
         if !reply.is_success() {
