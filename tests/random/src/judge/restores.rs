@@ -64,7 +64,12 @@ pub(crate) fn check(scene: &Scene, copy: &Copy, original: &[Stored]) {
         }
     }
     let history = scene.journal.history();
-    let seen_times = first_seen(&history);
+    let mut seen_times = first_seen(&history);
+    // A client's retry can store a message twice. A sighting does not tell which copy is committed.
+    let mut ids = HashSet::new();
+    for repeated in original.iter().filter(|message| !ids.insert(&message.id)) {
+        seen_times.remove(repeated.id.as_str());
+    }
     let is_claimed = |message: &&Stored| {
         // A message is committed by the time that a client learns of it.
         let seen_ms = seen_times.get(message.id.as_str()).map_or(u64::MAX, |t| scene.journal.wall_ms(*t));
