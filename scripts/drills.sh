@@ -43,7 +43,7 @@ if [ "${#names[@]}" -eq 0 ]; then
     RUSTDOCFLAGS="-D warnings" part "documentation" cargo doc "${everything[@]}" --no-deps --document-private-items
     run_drills "$times"
     part "random test" scripts/random.sh --seeds 4
-    part "random test with planted bugs" scripts/random.sh --planted --jobs 4
+    part "random test with planted bugs" scripts/random.sh --planted
 else
     { chosen drill || chosen release || chosen measurement; } >/dev/null || fail "no drill has such a name: ${names[*]}"
     if chosen drill >/dev/null; then run_drills "$times"; fi
