@@ -181,12 +181,9 @@ async fn cut(reader: &mut Reader, source: &Source, time_ms: Option<u64>) -> Resu
     let shortfall_ms = time_ms.map_or(0, |time_ms| time_ms.saturating_sub(cut.reached_ms));
     if let Some(gap) = reader.gap_after(cut).filter(|_| shortfall_ms > 0) {
         note(format_args!(
-            "warning: {} is complete only until {} UTC, because the backup lacks the entries {} to {}: a later --time \
-             may bring more",
+            "warning: {} is complete only until {} UTC, because {gap}: a later --time may bring more",
             source.card.name,
-            written(cut.reached_ms),
-            gap.start(),
-            gap.end()
+            written(cut.reached_ms)
         ));
     } else if shortfall_ms > USUAL_SHORTFALL_MS {
         note(format_args!(

@@ -57,9 +57,9 @@ impl Reader {
         self.losses.iter().cloned().chain(lost_end).collect()
     }
 
-    /// Returns the lost entries that follow `cut`. Their times are lost with them.
-    pub fn gap_after(&self, cut: Cut) -> Option<RangeInclusive<u64>> {
-        self.gap_from(cut.index + 1, self.inventory.declared_index())
+    /// Names the lost entries that follow `cut`. Their times are lost with them.
+    pub fn gap_after(&self, cut: Cut) -> Option<String> {
+        self.gap_from(cut.index + 1, self.inventory.declared_index()).map(|gap| describe_gap(&gap))
     }
 
     /// Returns the last one of the entries after `cut` that may be lost, whether or not a head has
