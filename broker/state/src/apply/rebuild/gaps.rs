@@ -12,7 +12,7 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// Whether the gap has one of these log positions.
+    /// Whether this gap covers at least one log position in `positions`.
     pub(super) fn overlaps(&self, positions: &RangeInclusive<u64>) -> bool {
         *positions.start() < self.positions.end && self.positions.start <= *positions.end()
     }

@@ -54,7 +54,7 @@ impl Rebuilder<'_> {
         let known = known_uploads(&self.machine)?;
         let BrokerMachine { live, batch, .. } = &mut self.machine;
         live.raise_level(HISTORY_LEVEL, live.last_store_ms);
-        // A pack has its row already if another of its topics has taken it.
+        // A refused pack stays alive if another topic's history has listed the same pack.
         for id in self.refused_packs.iter().map(|it| &it.pack.id).filter(|id| !known.contains(&upload_of(id))) {
             pack_rows::add_dead(
                 batch,
