@@ -162,19 +162,25 @@ fn is_changed_by_hand(group: &Group, view: &GroupView, reports: &Reports) -> boo
         return false;
     }
     let is_down = |old: &Member| reports.replica(&old.node, old.replica).is_none();
-    let replaces = |new: &Member, old: &Member| old.votes && (old.node == new.node || is_down(old));
+    // A switch can make a standby of the voter that a join has set out to replace.
+    let has_seat = |old: &Member| old.votes || group.standbys.contains_key(&old.replica);
+    let replaces = |new: &Member, old: &Member| has_seat(old) && (old.node == new.node || is_down(old));
     let is_new = |new: &&Member| group.member(new.raft_id).is_none_or(|old| old.votes != new.votes);
     let is_balancers = |new: &Member| new.is_ordered() || group.standbys.contains_key(&new.replica);
     let added: Vec<&Member> = view.members.iter().filter(is_new).filter(|new| !is_balancers(new)).collect();
-    let is_removed = |old: &&Member| old.votes && view.members.iter().all(|new| new.raft_id != old.raft_id);
+    let is_removed = |old: &&Member| has_seat(old) && view.members.iter().all(|new| new.raft_id != old.raft_id);
     let removed: Vec<&Member> = group.members.iter().filter(is_removed).collect();
 
     let is_successor = |new: &&Member| match new.votes {
         true => removed.iter().any(|old| replaces(new, old)),
         false => group.members.iter().any(|old| replaces(new, old)),
     };
+    // The switch and then the join can both change a lost voter between two reports.
+    let is_demoted = |old: &Member| group.switch.as_ref().is_some_and(|switch| switch.leavers.contains(&old.raft_id));
     let is_explained = |old: &&Member| {
-        group.moving.as_ref().is_some_and(|moving| moving.leaves == Some(old.raft_id))
+        !old.votes
+            || (is_demoted(old) && is_down(old))
+            || group.moving.as_ref().is_some_and(|moving| moving.leaves == Some(old.raft_id))
             || group.cancelled_leavers.contains(&old.raft_id)
             || added.iter().any(|new| new.votes && replaces(new, old))
     };

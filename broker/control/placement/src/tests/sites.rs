@@ -172,6 +172,49 @@ fn a_switch_copies_the_missing_standbys_and_the_way_back_copies_nothing() {
     assert!(world.layouts.iter().all(|layout| layout.balancing == Balancing::On));
 }
 
+/// A join has planned to replace a voter, which a switch then demotes. The join's learner leaves
+/// with that member if the group has all its voters, and gets a vote otherwise.
+#[test]
+fn a_replacement_that_a_switch_has_overtaken_pauses_nothing() {
+    for gets_vote in [false, true] {
+        let mut world = three_and_three();
+        world.note("by hand", "");
+        world.switch_calmly().unwrap();
+        settle(&mut world);
+        world.wipe(N2);
+        world.add_by_hand(GROUP, N2, false);
+        pass(&mut world, 5);
+        let members = &mut world.raft(GROUP).members;
+        let learner = members.pop().unwrap();
+        members.retain(|member| member.node != N2);
+        members.extend(gets_vote.then_some(Member { votes: true, ..learner }));
+        settle(&mut world);
+        assert_eq!(world.layout().balancing, Balancing::On, "{gets_vote}");
+        assert_members(&world, [(0, 3), (3, 0)]);
+    }
+}
+
+#[test]
+fn a_lost_voter_may_be_demoted_and_removed_between_two_reports() {
+    let mut world = three_and_three();
+    world.note("by hand", "");
+    world.order(&standbys(3)).unwrap();
+    settle(&mut world);
+    world.wipe(N2);
+    pass(&mut world, 5);
+    world.order(&switch(FAR)).unwrap();
+    while world.layout().groups[GROUP].switch.is_none() {
+        assert!(world.now < 1_000, "the switch does not begin");
+        pass(&mut world, 1);
+    }
+    let members = &mut world.raft(GROUP).members;
+    members.retain(|member| member.node != N2);
+    members.last_mut().unwrap().votes = true;
+    settle(&mut world);
+    assert_eq!(world.layout().balancing, Balancing::On);
+    assert_members(&world, [(0, 3), (3, 0)]);
+}
+
 #[test]
 fn the_name_of_the_active_site_takes_a_waiting_switch_back() {
     let mut world = three_and_three();
