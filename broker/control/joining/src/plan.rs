@@ -71,8 +71,8 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let groups: Vec<&str> = self.replicas.iter().map(|replica| replica.group.as_str()).collect();
         match &self.replaces {
+            _ if groups.is_empty() => f.write_str("without replicas, which the balancer then moves here"),
             Some(node) => write!(f, "{} in the place of the member at {node}", groups.join(", ")),
-            None if groups.is_empty() => f.write_str("without replicas, which the balancer then moves here"),
             None => write!(f, "{} as a further member", groups.join(", ")),
         }
     }
