@@ -100,7 +100,7 @@ pub(super) fn all_groups(keeper: &Keeper, replica: &Replica) -> BTreeSet<String>
 /// Lets the leaders report their changes, and returns their answers.
 async fn ask_leaders(keeper: &Keeper, replica: &Replica) -> BTreeMap<String, CatalogueAnswer> {
     let began = Instant::now();
-    keeper.refresh_listing().await;
+    keeper.renew_listing().await;
     loop {
         let mut answers = keeper.await_groups(replica, &Awaited::default(), |_| true).await;
         answers.retain(|_, answer| answer.leads || answer.is_opaque);

@@ -153,7 +153,10 @@ pub(super) struct Hearsay {
     head: Option<Arc<CatalogueHead>>,
     /// The listed groups that belong to another cluster of the same name.
     foreign: BTreeSet<String>,
+    /// The end of the last look-up at the name servers.
     looked_up: Option<Instant>,
+    /// Whether that look-up took longer than its result lasts. A silent name server causes that.
+    is_look_up_slow: bool,
 }
 
 impl Keeper {
@@ -186,9 +189,22 @@ impl Keeper {
     /// Fetches the list of groups, unless another task has just done so.
     pub(crate) async fn refresh_listing(&self) {
         if self.hearsay.lock().looked_up.is_none_or(|at| at.elapsed() >= LISTING_LIFETIME) {
-            self.peers().look_up().await;
-            self.hearsay.lock().looked_up = Some(Instant::now());
+            self.fetch_listing().await;
         }
+    }
+
+    /// Fetches the list of groups even if it is fresh, because an operator may have just seen a new
+    /// group. While a name server is silent, a fresh list must do: a command takes many surveys.
+    pub(crate) async fn renew_listing(&self) {
+        let is_slow = self.hearsay.lock().is_look_up_slow;
+        if is_slow { self.refresh_listing().await } else { self.fetch_listing().await }
+    }
+
+    async fn fetch_listing(&self) {
+        let began = Instant::now();
+        self.peers().look_up().await;
+        let mut hearsay = self.hearsay.lock();
+        (hearsay.looked_up, hearsay.is_look_up_slow) = (Some(Instant::now()), began.elapsed() >= LISTING_LIFETIME);
     }
 
     /// Learns where the ordering group is, after it could not be reached. A node with a replica in
