@@ -1,11 +1,11 @@
 //! One forced fail-over with the return of the old site, and the judgement of several.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use ledgermq_client::{Client, ClientConfig, Message, ProducerConfig};
 use ledgermq_tests::checker::BROKEN_PROMISE;
 use ledgermq_tests::cluster::{PATIENCE, await_that, report};
@@ -155,17 +155,41 @@ fn losses(status: &Value) -> Vec<Value> {
     status["losses"].as_array().cloned().unwrap_or_default()
 }
 
-/// Returns the ids of the messages in lines of JSON.
-fn ids_in(lines: &str) -> Result<BTreeSet<String>> {
-    let id_of = |line: &str| {
-        let line: Value = line.parse()?;
-        Ok(line["body"].as_str().and_then(|body| body.lines().next()).context("a line has no body")?.to_owned())
-    };
-    lines.lines().map(id_of).collect()
+/// The stored copies of each message, by its id.
+type Copies = BTreeMap<String, Vec<Value>>;
+
+/// Reads messages from lines of JSON.
+fn copies_in(lines: &str) -> Result<Copies> {
+    let mut copies = Copies::new();
+    for line in lines.lines() {
+        let copy: Value = line.parse()?;
+        let id = copy["body"].as_str().and_then(|body| body.lines().next()).context("a line has no body")?;
+        copies.entry(id.to_owned()).or_default().push(copy);
+    }
+    Ok(copies)
 }
 
-fn ids_in_files(files: &[PathBuf]) -> Result<BTreeSet<String>> {
-    ids_in(&files.iter().map(std::fs::read_to_string).collect::<Result<String, _>>()?)
+fn copies_in_files(files: &[PathBuf]) -> Result<Copies> {
+    copies_in(&files.iter().map(std::fs::read_to_string).collect::<Result<String, _>>()?)
+}
+
+/// Whether one request has stored both copies. A library that gets no answer repeats its request,
+/// in another Raft group if the message is not ordered.
+fn are_of_one_request(kind: Kind, one: &Value, other: &Value) -> bool {
+    // A message that waits gets a new time with its delivery.
+    let has_waited = matches!(kind, Kind::Delayed | Kind::Committed);
+    one["broker_name"] == other["broker_name"] && (has_waited || one["stored_at_ms"] == other["stored_at_ms"])
+}
+
+/// Checks that the cluster or a file has an acknowledged message, and that they share no copy.
+fn check_places(id: &str, kind: Kind, stored: &Copies, filed: &Copies) -> Result<()> {
+    let [stored, filed] = [stored, filed].map(|copies| copies.get(id).map_or(&[][..], Vec::as_slice));
+    ensure!(stored.len() + filed.len() > 0, "{BROKEN_PROMISE}: {id} is neither in the cluster nor in a file");
+    let is_stored = |copy: &&Value| stored.iter().any(|other| are_of_one_request(kind, copy, other));
+    match filed.iter().find(is_stored) {
+        Some(copy) => bail!("{BROKEN_PROMISE}: a file has {copy}, and the cluster has {stored:?}"),
+        None => Ok(()),
+    }
 }
 
 impl Outcome {
@@ -180,20 +204,22 @@ impl Outcome {
     /// files again, after which the consumers must have everything.
     pub(super) fn judge(self, sites: &TwoSites, mut applications: Applications) -> Result<()> {
         applications.stop_sending();
-        let (site, lost, undecided) = (&sites.site, ids_in_files(&self.files)?, ids_in_files(&self.undecided_files)?);
-        let filed = &lost | &undecided;
-        applications.await_receipts(&filed)?;
-        let mut stored = BTreeSet::new();
+        let (site, all_files) = (&sites.site, [&self.files[..], &self.undecided_files].concat());
+        let ids_in = |files| copies_in_files(files).map(|copies| BTreeSet::from_iter(copies.into_keys()));
+        let (lost, undecided, filed) =
+            (ids_in(&self.files)?, ids_in(&self.undecided_files)?, copies_in_files(&all_files)?);
+        applications.await_receipts(&(&lost | &undecided))?;
+        let mut stored = Copies::new();
         for (topic, _) in TOPICS {
-            stored.extend(ids_in(&site.run(&["consume", "-t", topic, "--json"])?)?);
+            stored.extend(copies_in(&site.run(&["consume", "-t", topic, "--json"])?)?);
         }
         let (rolled_back, sends): (Vec<_>, Vec<_>) =
             applications.sends().into_iter().partition(|it| it.kind == Kind::RolledBack);
         let sends = Vec::from_iter(sends.into_iter().filter(|send| send.acknowledged.is_some()));
-        for id in sends.iter().map(|send| &send.id).chain(&self.probes) {
-            let places = (stored.contains(id), filed.contains(id));
-            ensure!(places.0 != places.1, "{BROKEN_PROMISE}: {id} is (in the cluster, in a file): {places:?}");
-        }
+        sends.iter().try_for_each(|send| check_places(&send.id, send.kind, &stored, &filed))?;
+        self.probes.iter().try_for_each(|id| check_places(id, Kind::Plain, &stored, &filed))?;
+        // The files excuse no copy that the cluster has.
+        applications.await_receipts(&filed.keys().filter(|id| !stored.contains_key(*id)).cloned().collect())?;
         ensure!(
             rolled_back.iter().all(|send| !lost.contains(&send.id)),
             "{BROKEN_PROMISE}: a file has a rolled back one"
@@ -215,10 +241,27 @@ impl Outcome {
             ensure!(sent.status.success(), "{}", program::words(&sent));
         }
         applications.await_receipts(&undecided)?;
-        self.files.iter().chain(&self.undecided_files).try_for_each(std::fs::remove_file)?;
+        all_files.iter().try_for_each(std::fs::remove_file)?;
         await_that("the warnings end", PATIENCE, || Ok(!warnings()?.contains("lost messages")))?;
         await_that("the cluster is healthy", PATIENCE, || Ok(site.admin(&["health"]).is_ok()))?;
         report(&format!("drill: fail-overs: {}; {} in the files", applications.summary(), filed.len()));
         Ok(())
     }
+}
+
+#[test]
+fn only_a_repeated_request_may_put_a_message_in_both_places() {
+    let copy = |group: &str, stored_at_ms: u64| {
+        let line = serde_json::json!({"body": "id", "broker_name": group, "stored_at_ms": stored_at_ms});
+        copies_in(&line.to_string()).unwrap()
+    };
+    let is_right = |kind, stored: Copies, filed: Copies| check_places("id", kind, &stored, &filed).is_ok();
+    assert!(is_right(Kind::Plain, copy("a", 1), Copies::new()) && is_right(Kind::Plain, Copies::new(), copy("a", 1)));
+    assert!(!is_right(Kind::Plain, Copies::new(), Copies::new()));
+    assert!(
+        !is_right(Kind::Ordered, copy("a", 1), copy("a", 1)) && is_right(Kind::Ordered, copy("a", 1), copy("a", 2))
+    );
+    assert!(
+        !is_right(Kind::Delayed, copy("a", 2), copy("a", 1)) && is_right(Kind::Delayed, copy("b", 2), copy("a", 1))
+    );
 }
