@@ -26,7 +26,7 @@ struct Planted {
 }
 
 const PLANTED: [Planted; 15] = [
-    Planted { name: "early-ack", in_crate: "dledger", first_seed: 10, symptoms: &[(Rule::Lost, "")] },
+    Planted { name: "early-ack", in_crate: "dledger", first_seed: 13, symptoms: &[(Rule::Lost, "")] },
     Planted { name: "timers-early", in_crate: "state", first_seed: 7, symptoms: &[(Rule::Messages, "too early")] },
     Planted {
         name: "offsets-forgotten",
@@ -85,7 +85,7 @@ const PLANTED: [Planted; 15] = [
     Planted {
         name: "topic-retention-miscounted",
         in_crate: "state",
-        first_seed: 1,
+        first_seed: 2,
         symptoms: &[(Rule::Books, "a range of topic_retention ")],
     },
     Planted {
@@ -103,7 +103,7 @@ const PLANTED: [Planted; 15] = [
     Planted {
         name: "reset-miscounted",
         in_crate: "state",
-        first_seed: 1,
+        first_seed: 3,
         symptoms: &[(Rule::Books, "a range of reset ")],
     },
 ];
