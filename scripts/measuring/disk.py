@@ -8,7 +8,8 @@ from pathlib import Path
 
 from . import programs
 
-# The numbers of process_madvise(2). They are the same on x86-64 and arm64.
+# The numbers of pidfd_open(2) and process_madvise(2). They are the same on x86-64 and arm64.
+PIDFD_OPEN = 434
 PROCESS_MADVISE = 440
 MADV_PAGEOUT = 21
 
@@ -48,7 +49,10 @@ def evict(folder: Path, pids: list[int]) -> None:
 def page_out(pid: int, folder: Path) -> None:
     """Frees the pages of a process's mappings of files below a folder. That needs root."""
     libc = ctypes.CDLL(None, use_errno=True)
-    process = os.pidfd_open(pid)
+    # Portable builds of Python lack os.pidfd_open.
+    process = libc.syscall(PIDFD_OPEN, pid, 0)
+    if process < 0:
+        raise OSError(ctypes.get_errno(), f"the process {pid} cannot be opened")
     try:
         for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
             if f" {folder}/" in line:
