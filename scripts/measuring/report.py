@@ -28,6 +28,8 @@ class Report:
     chart: Chart | None = None
     # If set, the terminal shows these blocks instead. Only they may have figures of an earlier release.
     details: list[Block] = field(default_factory=list)
+    # The reasons that make the figures unfit for the manual.
+    objections: list[str] = field(default_factory=list)
 
     def add_table(self, text_columns: list[str], number_columns: list[str]) -> list[Row]:
         """Adds an empty table to the figures, and returns its rows."""

@@ -16,7 +16,7 @@ from ..processes import say
 from ..report import Report, markdown
 from . import consumers, tables
 from .generator import LADDER, Generator
-from .results import CATCH_UP, DELIVERY, Plan, Run, latency_chart
+from .results import CATCH_UP, DELIVERY, Plan, Run, disturbed_loads, latency_chart
 from .systems import Bare, Kafka, LedgerMq, Nats, RocketMq, System
 
 SYSTEMS = ("ledgermq", "released", "bare", "bare-rounds", "rocketmq", "kafka", "nats")
@@ -116,6 +116,8 @@ class Sending(Measurement):
         report.figures = tables.for_the_manual(run)
         report.headlines = tables.headlines(run)
         report.chart = latency_chart(run)
+        if disturbed := disturbed_loads(run):
+            report.objections.append(f"a busy host has slowed down {'; '.join(disturbed)}")
         if not report.chart and not self.changed_options():
             sys.exit("error: no system has kept up with the ladder, so the manual would lack its chart")
 

@@ -10,7 +10,7 @@ from ..lab import Lab, require_running
 from ..measurement import Measurement
 from ..processes import FIXED_JIT, Figures, JavaConsole, class_path, say, watch_compilers, watch_processor
 from ..turns import alternate
-from .results import BODY_BYTES, QUEUES, REPLICAS, Plan, Turn, keeps_up, median
+from .results import BODY_BYTES, QUEUES, REPLICAS, STEAL_PERCENT_MAX, TRIES_MAX, Plan, Turn, keeps_up, median
 from .systems import TOPIC, Bare, LedgerMq, System
 
 # A load is a command of the generator, and that command's numbers.
@@ -112,6 +112,14 @@ class Generator:
         return taken
 
     def take_turn(self, system: System, load: Load, seconds: float, address: str = "") -> Turn:
+        """Returns the first try that the host has left alone, or else the last one."""
+        for _ in range(TRIES_MAX):
+            turn = self.try_turn(system, load, seconds, address)
+            if turn["steal_percent"] <= STEAL_PERCENT_MAX:
+                break
+        return turn
+
+    def try_turn(self, system: System, load: Load, seconds: float, address: str) -> Turn:
         sides = (system.pids, [self.java.process.pid])
         watches = [watch(pids) for pids in sides for watch in (watch_processor, watch_compilers)]
         read_steal = machine.watch_steal()

@@ -29,6 +29,10 @@ BACKLOG_MESSAGES = 6000
 # Two medians are a tie if the ranges of their turns overlap, or if they differ by less than this share.
 TIE_SHARE = 0.1
 
+# Above this share of steal time, the host has disturbed a turn. Such a turn is taken up to this many times.
+STEAL_PERCENT_MAX = 2
+TRIES_MAX = 3
+
 Figure = Literal["per_second", "p50_ms", "p99_ms", "server_us", "client_us", "jit_percent", "steal_percent"]
 
 
@@ -123,6 +127,16 @@ def fastest_step(result: Result) -> list[Turn]:
     """Returns the turns of the ladder's step with the most acknowledgements and no usual failure."""
     steps = [turns for turns in result["ladder"].values() if not fails_mostly(turns)]
     return max(steps, key=lambda turns: median(turns, "per_second"), default=[])
+
+
+def disturbed_loads(run: Run) -> list[str]:
+    """Names each load of sends whose median turn the host has disturbed."""
+    return [
+        f"{result['name']}, {load}"
+        for result in run["systems"].values()
+        for load, turns in result["loads"].items()
+        if median(turns, "steal_percent") > STEAL_PERCENT_MAX
+    ]
 
 
 def is_tie(first: list[float], second: list[float]) -> bool:

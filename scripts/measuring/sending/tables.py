@@ -12,7 +12,9 @@ from .results import (
     DELIVERY_CASES,
     KEEP_UP_SHARE,
     REPLICAS,
+    STEAL_PERCENT_MAX,
     TIE_SHARE,
+    TRIES_MAX,
     Figure,
     Result,
     Run,
@@ -248,8 +250,8 @@ def method(run: Run) -> str:
 - Two rates are a tie if the ranges of their turns overlap, or if their medians differ by less than {100 * TIE_SHARE:.0f} %.
 - Server µs is the processor time of all nodes and name servers per message. Client µs is that of the Java client.
   Neither includes the JIT compilers. JIT % is the compilers' share of the servers' time.
-- Steal % is the share of a turn in which the virtual processors waited for their host. Compare two systems
-  only if their shares are similar.
+- Steal % is the share of a turn in which the virtual processors waited for their host. A turn with more
+  than {STEAL_PERCENT_MAX} % is taken again, up to {TRIES_MAX} times in all. Compare two systems only if their shares are similar.
 - Failed counts the messages without an acknowledgement, in all turns. Only Kafka's client retries, as its
   default idempotence requires.""" + "".join(text for load, text in CONSUMER_METHODS.items() if load in plan["loads"])
 
