@@ -129,13 +129,17 @@ def fastest_step(result: Result) -> list[Turn]:
     return max(steps, key=lambda turns: median(turns, "per_second"), default=[])
 
 
+def is_disturbed(turns: list[Turn]) -> bool:
+    return median(turns, "steal_percent") > STEAL_PERCENT_MAX
+
+
 def disturbed_loads(run: Run) -> list[str]:
     """Names each load of sends whose median turn the host has disturbed."""
     return [
         f"{result['name']}, {load}"
         for result in run["systems"].values()
         for load, turns in result["loads"].items()
-        if median(turns, "steal_percent") > STEAL_PERCENT_MAX
+        if is_disturbed(turns)
     ]
 
 

@@ -2,7 +2,7 @@
 
 import statistics
 
-from ..report import Block, Table, median_and_range, number, table
+from ..report import Block, Table, markdown, median_and_range, number, table
 from .results import (
     BACKLOG_MESSAGES,
     BACKLOG_TOPICS,
@@ -21,6 +21,7 @@ from .results import (
     Turn,
     delivery_case,
     fastest_step,
+    is_disturbed,
     is_tie,
     keeps_up,
     median,
@@ -47,6 +48,10 @@ CONSUMER_METHODS = {
   topic follow. All share one log, except in Kafka. The files then leave the page cache, and a new consumer reads
   one topic. Its first quarter is not timed, because clients fetch ahead.""",
 }
+
+# Follows each figure whose median turn the host has disturbed.
+MARK = " †"
+FOOTNOTE = "† A busy host took processor time from this system, so the figure is probably worse than the system can do."
 
 COLUMNS: dict[Figure, str] = {
     "per_second": "Messages/s",
@@ -78,7 +83,7 @@ def for_the_manual(run: Run) -> list[Block]:
         parts += [f"**{HEADINGS[load]}**", load_table(run, load)]
     for heading, cells in further_tables(run).items():
         parts += [f"**{heading}**", cells]
-    return parts
+    return [*parts, FOOTNOTE] if MARK in markdown(parts) else parts
 
 
 def headlines(run: Run) -> dict[str, str]:
@@ -89,7 +94,9 @@ def headlines(run: Run) -> dict[str, str]:
             continue
         figures[key] = title(result)
         rates = result["loads"] | {"highest": fastest_step(result)}
-        figures |= {f"{key}.{load}": number(median(turns, "per_second")) for load, turns in rates.items() if turns}
+        figures |= {
+            f"{key}.{load}": number(median(turns, "per_second")) + mark(turns) for load, turns in rates.items() if turns
+        }
         # The first protocol is the system's usual one.
         for cases in list(result.get("deliveries", {}).values())[:1]:
             figures[f"{key}.delivery"] = percentiles(cases[delivery_case(*DELIVERY_CASES[0])])
@@ -97,7 +104,23 @@ def headlines(run: Run) -> dict[str, str]:
             figures[f"{key}.catch-up"] = number(statistics.median(turn["per_second"] for turn in reads))
     if run["limits"]:
         figures["sync"] = str(run["limits"]["sync_4_kib_us"])
+    figures["footnote"] = FOOTNOTE if any(MARK in figure for figure in figures.values()) else ""
+    figures["disturbed-points"] = disturbed_points(run)
     return figures
+
+
+def disturbed_points(run: Run) -> str:
+    """Names the chart's points whose median turn the host has disturbed."""
+    named = []
+    for result in run["systems"].values():
+        shown = {int(rate): turns for rate, turns in result["ladder"].items() if keeps_up(turns, int(rate))}
+        if rates := [f"{rate:,}/s" for rate, turns in shown.items() if is_disturbed(turns)]:
+            named.append(f"{result['name']} at {', '.join(rates)}")
+    return f"A busy host has raised these points: {'; '.join(named)}." if named else ""
+
+
+def mark(turns: list[Turn]) -> str:
+    return MARK if is_disturbed(turns) else ""
 
 
 def further_tables(run: Run) -> dict[str, Table]:
@@ -150,7 +173,7 @@ def highest_rates_table(run: Run) -> Table:
     rates = {key: [turn["per_second"] for turn in turns] for key, turns in steps.items()}
     rows = []
     for key, turns in steps.items():
-        figures = [median_and_range(rates[key]), verdict(rates, key), number(median(turns, "server_us"))]
+        figures = [median_and_range(rates[key]) + mark(turns), verdict(rates, key), number(median(turns, "server_us"))]
         rows.append([title(run["systems"][key]), *figures])
     return table(["System"], ["Messages/s", "LedgerMQ has", "Server µs"], rows)
 
@@ -261,7 +284,7 @@ def with_range(turns: list[Turn], figure: Figure) -> str:
 
 
 def percentiles(turns: list[Turn]) -> str:
-    return f"{number(median(turns, 'p50_ms'))} / {number(median(turns, 'p99_ms'))}"
+    return f"{number(median(turns, 'p50_ms'))} / {number(median(turns, 'p99_ms'))}{mark(turns)}"
 
 
 def failed(turns: list[Turn]) -> str:
