@@ -123,6 +123,11 @@ def keeps_up(turns: list[Turn], rate: int) -> bool:
     return not fails_mostly(turns) and median(turns, "per_second") >= KEEP_UP_SHARE * rate
 
 
+def sustained_steps(result: Result) -> dict[int, list[Turn]]:
+    """Returns the turns of each rate of the ladder with which the system has kept up."""
+    return {int(rate): turns for rate, turns in result["ladder"].items() if keeps_up(turns, int(rate))}
+
+
 def fastest_step(result: Result) -> list[Turn]:
     """Returns the turns of the ladder's step with the most acknowledgements and no usual failure."""
     steps = [turns for turns in result["ladder"].values() if not fails_mostly(turns)]
@@ -161,7 +166,7 @@ def latency_chart(run: Run) -> Chart:
     """Leaves out each system that has kept up with no rate of the ladder."""
     chart = {}
     for key, result in run["systems"].items():
-        if sustained := {int(rate): turns for rate, turns in result["ladder"].items() if keeps_up(turns, int(rate))}:
+        if sustained := sustained_steps(result):
             chart[key] = Series(
                 title=title(result),
                 acknowledges_from=result["acknowledges_from"],

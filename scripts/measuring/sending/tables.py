@@ -25,6 +25,7 @@ from .results import (
     is_tie,
     keeps_up,
     median,
+    sustained_steps,
     title,
 )
 
@@ -113,8 +114,7 @@ def disturbed_points(run: Run) -> str:
     """Names the chart's points whose median turn the host has disturbed."""
     named = []
     for result in run["systems"].values():
-        shown = {int(rate): turns for rate, turns in result["ladder"].items() if keeps_up(turns, int(rate))}
-        if rates := [f"{rate:,}/s" for rate, turns in shown.items() if is_disturbed(turns)]:
+        if rates := [f"{rate:,}/s" for rate, turns in sustained_steps(result).items() if is_disturbed(turns)]:
             named.append(f"{result['name']} at {', '.join(rates)}")
     return f"A busy host has raised these points: {'; '.join(named)}." if named else ""
 
