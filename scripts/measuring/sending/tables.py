@@ -75,7 +75,7 @@ def in_full(run: Run) -> list[Block]:
         parts += ["## Latency over rate", ladder_table(run)]
     for heading, cells in further_tables(run).items():
         parts += [f"## {heading}", cells]
-    return [*parts, "## Systems", systems_table(run), "## Method", method(run)]
+    return [*with_footnote(parts), "## Systems", systems_table(run), "## Method", method(run)]
 
 
 def for_the_manual(run: Run) -> list[Block]:
@@ -84,6 +84,10 @@ def for_the_manual(run: Run) -> list[Block]:
         parts += [f"**{HEADINGS[load]}**", load_table(run, load)]
     for heading, cells in further_tables(run).items():
         parts += [f"**{heading}**", cells]
+    return with_footnote(parts)
+
+
+def with_footnote(parts: list[Block]) -> list[Block]:
     return [*parts, FOOTNOTE] if MARK in markdown(parts) else parts
 
 
