@@ -138,8 +138,8 @@ fn tell_of_packed_messages(name: &str, Refounded { packed_until_ms, extractions,
             ranges.extend(of_queue.iter().map(|range| format!("{name}:{queue}={}-{}", range.start, range.end - 1)));
         }
         note(format_args!(
-            "warning: in {name}, the store has messages of {topic} that the restore cannot put back. Copy them within \
-             store.backup_keep_ms: ledgermq admin backup extract -t {topic} --into {topic} --to {to_ms} {}",
+            "warning: in {name}, the store has messages of {topic} that the restore cannot put back. Copy them from \
+             there: ledgermq admin backup extract -t {topic} --into {topic} --to {to_ms} {}",
             ranges.join(" ")
         ));
     }

@@ -48,9 +48,13 @@ fn make_history(site: &Site, store: &TestStore) -> Result<()> {
 
 /// Sends `count` messages of 1,000 bytes to the topic `Orders`.
 fn send_fillers(site: &Site, count: usize) -> Result<()> {
-    let input = site.path(1, "input");
+    send_fillers_to(site, "Orders", count)
+}
+
+fn send_fillers_to(site: &Site, topic: &str, count: usize) -> Result<()> {
+    let input = tempfile::NamedTempFile::new()?;
     std::fs::write(&input, format!("{:1000}\n", "filler").repeat(count))?;
-    let output = site.command(&["produce", "-t", "Orders"])?.stdin(std::fs::File::open(&input)?).output()?;
+    let output = site.command(&["produce", "-t", topic])?.stdin(std::fs::File::open(&input)?).output()?;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }

@@ -67,7 +67,7 @@ impl Reading<'_> {
             self.page.report.ends_topic = true;
             return Ok(Break(End::OfPage));
         }
-        if earlier_history == 0 && detour.gap.damage.is_none() {
+        if earlier_history == 0 && detour.gap.damage.is_none() && !known.is_kept {
             detour.gap.to_ms = detour.gap.to_ms.min(self.complete_from_ms(known, pack, history).await?);
         }
         let is_wanted = |it: &&BlockPlace| {

@@ -16,9 +16,12 @@ use crate::store::{Store, StoreError};
 pub struct KnownPacks {
     pub(super) living: Vec<Pack>,
     pub(super) dead: Vec<DeadPack>,
+    /// The packs that a restore has kept. Each is also living or dead.
+    pub(super) kept: Vec<Pack>,
 }
 
-/// A pack. The row of a dead pack has only its first position, so its other bounds are open.
+/// A pack. The row of a dead pack has only its first position, so its other bounds are open,
+/// unless the pack is kept.
 #[derive(Debug, Clone)]
 pub(super) struct KnownPack {
     pub(super) name: String,
@@ -31,6 +34,8 @@ pub(super) struct KnownPack {
     pub(super) histories: Vec<u64>,
     /// A restore has given up the messages beyond this limit.
     pub(super) limit: PackLimit,
+    /// Whether the pack is dead and kept. The later packs of its histories may then be deleted.
+    pub(super) is_kept: bool,
 }
 
 impl KnownPacks {
@@ -49,20 +54,28 @@ impl KnownPacks {
             packs.dead.push(dead);
             ControlFlow::Continue(())
         })?;
+        rows.each_kept(|pack| {
+            packs.kept.push(pack);
+            ControlFlow::Continue(())
+        })?;
         Ok(packs)
     }
 
     /// Returns the packs in the order of their uploads, except the dead ones that are deleted.
     pub(super) async fn with_sizes(self, store: &Store) -> Result<Vec<KnownPack>, StoreError> {
         let sizes = pack_sizes(store, &self.dead).await?;
+        let kept = BTreeMap::from_iter(self.kept.iter().map(|pack| (pack_name(&pack.id), pack)));
         let dead = self.dead.iter().filter_map(|DeadPack { id, limit, .. }| {
-            let pack = KnownPack::new(id, *sizes.get(&pack_name(id))?);
+            let name = pack_name(id);
+            let bytes = *sizes.get(&name)?;
+            let pack = match kept.get(&name) {
+                Some(pack) => KnownPack { bytes, is_kept: true, ..KnownPack::bounded(pack) },
+                None => KnownPack::new(id, bytes),
+            };
             Some(KnownPack { limit: limit.unwrap_or(PackLimit::NONE), ..pack })
         });
-        let living = self.living.into_iter().map(|pack| {
-            let (positions, times_ms) = (pack.id.first_pos..=pack.last_pos, pack.first_ms..=pack.last_ms);
-            KnownPack { positions, times_ms, histories: pack.histories, ..KnownPack::new(&pack.id, pack.bytes) }
-        });
+        let living =
+            self.living.iter().map(|pack| KnownPack { histories: pack.histories.clone(), ..KnownPack::bounded(pack) });
         Ok(BTreeMap::from_iter(dead.chain(living).map(|pack| (pack.order, pack))).into_values().collect())
     }
 }
@@ -77,6 +90,12 @@ impl KnownPack {
             times_ms: 0..=u64::MAX,
             histories: Vec::new(),
             limit: PackLimit::NONE,
+            is_kept: false,
         }
+    }
+
+    fn bounded(pack: &Pack) -> KnownPack {
+        let (positions, times_ms) = (pack.id.first_pos..=pack.last_pos, pack.first_ms..=pack.last_ms);
+        KnownPack { positions, times_ms, ..KnownPack::new(&pack.id, pack.bytes) }
     }
 }

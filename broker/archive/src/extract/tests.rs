@@ -96,6 +96,7 @@ struct Scene {
     earlier: Vec<GroupId>,
     living: Vec<Pack>,
     dead: Vec<DeadPack>,
+    kept: Vec<Pack>,
 }
 
 /// The result of all pages. The end of a topic shows as the body "|".
@@ -109,7 +110,7 @@ struct Extracted {
 impl Scene {
     fn new() -> Scene {
         let store = Store::new(Arc::new(object_store::memory::InMemory::new()));
-        Scene { store, earlier: Vec::new(), living: Vec::new(), dead: Vec::new() }
+        Scene { store, earlier: Vec::new(), living: Vec::new(), dead: Vec::new(), kept: Vec::new() }
     }
 
     /// Uploads the frames in `places` in pieces of `size`. `ms` replaces their true times.
@@ -150,7 +151,7 @@ impl Scene {
     }
 
     async fn extract(&self, from_ms: u64, to_ms: u64, ranges: &[OffsetRange]) -> Extracted {
-        let packs = KnownPacks { living: self.living.clone(), dead: self.dead.clone() };
+        let packs = KnownPacks { living: self.living.clone(), dead: self.dead.clone(), kept: self.kept.clone() };
         let listing = Listing::new(&self.store, GROUP, &self.earlier, packs).await.unwrap();
         let query = ExtractQuery { from_ms, to_ms, ranges: ranges.to_vec(), cursor: None };
         let (mut next, mut all) =
@@ -287,6 +288,22 @@ async fn a_dead_pack_gives_no_message_that_a_restore_has_given_up() {
         scene.dead[0].limit = Some(limit);
         assert_eq!(scene.all().await.bodies, numbers([0, 1, 2, 3, 10, 11]), "{limit:?}");
     }
+}
+
+/// The sweeper has deleted the packs that followed the kept one.
+#[tokio::test]
+async fn a_kept_pack_hides_no_expiry_of_later_messages() {
+    let (mut scene, log) = (Scene::new(), Log::of(12));
+    scene.upload(GROUP, &log, 10..12, 2, None).await;
+    let expired = scene.all().await.gaps;
+    let pack = scene.pack(1, &log.records[..4]).await;
+    scene.kept.push(pack.clone());
+    let all = scene.all().await;
+    assert_eq!((all.bodies, all.gaps), (numbers([0, 1, 2, 3, 10, 11]), expired));
+
+    scene.flip(&pack_name(&pack.id), |len| len - 1).await;
+    let later = scene.extract(60, u64::MAX, &[]).await;
+    assert_eq!(Vec::from_iter(later.gaps.iter().map(|gap| &gap.damage)), [&None], "a later range needs no such pack");
 }
 
 /// A restore must get the very row that the lost step had.

@@ -11,6 +11,7 @@ use ledgermq_dledger::GroupId;
 use ledgermq_state::apply::{DeadPack, PackRows};
 use ledgermq_state::command::{HistoryStep, PackId};
 use ledgermq_state::plant::{self, Bug};
+use ledgermq_state::store::KvError;
 use ledgermq_state::tables::Tables;
 
 use super::bucket::{Bucket, Part};
@@ -57,10 +58,10 @@ impl Sweeper {
         Ok(steps)
     }
 
-    /// Returns the group ids under which dead packs were uploaded.
+    /// Returns the group ids under which the deletable packs were uploaded.
     pub fn groups_with_dead(&self) -> Result<BTreeSet<GroupId>, HistoryError> {
         let mut groups = BTreeSet::new();
-        self.rows.each_dead(|dead| {
+        self.each_deletable(|dead| {
             groups.insert(group_of(&dead.id));
             ControlFlow::Continue(())
         })?;
@@ -70,7 +71,7 @@ impl Sweeper {
     /// Deletes some of the dead packs that `may_go` selects. Returns the steps that forget them.
     pub fn delete_dead(&self, may_go: impl Fn(&DeadPack) -> bool) -> Result<Vec<HistoryStep>, HistoryError> {
         let mut ids = Vec::new();
-        self.rows.each_dead(|dead| {
+        self.each_deletable(|dead| {
             ids.extend(may_go(&dead).then_some(dead.id));
             if ids.len() < STEPS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -96,6 +97,19 @@ impl Sweeper {
         })?;
         orphans.iter().try_for_each(|name| self.bucket.delete(name))?;
         Ok(orphans.len())
+    }
+
+    /// Visits the dead packs, except those that a restore has kept for an extraction.
+    fn each_deletable(&self, mut visit: impl FnMut(DeadPack) -> ControlFlow<()>) -> Result<(), KvError> {
+        let mut kept = BTreeSet::new();
+        self.rows.each_kept(|pack| {
+            kept.insert(name_of(&pack.id));
+            ControlFlow::Continue(())
+        })?;
+        self.rows.each_dead(|dead| {
+            let is_kept = kept.contains(&name_of(&dead.id));
+            if is_kept { ControlFlow::Continue(()) } else { visit(dead) }
+        })
     }
 
     fn delete_with_spare(&self, id: &PackId) -> Result<(), StoreError> {

@@ -6,6 +6,7 @@
 //! "packs" 0 'p' | pack                                        Pack
 //! "packs" 0 'c' | pack                                        PackContents
 //! "packs" 0 'd' | pack                                        DeadPack
+//! "packs" 0 'k' | pack                                        Pack that is kept
 //! pack = u64 complement of its first position | u64 term | u64 number, so the newest comes first
 //! ```
 
@@ -22,6 +23,7 @@ const SECTION: u8 = b's';
 const PACK: u8 = b'p';
 const CONTENTS: u8 = b'c';
 const DEAD: u8 = b'd';
+const KEPT: u8 = b'k';
 
 /// One queue of a topic's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,6 +144,12 @@ impl PackRows {
         self.scan_packs(DEAD, u64::MAX, visit)
     }
 
+    /// Visits the packs whose objects stay even when they are dead. Each has the only copy of
+    /// messages that a restore could not put back.
+    pub fn each_kept(&self, visit: impl FnMut(Pack) -> ControlFlow<()>) -> Result<(), KvError> {
+        self.scan_packs(KEPT, u64::MAX, visit)
+    }
+
     fn scan_packs<M: Message + Default>(
         &self,
         kind: u8,
@@ -198,6 +206,10 @@ pub(super) fn retire(batch: &mut WriteBatch, PackContents { id, topics }: PackCo
 
 pub(super) fn add_dead(batch: &mut WriteBatch, dead: &DeadPack) {
     batch.put(Family::Meta, &pack_key(DEAD, &dead.id), &dead.encode_to_vec());
+}
+
+pub(super) fn keep(batch: &mut WriteBatch, pack: &Pack) {
+    batch.put(Family::Meta, &pack_key(KEPT, &pack.id), &pack.encode_to_vec());
 }
 
 pub(super) fn forget(batch: &mut WriteBatch, id: &PackId) {

@@ -291,7 +291,7 @@ impl<'a> Rebuilder<'a> {
         self.retire_refused_packs()?;
         self.recount_retries()?;
         let (lost, quiet_topics) = (self.store_lost_offsets(), self.quiet_topics());
-        let extractions = self.extractions();
+        let extractions = self.keep_for_extractions();
         let lost_waiting = self.drop_lost_waiting()? + self.unknown_waiting;
         if !self.gaps.is_empty() {
             self.log.forbid_replay()?;

@@ -12,7 +12,7 @@ use ledgermq_tests::store::TestStore;
 use super::steps::{
     await_backup, await_output, destroy, empty_site, now_ms, restore_command, start_restored, store_lines,
 };
-use super::{objects, send_fillers};
+use super::{objects, send_fillers, send_fillers_to};
 use crate::birth::{ONE_GROUP, empty};
 
 #[derive(Debug, Clone, Copy)]
@@ -217,11 +217,16 @@ fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
     let mut lost_pieces = objects(&store, "/log/")?.into_iter().filter(|it| !intact_pieces.contains(it));
     lost_pieces.try_for_each(std::fs::remove_file)?;
 
-    let copy = empty_site(&site, &[7], &lines)?;
+    let old_checkpoints = objects(&store, "/checkpoints/")?;
+    let short_backup = store_lines(&store, "checkpoint_interval_ms = 1000\nbackup_keep_ms = 1000");
+    let copy = empty_site(&site, &[7], &format!("{ONE_GROUP}\n{short_backup}"))?;
     let (said, restored) = rehearse(&copy)?;
     assert_eq!(Vec::from_iter(restored), labels, "{said}");
 
-    objects(&store, "/heads/")?.iter().try_for_each(std::fs::remove_file)?;
+    let mut heads = Vec::new();
+    for path in objects(&store, "/heads/")? {
+        heads.push((Mishap::Deletion.strike(&path)?.context("a head has gone")?, path));
+    }
     let (said, restored) = rehearse(&copy)?;
     assert_eq!(Vec::from_iter(restored), labels, "without a head: {said}");
 
@@ -234,12 +239,40 @@ fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
     // The new message gets the offset of the one that is to be extracted.
     copy.run(&["produce", "-t", "Orders", "order-1-000"])?;
     await_backup(&copy)?;
+    // The operator runs the command only after `backup_keep_ms`. A backup expires by its heads.
+    heads.iter().try_for_each(|(content, path)| std::fs::write(path, content))?;
+    await_that("the old backup has expired", PATIENCE, || {
+        Ok(!old_checkpoints.iter().any(|it| Path::new(it).exists()))
+    })?;
+    await_sweep(&copy, &store)?;
     // The command names the offset from after the wanted time, and so ends with status 1.
     let extract = format!("admin backup extract{advice}");
     let said = program::words(&copy.command(&Vec::from_iter(extract.split_whitespace()))?.output()?);
     let read = copy.run(&["consume", "-t", "Orders"])?;
     let bodies = Vec::from_iter(read.lines().filter_map(|line| line.split(' ').next_back()));
     assert_eq!(bodies, ["order-1-000", labels[0]], "{extract}: {said}");
+    Ok(())
+}
+
+/// Makes packs of a new topic, deletes the topic, and waits until the leader has deleted a pack.
+fn await_sweep(site: &Site, store: &TestStore) -> Result<()> {
+    let is_witness =
+        |path: &String| std::fs::read(path).is_ok_and(|it| String::from_utf8_lossy(&it).contains("Witness"));
+    let witnesses = || objects(store, "/packs/").map(|paths| Vec::from_iter(paths.into_iter().filter(is_witness)));
+    // A retention of its own keeps the topic out of the other topics' packs.
+    site.run(&["admin", "topic", "create", "Witness", "--queues", "1", "--retention", "30d"])?;
+    // The leader lists a pack before it uploads the next one. An unlisted pack would stay.
+    for count in [1, 2] {
+        send_fillers_to(site, "Witness", 3_000)?;
+        await_that("the new topic is packed", PATIENCE, || Ok(witnesses()?.len() >= count))?;
+    }
+    let packs = witnesses()?;
+    site.run(&["admin", "topic", "delete", "Witness", "--yes"])?;
+    await_that("a pack of the deleted topic is gone", PATIENCE, || {
+        // Only a growing log gets the checkpoints that free a pack.
+        site.run(&["admin", "topic", "create", &format!("Tick{}", now_ms())])?;
+        Ok(!packs.iter().all(|it| Path::new(it).exists()))
+    })?;
     Ok(())
 }
 

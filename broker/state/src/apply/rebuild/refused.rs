@@ -9,7 +9,7 @@ use super::super::machine::BrokerMachine;
 use super::super::pack_rows::{self, DeadPack};
 use super::Rebuilder;
 use super::unknown::{FoundPack, Upload, known_uploads, upload_of};
-use crate::command::{HISTORY_LEVEL, Pack, PackedTopic, Section};
+use crate::command::{ACCOUNT_LEVEL, HISTORY_LEVEL, Pack, PackedTopic, Section};
 
 /// A pack, and those of its parts that no history has taken.
 pub(super) struct RefusedPack {
@@ -64,17 +64,25 @@ impl Rebuilder<'_> {
         Ok(())
     }
 
-    /// Returns what the refused packs add, by topic. The topics must know their lost offsets.
-    pub(super) fn extractions(&self) -> BTreeMap<String, Extraction> {
+    /// Protects the refused packs that add messages from the sweeper. Returns what they add, by
+    /// topic. The topics must know their lost offsets.
+    pub(super) fn keep_for_extractions(&mut self) -> BTreeMap<String, Extraction> {
         let mut by_topic = BTreeMap::<String, Extraction>::new();
-        for part in self.refused_packs.iter().flat_map(|refused| &refused.parts) {
-            for section in &part.sections {
-                for offsets in self.missing_offsets(&part.topic, section) {
-                    let extraction = by_topic.entry(part.topic.clone()).or_default();
+        for RefusedPack { pack, parts } in &self.refused_packs {
+            let sections =
+                parts.iter().flat_map(|part| part.sections.iter().map(move |section| (&part.topic, section)));
+            for (topic, section) in sections {
+                for offsets in self.missing_offsets(topic, section) {
+                    pack_rows::keep(&mut self.machine.batch, pack);
+                    let extraction = by_topic.entry(topic.clone()).or_default();
                     extraction.to_ms = extraction.to_ms.max(section.last_ms.min(self.limit.last_ms));
                     extraction.offsets.entry(section.queue).or_default().push(offsets);
                 }
             }
+        }
+        // The sweeper of an earlier release would delete a kept pack.
+        if !by_topic.is_empty() {
+            self.machine.live.raise_level(ACCOUNT_LEVEL, self.machine.live.last_store_ms);
         }
         by_topic.values_mut().flat_map(|extraction| extraction.offsets.values_mut()).for_each(sort_and_join);
         by_topic

@@ -188,6 +188,16 @@ impl Restored {
         all
     }
 
+    fn kept_packs(&self) -> Vec<Pack> {
+        let mut all = Vec::new();
+        let collect = |pack| {
+            all.push(pack);
+            ControlFlow::Continue(())
+        };
+        PackRows(self.machine.timers.clone()).each_kept(collect).unwrap();
+        all
+    }
+
     fn names(&self, record: &RecordRef<'_>) -> bool {
         let (queue, offset) = (record.queue_id() as u32, record.queue_offset() as u64);
         let has_it =

@@ -207,7 +207,7 @@ fn a_pack_that_skips_messages_of_the_log_stays_for_an_extraction() {
     let rebuilt = &restored.rebuilt;
     assert_eq!(rebuilt.tables.topic("Kept").unwrap().local_offsets(0), 0..7);
     assert_eq!(rebuilt.lost, [LostMessages { topic: "Kept".into(), queue: 0, offsets: 2..6 }]);
-    assert_eq!(restored.dead_packs().len(), 1);
+    assert_eq!((restored.dead_packs().len(), restored.kept_packs().len()), (1, 1));
     assert_eq!(restored.extractions(), [("Kept", 0, 2..6)]);
 }
 

@@ -120,6 +120,7 @@ fn only_a_topic_that_lacks_packed_messages_is_named_for_an_extraction() {
     let restored = backup.restore(&one_gap(end));
     assert_eq!((read_from_packs(&restored), restored.dead_packs()), (vec![0, 1], Vec::new()));
     assert_eq!(restored.extractions(), [("Stranger", 0, 0..2)]);
+    assert_eq!(restored.kept_packs().len(), 1, "the pack must outlive the topic that has listed it");
 }
 
 #[test]
@@ -131,6 +132,8 @@ fn the_intact_blocks_of_damaged_packs_stay_for_one_extraction() {
     backup.packs.iter_mut().for_each(|found| found.is_damaged = true);
     let restored = backup.restore(&one_gap(end));
     assert_eq!((restored.dead_packs().len(), restored.extractions()), (2, vec![("Kept", 0, 0..6)]));
+    assert_eq!(restored.kept_packs().len(), 2);
+    assert_eq!(restored.rebuilt.tables.level(), ACCOUNT_LEVEL);
 }
 
 #[test]
