@@ -64,10 +64,12 @@ def run(measurement: Measurement, is_trial: bool = False) -> None:
         finally:
             heading = f"Measured in a clone at commit {commit}. The machine has {host}."
             print(markdown([heading, *(report.details or [*report.method, *report.figures])]), flush=True)
+        if origin and report.objections:
+            sys.exit(f"error: this run records nothing: {'; '.join(report.objections)}")
         for objection in report.objections:
-            say(f"this run records nothing: {objection}")
+            say(f"warning: {objection}")
         # A measurement may have left out a part that this machine cannot run.
-        if origin and not report.objections and not objections_to_recording(measurement):
+        if origin and not objections_to_recording(measurement):
             record(measurement, report, origin, commit)
         elif is_rehearsal(measurement):
             page.require_headlines(measurement.NAME, report.headlines)
