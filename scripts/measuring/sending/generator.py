@@ -112,10 +112,10 @@ class Generator:
         return taken
 
     def take_turn(self, system: System, load: Load, seconds: float, address: str = "") -> Turn:
-        """Returns the first try that the host has left alone, or else the last one."""
+        """Returns the first try that the host has left alone or that has failed sends, or else the last one."""
         for _ in range(TRIES_MAX):
             turn = self.try_turn(system, load, seconds, address)
-            if turn["steal_percent"] <= STEAL_PERCENT_MAX:
+            if turn["steal_percent"] <= STEAL_PERCENT_MAX or turn["failed"] > 0:
                 break
         return turn
 
