@@ -32,7 +32,7 @@ pub(super) struct Plan {
     /// Names the new owners in the store.
     pub(super) reign: Uuid,
     /// The time to go back to. `None` means the backup's end.
-    time_ms: Option<u64>,
+    pub(super) time_ms: Option<u64>,
     restored_ms: u64,
     is_rehearsal: bool,
     /// Whether the groups that go on running must take their consumers back.

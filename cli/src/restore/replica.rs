@@ -91,6 +91,9 @@ impl Replica<'_> {
         }
         warn_of_hidden_losses(name, &refounded);
         tell_of_packed_messages(name, &refounded);
+        if !refounded.extractions.is_empty() {
+            explain_extractions(name, !refounded.lost.is_empty(), plan.time_ms.is_some());
+        }
         refounded.warnings.iter().for_each(|warning| note(format_args!("warning: in {name}, {warning}")));
         if let Some(moment) = group.offsets_at.filter(|_| refounded.lacks_moment) {
             note(format_args!(
@@ -141,6 +144,19 @@ fn tell_of_packed_messages(name: &str, Refounded { packed_until_ms, extractions,
             "warning: in {name}, the store has messages of {topic} that the restore cannot put back. Copy them from \
              there: ledgermq admin backup extract -t {topic} --into {topic} --to {to_ms} {}",
             ranges.join(" ")
+        ));
+    }
+}
+
+/// Keeps the operator from sending messages again that an extraction gets, or that nobody wants.
+fn explain_extractions(name: &str, lists_losses: bool, has_wanted_time: bool) {
+    if lists_losses {
+        note(format_args!("in {name}, an extraction may get some of the lost offsets: send again only what it lacks"));
+    }
+    if has_wanted_time {
+        note(format_args!(
+            "in {name}, the last offsets of an extraction may be from after --time. The extraction then copies the \
+             earlier ones, reports those as lacking, and ends with status 1"
         ));
     }
 }
