@@ -242,7 +242,7 @@ fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
     // The operator runs the command only after `backup_keep_ms`. A backup expires by its heads.
     heads.iter().try_for_each(|(content, path)| std::fs::write(path, content))?;
     await_that("the old backup has expired", PATIENCE, || {
-        Ok(!old_checkpoints.iter().any(|it| Path::new(it).exists()))
+        Ok(!objects(&store, "/checkpoints/")?.iter().any(|it| old_checkpoints.contains(it)))
     })?;
     await_sweep(&copy, &store)?;
     // The command names the offset from after the wanted time, and so ends with status 1.
@@ -271,7 +271,8 @@ fn await_sweep(site: &Site, store: &TestStore) -> Result<()> {
     await_that("a pack of the deleted topic is gone", PATIENCE, || {
         // Only a growing log gets the checkpoints that free a pack.
         site.run(&["admin", "topic", "create", &format!("Tick{}", now_ms())])?;
-        Ok(!packs.iter().all(|it| Path::new(it).exists()))
+        let remaining = witnesses()?;
+        Ok(!packs.iter().all(|it| remaining.contains(it)))
     })?;
     Ok(())
 }
