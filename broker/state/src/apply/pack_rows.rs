@@ -144,8 +144,8 @@ impl PackRows {
         self.scan_packs(DEAD, u64::MAX, visit)
     }
 
-    /// Visits the packs whose objects stay even when they are dead. Each has the only copy of
-    /// messages that a restore could not put back.
+    /// Visits the kept packs. A kept pack has the only copy of messages that a restore could not
+    /// put back. The sweeper therefore never deletes that pack's object.
     pub fn each_kept(&self, visit: impl FnMut(Pack) -> ControlFlow<()>) -> Result<(), KvError> {
         self.scan_packs(KEPT, u64::MAX, visit)
     }

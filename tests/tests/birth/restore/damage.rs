@@ -261,7 +261,7 @@ fn await_sweep(site: &Site, store: &TestStore) -> Result<()> {
     let witnesses = || objects(store, "/packs/").map(|paths| Vec::from_iter(paths.into_iter().filter(is_witness)));
     // A retention of its own keeps the topic out of the other topics' packs.
     site.run(&["admin", "topic", "create", "Witness", "--queues", "1", "--retention", "30d"])?;
-    // The leader lists a pack before it uploads the next one. An unlisted pack would stay.
+    // The sweeper would not delete an unlisted pack. A second pack proves that the first is listed.
     for count in [1, 2] {
         send_fillers_to(site, "Witness", 3_000)?;
         await_that("the new topic is packed", PATIENCE, || Ok(witnesses()?.len() >= count))?;
