@@ -273,7 +273,10 @@ fn fits(step: &Step, earlier: &[Step], shape: &Shape, wishes: &Wishes) -> bool {
         Item::AddGroup => count(|item| *item == Item::AddGroup) < 2,
         Item::SwitchProgram { .. } => shape.begins_on_release,
         Item::FinishUpgrade => shape.begins_on_release && count(|item| *item == Item::FinishUpgrade) == 0,
-        Item::Rehearse { .. } | Item::DamageObject { .. } | Item::RestoreDamaged { .. } => has_backup,
+        Item::Rehearse { .. }
+        | Item::DamageObject { .. }
+        | Item::RestoreDamaged { .. }
+        | Item::RestoreShortened { .. } => has_backup,
         Item::CopyFolders { .. } | Item::Extract => has_backup && is_upgraded,
         disaster if disaster.is_disaster() => is_upgraded,
         _ => true,
@@ -370,7 +373,11 @@ impl Dice {
 
     fn damaged_restore(&mut self) -> Item {
         let object = self.pick(&[Object::Piece, Object::Piece, Object::Piece, Object::Checkpoint, Object::State]);
-        Item::RestoreDamaged { object, harm: self.pick(&HARMS), pick: self.number() }
+        let (harm, pick) = (self.pick(&HARMS), self.number());
+        if object == Object::Piece && pick.is_multiple_of(2) {
+            return Item::RestoreShortened { pick: pick / 2 };
+        }
+        Item::RestoreDamaged { object, harm, pick }
     }
 
     fn copied_folders(&mut self) -> Item {
@@ -426,7 +433,9 @@ mod tests {
         let mut dice = Dice { rng: StdRng::seed_from_u64(0), shape: schedule(0, &ALL).shape };
         let kinds = KINDS.iter().chain(&ADDED_KINDS).chain(DISASTERS.iter().flatten());
         let kinds = kinds.chain(&SITE_KINDS).chain([&FAIL_OVER]);
-        let names = BTreeSet::from_iter(kinds.map(|kind| (kind.draw)(&mut dice).name()));
+        // One kind can draw several items.
+        let draws = kinds.flat_map(|kind| std::iter::repeat_n(kind.draw, 100));
+        let names = BTreeSet::from_iter(draws.map(|draw| draw(&mut dice).name()));
         assert_eq!(BTreeSet::from_iter(steps.map(|step| step.item.name())), names);
     }
 

@@ -60,6 +60,8 @@ pub(crate) enum Item {
     Rehearse { commands: Vec<String> },
     /// A spare machine restores a snapshot of the store, in which one object is damaged.
     RestoreDamaged { object: Object, harm: Harm, pick: usize },
+    /// A spare machine restores a snapshot of the store, in which one log has lost its end.
+    RestoreShortened { pick: usize },
     /// A test system is made from a node's folders, without `--copy`. A restore then asks which
     /// backup counts.
     CopyFolders { pick: usize, answer: Answer },
@@ -283,7 +285,10 @@ impl Item {
             Item::SetLagBound { .. } => "the bound on the lag",
             Item::SetStandbys { .. } => "the standbys",
             Item::MoveOrdering { .. } => "the ordering group",
-            Item::Rehearse { .. } | Item::RestoreDamaged { .. } | Item::CopyFolders { .. } => "the spare machine",
+            Item::Rehearse { .. }
+            | Item::RestoreDamaged { .. }
+            | Item::RestoreShortened { .. }
+            | Item::CopyFolders { .. } => "the spare machine",
             Item::CreateTopic { .. } | Item::DeleteTopic => SCRATCH,
             Item::PurgeTopic { topic } | Item::SpreadTopic { topic } | Item::LeaveGroup { topic, .. } => topic,
             Item::LengthenRetention => CLICKS,

@@ -101,6 +101,7 @@ fn one(scene: &Scene, clients: &Clients, step: &Step, copies: &Mutex<Vec<Copy>>)
             Ok(spare::rehearse(scene, &Trial { commands, time, ..Trial::default() }, copies))
         }
         Item::RestoreDamaged { object, harm, pick } => spare::restore_damaged(scene, *object, *harm, *pick, copies),
+        Item::RestoreShortened { pick } => spare::restore_shortened(scene, *pick, copies),
         Item::CopyFolders { pick, answer } => test_system::play(scene, *pick, *answer, time, copies),
         Item::Extract => extract::expired_clicks(scene),
         Item::SwitchSite => Ok(sites::switch(scene)),
