@@ -33,7 +33,10 @@ const ATTRIBUTE_PREFIX: &str = "config.";
 
 /// The attribute of the template topic that holds [`Rules::paused_until_ms`]. Releases before 0.3.0
 /// store it, and ignore it as an unknown setting.
-pub(crate) const PAUSE_ATTRIBUTE: &str = "config.retention_paused_until_ms";
+const PAUSE_ATTRIBUTE: &str = "config.retention_paused_until_ms";
+
+/// The attribute of the template topic that holds [`LiveConfig::pause_ended_ms`].
+const PAUSE_END_ATTRIBUTE: &str = "config.retention_pause_ended_ms";
 
 /// The current values of the settings that can be changed at run time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +58,14 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// The [`Self::paused_until_ms`] of a pause that only an operator ends.
+    pub const UNTIL_CHOSEN_MS: u64 = u64::MAX;
+
+    /// Whether a restore may have lost a longer retention, and no operator has chosen one since.
+    pub fn awaits_choice(&self) -> bool {
+        self.paused_until_ms == Self::UNTIL_CHOSEN_MS
+    }
+
     fn of(config: &BrokerConfig, paused_until_ms: u64) -> Self {
         let BrokerConfig { auto_create_topics, delay_max_ms, message_max_bytes, one_namespace_per_topic, .. } = *config;
         Self {
@@ -189,6 +200,19 @@ impl LiveConfig {
         let mut settings = self.tables.topic(names::AUTO_CREATE_TOPIC)?.settings().clone();
         settings.attributes.insert(PAUSE_ATTRIBUTE.to_owned(), until_ms.to_string());
         Some(PutTopic { topic: names::AUTO_CREATE_TOPIC.to_owned(), settings, replace: true })
+    }
+
+    /// Returns when an operator has last ended a pause, in ms since 1970.
+    pub fn pause_ended_ms(&self) -> Option<u64> {
+        self.tables.topic(names::AUTO_CREATE_TOPIC)?.settings().attributes.get(PAUSE_END_ATTRIBUTE)?.parse().ok()
+    }
+}
+
+/// Makes a change of the template topic end its pause. The time of the end stays, because a replica
+/// that has missed the whole pause would otherwise begin it again.
+pub(crate) fn end_pause_in(put: &mut PutTopic, now_ms: u64) {
+    if put.settings.attributes.remove(PAUSE_ATTRIBUTE).is_some() {
+        put.settings.attributes.insert(PAUSE_END_ATTRIBUTE.to_owned(), now_ms.to_string());
     }
 }
 

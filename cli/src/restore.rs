@@ -187,9 +187,7 @@ async fn restore(args: &RestoreArgs, seeded: &SeededConfig, plain: &Store, wante
     }
     say(format_args!("the restore is complete: start the node{}", if is_whole { " and the name servers" } else { "" }));
     let when = if is_whole { "" } else { ", if messages will go" };
-    say(format_args!(
-        "retention is paused for at least an hour: `ledgermq admin health` shows the time that is left{when}"
-    ));
+    say(format_args!("retention is paused for at least an hour: `ledgermq admin health` shows how long{when}"));
     if args.rehearsal {
         say("this cluster is a rehearsal: it makes no backup, and must keep name servers of its own");
     }

@@ -27,6 +27,7 @@ use super::data_dir::lock_data_dir;
 use super::error::StartError;
 use super::layer::set_up;
 use super::rebuild::{notes_on_guessed_retentions, rebuild};
+pub use super::restored::Pause;
 use super::salvage::SurvivorError;
 
 /// Name of the subfolder. No broker name has a dot.
@@ -69,6 +70,8 @@ pub struct Refounded {
     pub lost: Vec<LostMessages>,
     /// The store times before and after each gap that may hide further messages.
     pub blind_times_ms: Vec<(u64, u64)>,
+    /// How the pause of retention ends.
+    pub pause: Pause,
     /// The applications' topics that have a queue without a message after the last of those gaps.
     pub quiet_topics: Vec<String>,
     /// The messages of gaps that only an extraction gets, by topic.
@@ -186,6 +189,7 @@ impl RestoreFolder {
         }
         let source = MetaFile::peek(&fs, &setup.dir).map_err(SalvageError::from).map_err(SurvivorError::from)?;
         let packs = UploadedPacks::new(&bucket, source.identity.group);
+        let has_lost_end = ending.lost_end.is_some();
         let rebuilt = rebuild(&setup.dir, &packs, ending.lost_end, pause_index, at_pause)?;
         let end_ms = note.complete_until_ms.max(ending.lost_until_ms).max(rebuilt.packed_until_ms);
         let blind_times_ms = blind_times_ms(&rebuilt, end_ms);
@@ -195,7 +199,8 @@ impl RestoreFolder {
         commands.extend(resume::closing_commands(&rebuilt.tables, earlier.as_ref(), note));
         let new = NewGroup { commands: commands.iter().map(Command::encode).collect(), ..new };
 
-        super::restored::mark(&setup.dir).map_err(self.failed()).map_err(SurvivorError::from)?;
+        let pause = if has_lost_end || !blind_times_ms.is_empty() { Pause::UntilChosen } else { Pause::Timed };
+        super::restored::mark(&setup.dir, pause).map_err(self.failed()).map_err(SurvivorError::from)?;
         let refounded = salvage::refound(&fs, &setup.dir, &new, own, |meta, view| {
             // RocksDB keeps its folder locked while the handles of an earlier opening exist.
             *parts.opened.lock() = None;
@@ -229,6 +234,7 @@ impl RestoreFolder {
             digest,
             lost,
             blind_times_ms,
+            pause,
             quiet_topics,
             extractions,
             packed_until_ms,

@@ -105,7 +105,8 @@ fn conditions(replica: &Replica) -> (Conditions, u64, bool) {
     // The verdict may be a second old. An operator's change must not wait for the next one.
     let mut retention = verdict.retention.map_or(Retention::OFF, |agreed| agreed.relaxed_to(rules.retention));
     let reached_ms = replica.log.clock.reached_ms();
-    let is_restored = replica.disk.awaits_pause.load(Ordering::Acquire) || reached_ms < Some(rules.paused_until_ms);
+    let awaits_pause = replica.disk.awaits_pause.load(Ordering::Acquire);
+    let is_restored = awaits_pause || reached_ms < Some(rules.paused_until_ms);
     // A learner's copy holds expired segments back. A nearly full member would delete younger
     // messages of its other groups instead.
     let copy_fills_disk = !verdict.nearly_full.is_empty() && !replica.log.handle.membership().learners.is_empty();
@@ -113,7 +114,7 @@ fn conditions(replica: &Replica) -> (Conditions, u64, bool) {
     let is_uninformed = !may_delete && replica.serves() && replica.tables().level() >= CATALOGUE_LEVEL;
     if awaits_catalogue {
         retention = Retention::OFF;
-    } else if is_uninformed {
+    } else if is_uninformed || awaits_pause || rules.awaits_choice() {
         (retention.ms, retention.bytes) = (0, 0);
     } else if is_restored {
         retention.ms = 0;

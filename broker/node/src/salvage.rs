@@ -189,7 +189,7 @@ impl StoppedNode {
     /// [`SurvivorError`] if the disk fails.
     pub fn pause_retention(&self, group: &GroupConfig) -> Result<(), SurvivorError> {
         let dir = self.dir(group);
-        Ok(super::restored::mark(&dir).map_err(failed(&dir))?)
+        Ok(super::restored::mark(&dir, super::restored::Pause::Timed).map_err(failed(&dir))?)
     }
 
     fn dir(&self, group: &GroupConfig) -> PathBuf {

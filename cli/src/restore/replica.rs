@@ -7,7 +7,7 @@ use ledgermq_bootstrap::config::{GroupIdentity, MemberConfig, NodeIdentity, Seed
 use ledgermq_commands::terminal::{note, say};
 use ledgermq_dledger::salvage::NewGroup;
 use ledgermq_dledger::{GroupId, MemberInfo};
-use ledgermq_node::restore::{Refounded, RestoreFolder};
+use ledgermq_node::restore::{Pause, Refounded, RestoreFolder};
 use ledgermq_protocol::loss::quoted;
 use ledgermq_state::apply::{Extraction, LostMessages};
 use serde::{Deserialize, Serialize};
@@ -162,7 +162,7 @@ fn explain_extractions(name: &str, lists_losses: bool, has_wanted_time: bool) {
 }
 
 /// Says that the list of the lost messages may be incomplete.
-fn warn_of_hidden_losses(name: &str, Refounded { blind_times_ms, quiet_topics, .. }: &Refounded) {
+fn warn_of_hidden_losses(name: &str, Refounded { blind_times_ms, pause, quiet_topics, .. }: &Refounded) {
     for (from_ms, to_ms) in blind_times_ms {
         let from = if *from_ms > 0 { format!(" from {}", written(*from_ms)) } else { String::new() };
         note(format_args!(
@@ -171,10 +171,11 @@ fn warn_of_hidden_losses(name: &str, Refounded { blind_times_ms, quiet_topics, .
             written(*to_ms)
         ));
     }
-    if !blind_times_ms.is_empty() {
+    if *pause == Pause::UntilChosen {
         note(format_args!(
-            "warning: in {name}, the changes of that time may be undone. Deleted messages may be back, and a longer \
-             retention may be lost: repeat those changes while retention is paused"
+            "warning: in {name}, the changes in the lost entries may be undone. Deleted messages may be back, and a \
+             longer retention may be lost: repeat those changes. Retention stays paused until you set retention_ms \
+             with `ledgermq admin config`"
         ));
     }
     if !quiet_topics.is_empty() {

@@ -1,6 +1,7 @@
 //! Purges, the retention of single topics, and the forecast for a Raft group's retention.
 
 use ledgermq_bootstrap::config::StoreConfig;
+use ledgermq_broker::handler::admin::broker_config;
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::loss::{self, Purpose, WithLosses};
@@ -14,6 +15,7 @@ use ledgermq_state::command::Command;
 
 use super::fixture::*;
 use super::*;
+use crate::restored::{self, Pause, Restored};
 
 pub(super) fn request(code: i32, fields: &[(&str, &str)]) -> RemotingCommand {
     fields.iter().fold(RemotingCommand::request(code, 0), |request, (name, value)| request.with_ext(name, value))
@@ -182,6 +184,28 @@ async fn a_paused_group_lets_no_message_expire() {
     client.produce("T", 0, "m", "").await;
     await_that("the message expires", || first_offset(replica, "T") == 1).await;
     assert!(replica.log.time_ms() >= until_ms);
+    cluster.stop().await;
+}
+
+/// A seed that starts late finds its mark when the operator has ended the pause already.
+#[tokio::test]
+async fn a_late_replica_does_not_renew_an_ended_pause() {
+    let (cluster, dir) = (Cluster::start(1).await, tempfile::tempdir().unwrap());
+    let (_client, replica) = (cluster.leader_client().await, &cluster.nodes[0].replicas[0]);
+    let new_mark = || {
+        restored::mark(dir.path(), Pause::UntilChosen).unwrap();
+        Restored::find(dir.path(), 0).unwrap()
+    };
+    let (first, late) = (new_mark(), new_mark());
+    assert!(first.settle(replica).await && replica.config().rules().awaits_choice());
+    let marked_ms = wall_clock_ms().unsigned_abs();
+    await_that("the clock moves on", || replica.log.time_ms() > marked_ms).await;
+    broker_config::end_pause(replica).await.unwrap();
+    assert!(late.settle(replica).await && !replica.config().rules().awaits_choice());
+
+    let ended_ms = replica.config().pause_ended_ms().unwrap();
+    await_that("the clock moves on", || wall_clock_ms().unsigned_abs() > ended_ms).await;
+    assert!(new_mark().settle(replica).await && replica.config().rules().awaits_choice(), "a later restore pauses");
     cluster.stop().await;
 }
 

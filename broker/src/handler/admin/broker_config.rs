@@ -22,7 +22,7 @@ use ledgermq_state::stamp::{Refusal, check_level};
 
 use crate::connection::responder::Responder;
 use crate::handler::answer::{Handled, carry_out, success};
-use crate::live_config::{PAUSE_ATTRIBUTE, level_of_key};
+use crate::live_config::{end_pause_in, level_of_key};
 use crate::namesrv::topics::data_version;
 use crate::replica::Replica;
 use crate::replica::notes::Origin;
@@ -175,7 +175,7 @@ pub async fn change(
     // An operator who chooses a retention after a restore needs the pause no longer. A restored
     // group that only follows the catalogue keeps the pause.
     if changes.contains_key("retention_ms") {
-        put.settings.attributes.remove(PAUSE_ATTRIBUTE);
+        end_pause_in(&mut put, replica.log.time_ms());
     }
     check_levels(replica, changes)?;
     tracing::info!(broker_name = %replica.identity().broker_name, ?changes, "an operator is changing broker settings");
@@ -205,7 +205,7 @@ pub async fn end_pause(replica: &Replica) -> Result<(), Refusal> {
     else {
         return Ok(());
     };
-    put.settings.attributes.remove(PAUSE_ATTRIBUTE);
+    end_pause_in(&mut put, replica.log.time_ms());
     carry_out(replica, Command::PutTopic(put)).await.map(drop)
 }
 

@@ -155,6 +155,13 @@ fn table(replica: &Replica, with_accounts: bool) -> BTreeMap<String, String> {
 /// the pause keeps expired messages.
 fn paused_retention(replica: &Replica) -> Option<Vec<String>> {
     let (rules, now_ms) = (replica.config().rules(), replica.log.time_ms());
+    if rules.awaits_choice() {
+        return Some(vec![
+            "deletion by age and size is paused, because a gap in the backup may hide a longer retention: check each \
+             topic's retention and retention_bytes, and then set retention_ms with `ledgermq admin config`"
+                .to_owned(),
+        ]);
+    }
     let left_min = rules.paused_until_ms.checked_sub(now_ms)? / 60_000;
     let age_ms = now_ms.saturating_sub(first_store_ms(replica)?.unsigned_abs());
     let has_expired_history = |topic: &Topic, retention_ms: u64| {

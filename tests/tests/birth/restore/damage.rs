@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ledgermq_tests::cluster::{PATIENCE, await_that};
@@ -180,6 +181,7 @@ fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
     let said = program::words(&program::output(&mut restore_command(&copy, 7, &["--rehearsal"])?)?);
     assert!(said.contains("repeat those changes"), "{said}");
     start_restored(&copy).with_context(|| said.clone())?;
+    await_output(&copy, &["admin", "health"], |said| said.contains("may hide a longer retention"))?;
     // The leader follows the whole catalogue before this order is done.
     await_output(&copy, &["admin", "subscription", "set", "billing", "--tries", "5"], |_| true)?;
     for topic in TOPICS {
@@ -191,6 +193,41 @@ fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
         let found = copy.run(&["admin", "message", "find", "lost", "-t", topic, "--json"])?;
         assert_eq!(found.matches("order-0-").count(), labels.len(), "{found}");
     }
+    Ok(())
+}
+
+/// The log is over its old limit of size, and the entry that has raised that limit is lost.
+#[test]
+fn retention_waits_for_the_operator_after_a_lost_end() -> Result<()> {
+    const PAUSED: &str = "deletion by age and size is paused";
+    let store = TestStore::folder()?;
+    let lines = format!("{ONE_GROUP}\n{}", store_lines(&store, ""));
+    let site = empty()?.beside(&[1])?;
+    site.found(&lines)?;
+    site.run(&["admin", "topic", "create", "Orders", "--queues", "1"])?;
+    site.run(&["produce", "-t", "Orders", "order-0-000"])?;
+    send_fillers(&site, 8_000)?;
+    await_backup(&site)?;
+    let intact_pieces = objects(&store, "/log/")?;
+    site.run(&["admin", "config", "retention_bytes=1GiB", "--yes"])?;
+    await_backup(&site)?;
+    destroy(&site)?;
+    let mut lost_pieces = objects(&store, "/log/")?.into_iter().filter(|it| !intact_pieces.contains(it));
+    lost_pieces.try_for_each(std::fs::remove_file)?;
+
+    let copy = empty_site(&site, &[7], &format!("retention_bytes = '4MiB'\n{lines}"))?;
+    let said = program::words(&program::output(&mut restore_command(&copy, 7, &["--take-over"])?)?);
+    assert!(said.contains("Retention stays paused"), "{said}");
+    start_restored(&copy).with_context(|| said.clone())?;
+    await_output(&copy, &["admin", "health"], |said| said.contains(PAUSED))?;
+    // Retention looks at the log several times meanwhile.
+    std::thread::sleep(Duration::from_secs(5));
+    let has_first_message = || copy.run(&["consume", "-t", "Orders"]).map(|read| read.contains("order-0-000"));
+    assert!(has_first_message()?);
+
+    copy.run(&["admin", "config", "retention_ms=72h", "--yes"])?;
+    await_output(&copy, &["admin", "health"], |said| !said.contains(PAUSED))?;
+    await_that("the old limit deletes the first message", PATIENCE, || Ok(has_first_message().is_ok_and(|has| !has)))?;
     Ok(())
 }
 
