@@ -61,6 +61,7 @@ const EXAMPLES: &[&str] = &[
     "ledgermq admin site switch west",
     "ledgermq admin site set --standbys 3 --lag-max 10s",
     "ledgermq admin backup take-over",
+    "ledgermq admin backup drop-stranded --broker broker-a",
     "ledgermq restore -c node.toml --dry-run",
     "ledgermq restore -c node.toml --take-over --group broker-b",
     "ledgermq restore -c node.toml --take-over",

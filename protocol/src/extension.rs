@@ -115,6 +115,9 @@ pub mod code {
     /// Reads messages of the topic in the field [`super::field::TOPIC`] from a Raft group's backup.
     /// The body is [`crate::extract::ExtractQuery`], and the response body has the records.
     pub const LEDGER_BACKUP_EXTRACT: i32 = 91152;
+    /// Gives up the messages that a restore could not put back, and has left in the store for an
+    /// extraction. The request has no body.
+    pub const LEDGER_DROP_STRANDED: i32 = 91153;
     /// Notes the losses of a consumer group in a topic, or removes its offsets there. The body is
     /// [`crate::account::AccountChange`]. The Raft group needs data format level 4.
     pub const LEDGER_CHANGE_ACCOUNT: i32 = 91160;
@@ -280,6 +283,7 @@ pub mod code {
             LEDGER_BACKUP_CHECK => Some("LEDGER_BACKUP_CHECK"),
             LEDGER_BACKUP_TAKE_OVER => Some("LEDGER_BACKUP_TAKE_OVER"),
             LEDGER_BACKUP_EXTRACT => Some("LEDGER_BACKUP_EXTRACT"),
+            LEDGER_DROP_STRANDED => Some("LEDGER_DROP_STRANDED"),
             LEDGER_OLD_MESSAGES => Some("LEDGER_OLD_MESSAGES"),
             LEDGER_PURGE_TOPIC => Some("LEDGER_PURGE_TOPIC"),
             LEDGER_RETENTION_FORECAST => Some("LEDGER_RETENTION_FORECAST"),

@@ -98,7 +98,7 @@ impl Sweeps<'_> {
     /// Returns the entry of the oldest checkpoint, if there are dead packs. Without a checkpoint,
     /// the first one may be on its way, and may list any pack.
     async fn oldest_index_with_dead(&self) -> Result<Option<u64>, SweepError> {
-        if on_thread(&self.sweeper, |sweeper| sweeper.groups_with_dead()).await?.is_empty() {
+        if on_thread(&self.sweeper, |sweeper| sweeper.groups_with_deletable()).await?.is_empty() {
             return Ok(None);
         }
         Ok(oldest_restorable_index(self.store, self.replica.log.handle.group()).await?)
@@ -108,7 +108,7 @@ impl Sweeps<'_> {
     async fn delete_dead(&self, oldest_index: u64, earlier_ids: Vec<GroupId>) -> Result<(), SweepError> {
         let own = self.replica.log.handle.group();
         // A backup under an earlier id of the group can list every pack from before the recovery.
-        let mut groups = on_thread(&self.sweeper, |sweeper| sweeper.groups_with_dead()).await?;
+        let mut groups = on_thread(&self.sweeper, |sweeper| sweeper.groups_with_deletable()).await?;
         groups.extend(earlier_ids);
         groups.remove(&own);
         let mut has_earlier_backup = false;

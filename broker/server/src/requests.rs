@@ -390,6 +390,8 @@ requests! {
             task!(backup::take_over);
         code::LEDGER_BACKUP_EXTRACT => Leader, Named(rights::extract), Operator,
             [is_private, is_repeatable, is_audited], task!(ledgermq_broker::handler::admin::extract::extract);
+        code::LEDGER_DROP_STRANDED => Leader, ClusterUpdate, Operator, [is_private, is_repeatable, is_audited],
+            task!(backup::drop_stranded);
         code::LEDGER_STATE_DIGEST => AnyReplica, ClusterGet, Operator, [is_private], task!(status::state_digest);
         code::LEDGER_TRANSFER => AnyMember, ClusterUpdate, Operator, [is_private, is_audited],
             task!(members::transfer, replica, links);

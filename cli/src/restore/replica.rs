@@ -148,8 +148,12 @@ fn tell_of_packed_messages(name: &str, Refounded { packed_until_ms, extractions,
     }
 }
 
-/// Keeps the operator from sending messages again that an extraction gets, or that nobody wants.
+/// Says how long the extractions work, and which messages nobody needs to send again.
 fn explain_extractions(name: &str, lists_losses: bool, has_wanted_time: bool) {
+    note(format_args!(
+        "in {name}, the store keeps those stranded messages until you run `ledgermq admin backup drop-stranded \
+         --broker {name}`"
+    ));
     if lists_losses {
         note(format_args!("in {name}, an extraction may get some of the lost offsets: send again only what it lacks"));
     }

@@ -36,4 +36,13 @@ impl Admin {
         let request = RemotingCommand::request(code::LEDGER_BACKUP_TAKE_OVER, 0).with_body(owners.to_json());
         self.query_body(broker_name, &request).await
     }
+
+    /// Gives up the messages of a broker name that a restore has left in the store for an
+    /// extraction. LedgerMQ 0.4.0 and later only.
+    ///
+    /// # Errors
+    /// [`CallError`] if the broker name has no leader, or the user lacks the right.
+    pub async fn drop_stranded(&self, broker_name: &str) -> Result<(), CallError> {
+        self.query_leader(broker_name, &RemotingCommand::request(code::LEDGER_DROP_STRANDED, 0)).await.map(drop)
+    }
 }

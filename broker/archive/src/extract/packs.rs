@@ -54,10 +54,7 @@ impl KnownPacks {
             packs.dead.push(dead);
             ControlFlow::Continue(())
         })?;
-        rows.each_kept(|pack| {
-            packs.kept.push(pack);
-            ControlFlow::Continue(())
-        })?;
+        packs.kept = rows.kept()?;
         Ok(packs)
     }
 

@@ -59,7 +59,7 @@ impl Sweeper {
     }
 
     /// Returns the group ids under which the deletable packs were uploaded.
-    pub fn groups_with_dead(&self) -> Result<BTreeSet<GroupId>, HistoryError> {
+    pub fn groups_with_deletable(&self) -> Result<BTreeSet<GroupId>, HistoryError> {
         let mut groups = BTreeSet::new();
         self.each_deletable(|dead| {
             groups.insert(group_of(&dead.id));
@@ -101,11 +101,7 @@ impl Sweeper {
 
     /// Visits the dead packs, except those that a restore has kept for an extraction.
     fn each_deletable(&self, mut visit: impl FnMut(DeadPack) -> ControlFlow<()>) -> Result<(), KvError> {
-        let mut kept = BTreeSet::new();
-        self.rows.each_kept(|pack| {
-            kept.insert(name_of(&pack.id));
-            ControlFlow::Continue(())
-        })?;
+        let kept = BTreeSet::from_iter(self.rows.kept()?.iter().map(|pack| name_of(&pack.id)));
         self.rows.each_dead(|dead| {
             let is_kept = kept.contains(&name_of(&dead.id));
             if is_kept { ControlFlow::Continue(()) } else { visit(dead) }

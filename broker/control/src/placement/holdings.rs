@@ -41,7 +41,8 @@ pub fn holds(replica: &Replica, others: &OtherReaders) -> Vec<String> {
         // All groups would leave RocketMQ's name servers together with this one.
         replica.own_inheritance().map(|_| "the cluster's place at RocketMQ's name servers (until `link finish`)".into())
     };
-    let mut lines: Vec<_> = link.into_iter().chain(counted).chain(of_topics).take(LINES_MAX + 1).collect();
+    let mut lines: Vec<_> =
+        link.into_iter().chain(stranded(replica)).chain(counted).chain(of_topics).take(LINES_MAX + 1).collect();
     if let Some(last) = lines.get_mut(LINES_MAX) {
         "more that is not listed".clone_into(last);
     }
@@ -74,6 +75,19 @@ pub(crate) fn own_topics(replica: &Replica) -> Vec<Arc<Topic>> {
     topics.retain(|topic| !is_of_system(topic.name(), &reply_topic));
     topics.sort_unstable_by(|a, b| a.name().cmp(b.name()));
     topics
+}
+
+/// Describes the messages that a restore has left in the store. Only this group can extract them.
+fn stranded(replica: &Replica) -> Option<String> {
+    match replica.history.rows.kept() {
+        Ok(packs) if packs.is_empty() => None,
+        Ok(_) => Some(format!(
+            "stranded messages in the store (extract them as the restore has said, and then run `ledgermq admin \
+             backup drop-stranded --broker {}`)",
+            replica.identity().broker_name
+        )),
+        Err(error) => Some(format!("a history that cannot be read ({error})")),
+    }
 }
 
 /// Returns the number of messages that the group's topics have ever stored.

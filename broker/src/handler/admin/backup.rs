@@ -1,5 +1,5 @@
-//! LEDGER_BACKUP_CHECK tells whether a Raft group can be restored, and LEDGER_BACKUP_TAKE_OVER
-//! makes the cluster the owner of its store. Both serve `ledgermq admin backup`.
+//! LEDGER_BACKUP_CHECK, LEDGER_BACKUP_TAKE_OVER and LEDGER_DROP_STRANDED: the requests of
+//! `ledgermq admin backup`, except for its extraction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use ledgermq_protocol::json::Body;
 use ledgermq_protocol::names;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
+use ledgermq_state::command::HistoryStep;
 use ledgermq_state::stamp::Refusal;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use crate::connection::responder::Responder;
-use crate::handler::answer::{Handled, success};
+use crate::handler::answer::{Handled, carry_out_all, confirm_leader, success};
 use crate::handler::parse::body;
 use crate::reading::lane::Lane;
 use crate::reading::{from_disk, history};
@@ -108,6 +109,18 @@ pub async fn take_over(replica: Arc<Replica>, request: RemotingCommand, _: &Resp
     taken.map_err(|error| refusal(error.to_string()))?;
     tracing::warn!(store = store.address(), "an operator has made this cluster the owner of the store");
     Ok(success().with_body(asked.to_json()))
+}
+
+/// Lets the sweeper delete the packs that a restore has kept for an extraction.
+pub async fn drop_stranded(replica: Arc<Replica>, _: RemotingCommand, _: &Responder) -> Handled {
+    confirm_leader(&replica).await?;
+    let rows = replica.history.rows.clone();
+    let kept = from_disk("the list of packs", move || rows.kept()).await?;
+    let kept = kept.map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?;
+    let broker_name = &replica.identity().broker_name;
+    tracing::info!(broker_name, packs = kept.len(), "an operator is dropping the stranded messages");
+    let steps = kept.into_iter().map(|pack| HistoryStep::StopKeeping(pack.id).into());
+    carry_out_all(&replica, steps.collect()).await
 }
 
 async fn verify_history(replica: Arc<Replica>, pos: u64) -> Handled {

@@ -23,6 +23,7 @@ impl LiveState {
             HistoryStep::Retire(contents) if self.needs_pack(&contents) => {}
             HistoryStep::Retire(contents) => pack_rows::retire(batch, contents, at.index),
             HistoryStep::Forget(id) => pack_rows::forget(batch, &id),
+            HistoryStep::StopKeeping(id) => pack_rows::stop_keeping(batch, &id),
         }
     }
 

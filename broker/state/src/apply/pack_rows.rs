@@ -144,10 +144,15 @@ impl PackRows {
         self.scan_packs(DEAD, u64::MAX, visit)
     }
 
-    /// Visits the kept packs. A kept pack has the only copy of messages that a restore could not
-    /// put back. The sweeper therefore never deletes that pack's object.
-    pub fn each_kept(&self, visit: impl FnMut(Pack) -> ControlFlow<()>) -> Result<(), KvError> {
-        self.scan_packs(KEPT, u64::MAX, visit)
+    /// Returns the kept packs. A kept pack has the only copy of stranded messages, which a restore
+    /// could not put back. The sweeper leaves that pack's object until an operator drops them.
+    pub fn kept(&self) -> Result<Vec<Pack>, KvError> {
+        let mut packs = Vec::new();
+        self.scan_packs(KEPT, u64::MAX, |pack| {
+            packs.push(pack);
+            ControlFlow::Continue(())
+        })?;
+        Ok(packs)
     }
 
     fn scan_packs<M: Message + Default>(
@@ -210,6 +215,10 @@ pub(super) fn add_dead(batch: &mut WriteBatch, dead: &DeadPack) {
 
 pub(super) fn keep(batch: &mut WriteBatch, pack: &Pack) {
     batch.put(Family::Meta, &pack_key(KEPT, &pack.id), &pack.encode_to_vec());
+}
+
+pub(super) fn stop_keeping(batch: &mut WriteBatch, id: &PackId) {
+    batch.delete(Family::Meta, &pack_key(KEPT, id));
 }
 
 pub(super) fn forget(batch: &mut WriteBatch, id: &PackId) {

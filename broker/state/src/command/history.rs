@@ -15,7 +15,7 @@ pub const HISTORY_LEVEL: u32 = 3;
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChangeHistory {
     /// A command without a step is malformed.
-    #[prost(oneof = "HistoryStep", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "HistoryStep", tags = "1, 2, 3, 4, 5, 6")]
     pub step: Option<HistoryStep>,
 }
 
@@ -37,6 +37,9 @@ pub enum HistoryStep {
     /// Forgets a dead pack, whose object is deleted.
     #[prost(message, tag = "5")]
     Forget(PackId),
+    /// Stops keeping a pack for an extraction, so that the sweeper may delete it once it is dead.
+    #[prost(message, tag = "6")]
+    StopKeeping(PackId),
 }
 
 /// Identifies a pack. A term has one leader, which uses each number once.
@@ -148,6 +151,10 @@ pub struct PackContents {
 }
 
 impl ChangeHistory {
+    pub(super) fn level(&self) -> u32 {
+        if matches!(self.step, Some(HistoryStep::StopKeeping(_))) { super::ACCOUNT_LEVEL } else { HISTORY_LEVEL }
+    }
+
     pub(super) fn check(&self) -> Result<(), CommandError> {
         match &self.step {
             None => well_formed("the step of the history", false),
@@ -156,7 +163,9 @@ impl ChangeHistory {
                 well_formed("the topic (it holds waiting messages)", !names::is_waiting_topic(topic))
             }
             Some(HistoryStep::Add(add)) => add.check(),
-            Some(HistoryStep::Retire(PackContents { id, .. }) | HistoryStep::Forget(id)) => id.check(),
+            Some(
+                HistoryStep::Retire(PackContents { id, .. }) | HistoryStep::Forget(id) | HistoryStep::StopKeeping(id),
+            ) => id.check(),
         }
     }
 }

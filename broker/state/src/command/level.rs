@@ -71,7 +71,7 @@ impl Command {
             Command::SetLink(set) if set.sources.is_empty() => super::LINK_LEVEL,
             Command::SetLink(_) => super::SOURCE_PLACE_LEVEL,
             Command::TrimQueues(_) => super::TRIM_LEVEL,
-            Command::ChangeHistory(_) => super::HISTORY_LEVEL,
+            Command::ChangeHistory(change) => change.level(),
             Command::Booked(_)
             | Command::NoteLosses(_)
             | Command::RemoveOffsets(_)

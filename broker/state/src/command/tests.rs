@@ -160,11 +160,12 @@ fn golden_bytes_of_the_history() {
     };
     let pack_bytes = b"\x10\x01\x18\x02\x20\x03\x28\x05\x30\x04\x3d\x07\0\0\0\x42\x01\x06";
     let add = AddPack { pack: Some(pack), end_index: 8, topics: topics.clone() };
-    let steps: [(HistoryStep, &[&[u8]]); 5] = [
+    let steps: [(HistoryStep, &[&[u8]]); 6] = [
         (HistoryStep::Begin("T".into()), &[b"\x0a\x01T"]),
         (HistoryStep::End("T".into()), &[b"\x12\x01T"]),
         (HistoryStep::Add(add), &[b"\x1a\x45\x0a\x2c\x0a\x18", id_bytes, pack_bytes, b"\x10\x08\x1a\x13", topic_bytes]),
         (HistoryStep::Forget(id.clone()), &[b"\x2a\x18", id_bytes]),
+        (HistoryStep::StopKeeping(id.clone()), &[b"\x32\x18", id_bytes]),
         (HistoryStep::Retire(PackContents { id, topics }), &[b"\x22\x2f\x0a\x18", id_bytes, b"\x12\x13", topic_bytes]),
     ];
     for (step, body) in steps {

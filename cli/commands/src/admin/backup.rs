@@ -29,12 +29,20 @@ pub(super) enum BackupCommand {
     /// Make this cluster the owner of the object store, after a recovery. Only the owner deletes
     /// expired objects, and a restore takes the owner's backup
     TakeOver,
+    /// Give up the messages that the restore of a damaged backup could not put back. Extract them
+    /// first, because the leader then deletes them from the store
+    DropStranded {
+        /// The Raft group's broker name
+        #[arg(long)]
+        broker: String,
+    },
 }
 
 pub(super) async fn run(session: &Session, command: BackupCommand) -> Result<()> {
     let client = Client::new(backup::patient(client_config(session.cluster.namesrvs.clone())))?;
     let depth = match command {
         BackupCommand::TakeOver => return take_over(session, &client).await,
+        BackupCommand::DropStranded { broker } => return drop_stranded(session, &client, &broker).await,
         BackupCommand::Extract(args) => return super::extract::run(session, &args).await,
         BackupCommand::Status => Depth::Names,
         BackupCommand::Verify { history: false } => Depth::Backup,
@@ -52,6 +60,23 @@ async fn take_over(session: &Session, client: &Client) -> Result<()> {
         say(json!({"owners": groups}));
     } else {
         say("this cluster owns the store");
+    }
+    Ok(())
+}
+
+async fn drop_stranded(session: &Session, client: &Client, broker: &str) -> Result<()> {
+    let existing = session.cluster.broker_names().await?;
+    ensure!(
+        existing.iter().any(|name| name == broker),
+        "the cluster has only the broker names {}",
+        existing.join(", ")
+    );
+    confirm(format_args!("permanently delete the stranded messages of {broker}, extracted or not"), session.yes)?;
+    client.admin().drop_stranded(broker).await?;
+    if session.json {
+        say(json!({"broker_name": broker}));
+    } else {
+        say(format_args!("{broker} keeps no stranded messages any more"));
     }
     Ok(())
 }

@@ -254,7 +254,7 @@ fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
     let mut lost_pieces = objects(&store, "/log/")?.into_iter().filter(|it| !intact_pieces.contains(it));
     lost_pieces.try_for_each(std::fs::remove_file)?;
 
-    let old_checkpoints = objects(&store, "/checkpoints/")?;
+    let (old_checkpoints, first_pack) = (objects(&store, "/checkpoints/")?, objects(&store, "/packs/")?.remove(0));
     let short_backup = store_lines(&store, "checkpoint_interval_ms = 1000\nbackup_keep_ms = 1000");
     let copy = empty_site(&site, &[7], &format!("{ONE_GROUP}\n{short_backup}"))?;
     let (said, restored) = rehearse(&copy)?;
@@ -288,7 +288,17 @@ fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
     let read = copy.run(&["consume", "-t", "Orders"])?;
     let bodies = Vec::from_iter(read.lines().filter_map(|line| line.split(' ').next_back()));
     assert_eq!(bodies, ["order-1-000", labels[0]], "{extract}: {said}");
-    Ok(())
+    drop_stranded(&copy, Path::new(&first_pack))
+}
+
+/// The stranded messages must keep their Raft group until the operator drops them.
+fn drop_stranded(site: &Site, pack: &Path) -> Result<()> {
+    const HOLD: &str = "backup drop-stranded --broker broker-a";
+    let holds = || site.run(&["admin", "group", "list", "--json"]);
+    await_that("the group holds the messages", PATIENCE, || Ok(holds()?.contains(HOLD)))?;
+    site.run(&["admin", "backup", "drop-stranded", "--broker", "broker-a", "--yes"])?;
+    await_that("the group holds them no more", PATIENCE, || Ok(!holds()?.contains(HOLD)))?;
+    await_that("their pack is deleted", PATIENCE, || Ok(!pack.is_file())).map(drop)
 }
 
 /// Makes packs of a new topic, deletes the topic, and waits until the leader has deleted a pack.

@@ -300,6 +300,7 @@ fn cluster() -> Vec<Case> {
         case(CLUSTER_UPDATE, body(code::LEDGER_PRUNE_GROUPS, prune)),
         case(CLUSTER_GET, body(code::LEDGER_BACKUP_CHECK, json!({}))),
         case(CLUSTER_UPDATE, body(code::LEDGER_BACKUP_TAKE_OVER, json!({}))).answered(Answer::SYSTEM_ERROR),
+        case(CLUSTER_UPDATE, body(code::LEDGER_DROP_STRANDED, json!({}))),
         case(CLUSTER_GET, fields(code::LEDGER_LINK_STATUS, "")),
         case(CLUSTER_GET, fields(code::LEDGER_LINK_TRIAL, "")).answered(Answer::SYSTEM_ERROR),
         case("Super", fields(code::LEDGER_LINK_STAGE, "")).answered(Answer::SYSTEM_ERROR),

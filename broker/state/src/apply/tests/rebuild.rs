@@ -189,13 +189,7 @@ impl Restored {
     }
 
     fn kept_packs(&self) -> Vec<Pack> {
-        let mut all = Vec::new();
-        let collect = |pack| {
-            all.push(pack);
-            ControlFlow::Continue(())
-        };
-        PackRows(self.machine.timers.clone()).each_kept(collect).unwrap();
-        all
+        PackRows(self.machine.timers.clone()).kept().unwrap()
     }
 
     fn names(&self, record: &RecordRef<'_>) -> bool {
