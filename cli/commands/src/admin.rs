@@ -269,8 +269,7 @@ impl AdminCommand {
     fn is_read_only(&self) -> bool {
         match self {
             Self::Cluster | Self::Namesrv | Self::Stats | Self::Delayed | Self::Client { .. } => true,
-            Self::Backup { command: backup::BackupCommand::Extract(_) | backup::BackupCommand::TakeOver } => false,
-            Self::Backup { .. } => true,
+            Self::Backup { command } => command.is_read_only(),
             Self::Birth(_) | Self::Secrets(_) | Self::Join(_) => false,
             Self::Node { command } => matches!(command, node::NodeCommand::List),
             Self::Balance(of) => of.is_read_only(),

@@ -30,12 +30,18 @@ pub(super) enum BackupCommand {
     /// expired objects, and a restore takes the owner's backup
     TakeOver,
     /// Give up the messages that the restore of a damaged backup could not put back. Extract them
-    /// first, because the leader then deletes them from the store
+    /// first, because they then leave the store with the earlier backup
     DropStranded {
         /// The Raft group's broker name
         #[arg(long)]
         broker: String,
     },
+}
+
+impl BackupCommand {
+    pub(super) fn is_read_only(&self) -> bool {
+        matches!(self, Self::Status | Self::Verify { .. })
+    }
 }
 
 pub(super) async fn run(session: &Session, command: BackupCommand) -> Result<()> {
@@ -76,7 +82,7 @@ async fn drop_stranded(session: &Session, client: &Client, broker: &str) -> Resu
     if session.json {
         say(json!({"broker_name": broker}));
     } else {
-        say(format_args!("{broker} keeps no stranded messages any more"));
+        say(format_args!("{broker} has given up its stranded messages, if it had any"));
     }
     Ok(())
 }

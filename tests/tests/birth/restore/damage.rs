@@ -296,7 +296,10 @@ fn drop_stranded(site: &Site, pack: &Path) -> Result<()> {
     const HOLD: &str = "backup drop-stranded --broker broker-a";
     let holds = || site.run(&["admin", "group", "list", "--json"]);
     await_that("the group holds the messages", PATIENCE, || Ok(holds()?.contains(HOLD)))?;
-    site.run(&["admin", "backup", "drop-stranded", "--broker", "broker-a", "--yes"])?;
+    let words = ["admin", "backup", "drop-stranded", "--broker", "broker-a", "--yes"];
+    let watched = program::words(&program::output(site.command(&words)?.args(["--watch", "1"]))?);
+    assert!(watched.contains("--watch works only"), "{watched}");
+    site.run(&words)?;
     await_that("the group holds them no more", PATIENCE, || Ok(!holds()?.contains(HOLD)))?;
     await_that("their pack is deleted", PATIENCE, || Ok(!pack.is_file())).map(drop)
 }
