@@ -11,6 +11,7 @@
 //! | `check` | tells an operator whether a restore would work |
 //! | `inventory` | what follows from the names of a group's objects |
 //! | `timeline` | the times at which entries were committed |
+//! | `reach` | the time up to which a part of the backup is complete |
 //! | `card`, `names`, `seal` | the content of a head, and the names and checksums of all objects |
 
 mod audit;
@@ -22,6 +23,7 @@ pub(crate) mod inventory;
 mod leadership;
 pub(crate) mod names;
 pub mod owners;
+pub(crate) mod reach;
 pub(crate) mod seal;
 mod tail;
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::card::Card;
 use super::error::BackupError;
 use super::inventory::Inventory;
+use super::reach::complete_until_ms;
 use super::seal::{self, PARALLEL_MAX};
 use crate::progress::Audit;
 use crate::store::{Store, StoreError};
@@ -65,13 +66,24 @@ async fn report(
     if problems.is_empty() && inventory.heads.is_empty() {
         problems.push("the group has no object in the folder heads, so a restore may not find it".to_owned());
     }
-    let (from_ms, until_ms) = inventory.window(u64::MAX).map(|window| (window.from_ms, window.until_ms)).unzip();
+    let (from_ms, until_ms) = restorable_times_ms(store, &inventory).await?.unzip();
     let (checkpoints, bytes) = (inventory.checkpoints.len() as u64, inventory.bytes);
     let (damaged, ends_verification) = (query.damaged.clone(), query.verify && !has_more);
     let ends_verification = ends_verification && damaged.len() < MAX_DAMAGED;
     let next = has_more.then_some(query);
     let report = BackupReport { from_ms, until_ms, checkpoints, bytes, is_copy: false, problems, next };
     Ok(Checked { report, verified_ms: audit.verified_ms, damaged, ends_verification })
+}
+
+/// Returns the first and the last time that a restore reaches.
+async fn restorable_times_ms(store: &Store, inventory: &Inventory) -> Result<Option<(u64, u64)>, BackupError> {
+    let Some(window) = inventory.window(u64::MAX) else { return Ok(None) };
+    let mut until_ms = window.until_ms;
+    // Only a head proves that the pieces end with a whole round.
+    if window.index != inventory.declared_index() {
+        until_ms = until_ms.min(complete_until_ms(store, inventory, window.index).await?);
+    }
+    Ok(Some((window.from_ms.min(until_ms), until_ms)))
 }
 
 /// Reads the next objects, and records the progress in `query`. Returns whether to go on.

@@ -14,7 +14,7 @@ use super::tail::Tail;
 use super::uploader::OBJECT_BYTES;
 use super::{BackupError, Card, check, expiry, oldest_restorable_index, seal};
 use crate::progress::Standing;
-use crate::restore::RestoreError;
+use crate::restore::{Reader, RestoreError};
 use crate::store::Store;
 
 async fn problems(scene: &Scene, verify: bool) -> String {
@@ -64,6 +64,25 @@ async fn a_time_selects_exactly_the_entries_before_it() {
         assert_eq!(scene.restore(Some(ms)).await.unwrap(), index);
     }
     stop_of(&scene, Some(too_early), "no checkpoint from before that time").await;
+}
+
+/// The operator sends again only what was acknowledged after the claimed time.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_catch_up_claims_no_time_of_a_missing_entry() {
+    let mut scene = Scene::start().await;
+    let (_, backed_up_ms) = scene.append(1).await;
+    let first = scene.back_up().await + 1;
+    let (uploaded, _) = scene.append(3).await;
+    let (_, missing_ms) = scene.append(3).await;
+    scene.change_to_restarted_leader();
+    scene.uploader.put_pieces(2, first, uploaded, drop).await.unwrap();
+
+    let cut = Reader::open(&scene.store, GROUP).await.unwrap().cut(None).await.unwrap();
+    let report = check(&scene.store, GROUP, BackupQuery::default(), None).await.report;
+    assert_eq!(cut.index, uploaded);
+    for claim_ms in [cut.reached_ms, report.until_ms.unwrap()] {
+        assert!((backed_up_ms..missing_ms).contains(&claim_ms), "{claim_ms} against {missing_ms}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,8 @@
 //! The times at which entries were committed. Commands carry no time, so each replica watches its
 //! commit index. A piece ends with the *ticks* of its frames.
 
+use std::collections::VecDeque;
+
 use bytes::{Buf, BufMut, Bytes};
 
 /// Maximum number of ticks in memory. A year of constant commits fits with a precision of 1/512.
@@ -8,6 +10,10 @@ const TICKS_MAX: usize = 16_384;
 
 /// A merge first lets a tick span 1/1,024 of its age, and then twice as much until the ticks fit.
 const AGE_BITS_PER_SPAN: u32 = 10;
+
+/// A deposed leader still seems to lead after a freeze or in a partition. Its last notes, which
+/// fill about 5 s of its running time, therefore do not count once it knows that.
+const DOUBTED_NOTES: usize = 20;
 
 const TICK_LEN: usize = 24;
 
@@ -26,11 +32,16 @@ pub(super) struct Timeline {
     ticks: Vec<Tick>,
     /// The last time at which this replica has known of all commits.
     current_ms: u64,
+    /// The last values of `current_ms` in the present leadership, oldest first.
+    recent_ms: VecDeque<u64>,
 }
 
 impl Timeline {
     /// Records the commit index. The caller has read the index before the clock.
     pub(super) fn note(&mut self, index: u64, now_ms: u64, leads: bool) {
+        if !leads && let Some(trusted_ms) = self.recent_ms.drain(..).next() {
+            self.current_ms = trusted_ms;
+        }
         if self.ticks.last().is_none_or(|last| last.index < index) {
             if self.ticks.len() == TICKS_MAX {
                 self.thin_out(now_ms);
@@ -38,6 +49,10 @@ impl Timeline {
             self.ticks.push(Tick { index, after_ms: self.current_ms, by_ms: now_ms });
         }
         if leads {
+            if self.recent_ms.len() == DOUBTED_NOTES {
+                self.recent_ms.pop_front();
+            }
+            self.recent_ms.push_back(now_ms);
             self.current_ms = now_ms;
         }
     }
@@ -91,6 +106,15 @@ pub(crate) fn split(piece: &Bytes) -> Option<(Bytes, Vec<Tick>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_frozen_leader_does_not_date_its_successors_commits_by_its_waking() {
+        let mut timeline = Timeline::default();
+        for (index, now_ms, leads) in [(5, 1_000, true), (5, 8_750, true), (5, 9_000, true), (8, 9_250, false)] {
+            timeline.note(index, now_ms, leads);
+        }
+        assert_eq!(timeline.of(6, 8), [Tick { index: 8, after_ms: 1_000, by_ms: 9_250 }]);
+    }
 
     /// A tick that is too early would bring a deletion into a restore to the time before it. A tick
     /// that is too late would leave acknowledged messages out.

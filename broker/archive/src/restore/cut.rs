@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::RestoreError;
 use super::reader::{Reader, read_piece};
 use crate::backup::inventory::describe_gap;
+use crate::backup::reach::complete_until_ms;
 
 /// Number of entries that are taken for lost at the end of a backup whose heads are lost.
 const UNDECLARED_ENTRIES: u64 = 1 << 20;
@@ -43,8 +44,8 @@ impl Reader {
     /// The store has failed.
     pub async fn index_at(&mut self, time_ms: u64) -> Result<u64, RestoreError> {
         loop {
-            match self.find_cut(time_ms).await {
-                Ok(cut) => return Ok(cut.index),
+            match self.find_index(time_ms).await {
+                Ok(index) => return Ok(index),
                 Err(error) => self.work_around(error)?,
             }
         }
@@ -80,45 +81,33 @@ impl Reader {
         self.inventory.base_for(cut.index).err()
     }
 
-    /// Like [`Self::find_cut`], but the log ends with an intact piece or checkpoint.
+    /// Returns the cut at [`Self::find_index`], or at the intact piece or checkpoint before that.
     async fn held_cut(&self, time_ms: u64) -> Result<Cut, RestoreError> {
-        let (inventory, cut) = (&self.inventory, self.find_cut(time_ms).await?);
-        let mut index = self.last_held(cut.index);
+        let (inventory, wanted) = (&self.inventory, self.find_index(time_ms).await?);
+        let mut index = self.last_held(wanted);
         // The time of the cut decides about all groups, so its piece must not fail later.
         if let Some(piece) = inventory.run_from(index).next() {
             read_piece(&self.store, inventory.group, piece).await?;
         }
         if self.base(index, index).is_err() {
-            index = self.base(cut.index, 0)?.index;
+            index = self.base(wanted, 0)?.index;
         }
-        if index == cut.index {
-            return Ok(cut);
+        let reached_ms = complete_until_ms(&self.store, inventory, index).await?.min(time_ms);
+        if plant::on(Bug::RestoreEndsEarly) && time_ms == u64::MAX {
+            let (_, last_ms) = inventory.marks().max().unwrap_or_default();
+            let earlier = inventory.marks().filter(|(_, ms)| ms + 10_000 <= last_ms).max();
+            index = earlier.map_or(index, |(index, _)| index);
         }
-        let reached_ms = inventory.marks().filter(|mark| mark.0 <= index).max().map_or(0, |(_, ms)| ms);
-        Ok(Cut { index, reached_ms: reached_ms.min(cut.reached_ms) })
+        Ok(Cut { index, reached_ms })
     }
 
-    async fn find_cut(&self, time_ms: u64) -> Result<Cut, RestoreError> {
+    /// Returns the last entry that was surely committed by `time_ms`.
+    async fn find_index(&self, time_ms: u64) -> Result<u64, RestoreError> {
         let inventory = &self.inventory;
-        let (index, reached_ms) = inventory.marks().filter(|(_, ms)| *ms <= time_ms).max().unwrap_or_default();
-        if plant::on(Bug::RestoreEndsEarly) && time_ms == u64::MAX {
-            let earlier = inventory.marks().filter(|(_, ms)| ms + 10_000 <= reached_ms).max();
-            return Ok(Cut { index: earlier.map_or(index, |(index, _)| index), reached_ms });
-        }
-        let mut cut = Cut { index, reached_ms };
-        let Some(piece) = inventory.run_from(index + 1).next() else {
-            // A head says that the group had acknowledged nothing more at its time.
-            let silent_ms = inventory.heads.iter().filter(|head| head.index <= index).map(|head| head.ms).max();
-            return Ok(Cut { index, reached_ms: reached_ms.max(silent_ms.unwrap_or(0).min(time_ms)) });
-        };
+        let (marked, _) = inventory.marks().filter(|(_, ms)| *ms <= time_ms).max().unwrap_or_default();
+        let Some(piece) = inventory.run_from(marked + 1).next() else { return Ok(marked) };
         let (_, ticks) = read_piece(&self.store, inventory.group, piece).await?;
-        for tick in ticks.into_iter().filter(|tick| tick.index > index) {
-            if tick.by_ms > time_ms {
-                cut.reached_ms = cut.reached_ms.max(tick.after_ms.min(time_ms));
-                break;
-            }
-            cut = Cut { index: tick.index, reached_ms: tick.by_ms };
-        }
-        Ok(cut)
+        let later = ticks.into_iter().filter(|tick| tick.index > marked);
+        Ok(later.take_while(|tick| tick.by_ms <= time_ms).last().map_or(marked, |tick| tick.index))
     }
 }

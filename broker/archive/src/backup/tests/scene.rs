@@ -115,6 +115,13 @@ impl Scene {
         self.tail = Tail::new(self.term);
     }
 
+    /// Changes to a leader that has just started, and so knows no time of an earlier commit.
+    pub(super) fn change_to_restarted_leader(&mut self) {
+        let Uploader { log, schedule, .. } = &self.uploader;
+        self.uploader = Uploader::new(self.store.clone(), log.clone(), *schedule, Cluster::default);
+        self.change_leader();
+    }
+
     /// Runs a round and a pass, and returns the last entry.
     pub(super) async fn back_up(&mut self) -> u64 {
         let index = self.round().await;
