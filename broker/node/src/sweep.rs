@@ -19,6 +19,9 @@ use super::history::{may_write, on_thread, propose};
 /// Longest pause between two searches for packs to delete.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
+/// Pause between two checks whether the backup has begun in this term.
+const BACKUP_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Why unused packs stay for now.
 #[derive(Debug, thiserror::Error)]
 enum SweepError {
@@ -56,6 +59,11 @@ async fn sweep(replica: &Replica, reader: &Reader, store: &Store, term: u64) {
     let sweeper = Sweeper::new(Arc::clone(&reader.bucket), Arc::clone(&replica.applied.tables), reader.rows.clone());
     let (sweeper, owners) = (Arc::new(Mutex::new(sweeper)), Watch::new(store.clone(), reader.group));
     let mut sweeps = Sweeps { replica, store, sweeper, owners, has_orphans: true };
+    // A look can enrol the group as an owner. The backup first waits for the layout, without which
+    // a test system's new group would seem to belong to the store's owners.
+    while !may_write(replica, term) {
+        beat::pause(BACKUP_POLL_INTERVAL).await;
+    }
     // A second writer shows by the heads that follow this look. A sweep reports a failure.
     let _ = sweeps.owners.standing(&super::backup::cluster(replica)).await;
     // Dead packs become free as checkpoints expire.

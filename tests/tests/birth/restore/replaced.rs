@@ -140,6 +140,26 @@ fn a_recovered_cluster_deletes_nothing_until_it_takes_the_store_over() -> Result
     })
 }
 
+/// A restore takes the owner of a name unasked, and the original may add the same name later.
+#[test]
+#[ignore = "drill: recovers three Raft groups, and founds three more"]
+fn the_new_groups_of_a_test_system_own_nothing() -> Result<()> {
+    let store = TestStore::folder()?;
+    let site = founded(&store_lines(&store, ""))?;
+    await_backup(&site)?;
+    SEEDS.into_iter().try_for_each(|machine| site.kill_node(machine))?;
+    site.kill_namesrvs()?;
+    let owners = objects(&store, "/owners/")?;
+    recover(&site, 1, &GROUPS)?;
+    run_alone(&site, 1, |site| {
+        await_output(site, &["admin", "balance", "set", "--voters", "1", "--yes"], |_| true)?;
+        await_output(site, &["admin", "group", "add", "broker-d", "broker-e", "broker-f"], |_| true)?;
+        await_backup(site).map(drop)
+    })?;
+    assert_eq!(objects(&store, "/owners/")?, owners);
+    Ok(())
+}
+
 /// Replaces the data folder of a stopped machine by a copy.
 fn copy_in_place(site: &Site, machine: u8) -> Result<()> {
     let (data, original) = (site.path(machine, "data"), site.path(machine, "original"));
