@@ -375,6 +375,8 @@ impl<S: Stamper> GroupCore<S> {
             let index = message.get_snapshot().get_metadata().index;
             tracing::info!(group = %self.group, peer = message.to, index, "sends a snapshot");
             self.snapshots.sent.insert(message.to, self.clock.mono + self.tuning.snapshot_patience);
+            // The checkpoint could otherwise be dropped before the next tick sees this transfer.
+            self.snapshots.needed = self.clock.mono;
         }
     }
 
