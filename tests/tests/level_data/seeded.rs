@@ -107,13 +107,15 @@ fn fill(cluster: &Cluster) -> Result<Vec<Question>> {
 }
 
 fn restart_with_rare_checkpoints(cluster: &Cluster) -> Result<()> {
+    // The balancer prefers the node that has won the added group's first election.
+    let preferred = Vec::from_iter(cluster.led()?.iter().map(|(node, groups)| (*node, groups.len())));
     for node in 1..=NODES {
         cluster.configure(node, "checkpoint_interval_ms = \"15s\"", "checkpoint_interval_ms = \"1h\"")?;
         cluster.kill(node)?;
     }
     (1..=NODES).try_for_each(|node| cluster.restart(node).map(drop))?;
     replicas::await_same_state(cluster)?;
-    cluster.await_led(&[(1, 1), (2, 1)])
+    cluster.await_led(&preferred)
 }
 
 fn backup_report(cluster: &Cluster, group: &str) -> Result<Value> {
