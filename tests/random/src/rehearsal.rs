@@ -116,7 +116,11 @@ pub(crate) fn rehearse(scene: &Scene, trial: &Trial<'_>) -> Result<Copy> {
 
 /// Reads a row such as `broker-a  2027-01-04 16:28:53  585`. Its day is the nearest one.
 fn read_end(line: &str, now_ms: u64) -> Option<(String, u64)> {
-    let [group, _day, time, ..] = Vec::from_iter(line.split_whitespace())[..] else { return None };
+    let [group, day, time, ..] = Vec::from_iter(line.split_whitespace())[..] else { return None };
+    // A log that has kept only its first entries proves no time.
+    if day == "-" {
+        return Some((group.to_owned(), 0));
+    }
     let parts: Vec<u64> = time.split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     let [hour, minute, second] = parts[..] else { return None };
     let time_of_day_ms = ((hour * 60 + minute) * 60 + second) * 1_000;
