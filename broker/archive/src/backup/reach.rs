@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 
 use super::error::BackupError;
 use super::inventory::Inventory;
-use super::names::Piece;
-use super::seal;
-use super::timeline::{self, Tick};
+use super::timeline::{Tick, read_piece};
 use crate::store::Store;
 
 /// One leader's ticks only grow, so its last piece says the most. That piece may have been mended
@@ -26,8 +24,8 @@ pub(crate) async fn complete_until_ms(store: &Store, inventory: &Inventory, inde
         if piece.ms <= until_ms || *reads == READS_PER_TERM_MAX {
             continue;
         }
-        match read_ticks(store, inventory, piece).await {
-            Ok(ticks) => {
+        match read_piece(store, inventory.group, *piece).await {
+            Ok((_, ticks)) => {
                 until_ms = until_ms.max(earliest_commit_ms(&ticks, index + 1));
                 *reads += 1;
             }
@@ -36,12 +34,6 @@ pub(crate) async fn complete_until_ms(store: &Store, inventory: &Inventory, inde
         }
     }
     Ok(until_ms)
-}
-
-async fn read_ticks(store: &Store, inventory: &Inventory, piece: &Piece) -> Result<Vec<Tick>, BackupError> {
-    let name = piece.name(inventory.group);
-    let (_, ticks) = timeline::split(&seal::get_surely(store, &name).await?).ok_or(BackupError::Damaged(name))?;
-    Ok(ticks)
 }
 
 /// Returns a time after which the entry `index` was committed. The ticks may end before that entry.

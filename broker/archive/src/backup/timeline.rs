@@ -4,6 +4,12 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
+use ledgermq_dledger::GroupId;
+
+use super::error::BackupError;
+use super::names::Piece;
+use super::seal;
+use crate::store::Store;
 
 /// Maximum number of ticks in memory. A year of constant commits fits with a precision of 1/512.
 const TICKS_MAX: usize = 16_384;
@@ -101,6 +107,12 @@ pub(crate) fn split(piece: &Bytes) -> Option<(Bytes, Vec<Tick>)> {
     let (ticks, _) = rest[frames_len..].as_chunks::<TICK_LEN>();
     let tick = |mut it: &[u8]| Tick { index: it.get_u64_le(), after_ms: it.get_u64_le(), by_ms: it.get_u64_le() };
     Some((piece.slice(..frames_len), ticks.iter().map(|it| tick(it)).collect()))
+}
+
+/// Returns the frames and the ticks of a piece.
+pub(crate) async fn read_piece(store: &Store, group: GroupId, piece: Piece) -> Result<(Bytes, Vec<Tick>), BackupError> {
+    let name = piece.name(group);
+    split(&seal::get_surely(store, &name).await?).ok_or(BackupError::Damaged(name))
 }
 
 #[cfg(test)]

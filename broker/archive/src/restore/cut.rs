@@ -6,9 +6,10 @@ use ledgermq_state::plant::{self, Bug};
 use serde::{Deserialize, Serialize};
 
 use super::error::RestoreError;
-use super::reader::{Reader, read_piece};
+use super::reader::Reader;
 use crate::backup::inventory::describe_gap;
 use crate::backup::reach::complete_until_ms;
+use crate::backup::timeline::read_piece;
 
 /// Number of entries that are taken for lost at the end of a backup whose heads are lost.
 const UNDECLARED_ENTRIES: u64 = 1 << 20;

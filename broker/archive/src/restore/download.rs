@@ -13,11 +13,12 @@ use tokio::task::block_in_place;
 use uuid::Uuid;
 
 use super::error::RestoreError;
-use super::reader::{Reader, read_piece};
+use super::reader::Reader;
 use crate::backup::BackupError;
 use crate::backup::inventory::describe_gap;
 use crate::backup::names::{Checkpoint, Piece};
 use crate::backup::seal::{self, PARALLEL_MAX};
+use crate::backup::timeline::read_piece;
 
 /// What a download has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

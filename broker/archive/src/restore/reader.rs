@@ -1,13 +1,10 @@
 //! One group's backup during a restore, without the objects that have turned out to be lost.
 
-use bytes::Bytes;
 use ledgermq_dledger::GroupId;
 
 use super::error::RestoreError;
 use crate::backup::inventory::Inventory;
-use crate::backup::names::{Checkpoint, Piece};
-use crate::backup::timeline::{self, Tick};
-use crate::backup::{BackupError, seal};
+use crate::backup::names::Checkpoint;
 use crate::store::{Store, StoreError};
 
 /// Number of lost objects at which a restore stops. So many point to a fault on the way to the
@@ -74,10 +71,4 @@ impl Reader {
         let window = self.inventory.window(u64::MAX);
         RestoreError::Unreachable { reason, reachable_ms: window.map(|it| (it.from_ms, it.until_ms)) }
     }
-}
-
-/// Returns the frames and the ticks of a piece.
-pub(super) async fn read_piece(store: &Store, group: GroupId, piece: Piece) -> Result<(Bytes, Vec<Tick>), BackupError> {
-    let name = piece.name(group);
-    timeline::split(&seal::get_surely(store, &name).await?).ok_or(BackupError::Damaged(name))
 }
