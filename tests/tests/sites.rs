@@ -22,6 +22,9 @@ use self::two_sites::{EAST, TwoSites, WEST};
 /// The time from `fail-over` to the first send, without the bound.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(15);
 
+/// Interval at which the official Remoting client asks for new routes.
+const ROUTE_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Switches the sites `count` times under load. Nothing may be lost or reordered.
 fn switch(sites: &TwoSites, applications: &Applications, count: usize) -> Result<()> {
     for round in 0..count {
@@ -58,6 +61,9 @@ fn a_second_site_takes_over_in_both_ways() -> Result<()> {
     let sites = TwoSites::start("")?;
     let applications = Applications::start(&sites.site)?;
     switch(&sites, &applications, 1)?;
+    // With its old routes, a Remoting client sends through the standbys. The cut would then stop it
+    // at once, and no batch would be lost.
+    std::thread::sleep(ROUTE_INTERVAL);
     fail_over(&sites, applications, &[Disaster::CutWithBound]).map(drop)
 }
 
