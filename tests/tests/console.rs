@@ -16,7 +16,7 @@ use ledgermq_protocol::extension::code::LEDGER_LINK_STAGE;
 use ledgermq_protocol::link::{LinkState, Progress, Stage, Step};
 use ledgermq_protocol::names::TRACE_TOPIC;
 use ledgermq_tests::built_once::built_once;
-use ledgermq_tests::cluster::{Cluster, GROUP, PATIENCE, await_that, http_get};
+use ledgermq_tests::cluster::{Cluster, GROUP, Node, PATIENCE, await_that, cluster_info_by, http_get};
 use ledgermq_tests::shop::{self, Shop};
 use ledgermq_tests::user::User;
 use ledgermq_tests::wire::{Connection, code, send_fields};
@@ -141,6 +141,13 @@ fn every_view_names_a_raft_group_that_has_vanished() -> Result<()> {
     admin("raft remove 4 5 -g broker-a --yes")?;
     admin("raft remove 1 2 -g broker-b --yes")?;
     await_view(&cluster, "cluster", "/groups/1/leader", Value::is_string)?;
+    // A replica that has not heard of its removal would keep the Raft group listed.
+    await_that("the removed replicas of broker-b are unlisted", PATIENCE, || {
+        let listed = cluster_info_by(cluster.namesrv(), Connection::open)?;
+        let addresses = listed["brokerAddrTable"]["broker-b"]["brokerAddrs"].as_object().context("no broker-b")?;
+        let has_left = |node: Node| addresses.values().all(|address| *address != node.groups["broker-b"]);
+        Ok(has_left(cluster.node(1)?) && has_left(cluster.node(2)?))
+    })?;
     (3..=5).try_for_each(|node| cluster.kill(node))?;
     await_view(&cluster, "cluster", "/groups/1/is_listed", |is_listed| is_listed == false)?;
     for path in ["topic?name=T", "group?name=g", "delayed", "transactions", "dead-letters?group=g", "migration"] {
