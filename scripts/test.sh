@@ -95,6 +95,11 @@ processes() {
     return "$status"
 }
 
+# repeat_errors LOG: prints the error of each failed try, for a reader who has only the output's end.
+repeat_errors() {
+    grep -E --no-group-separator -A1 '^ +(Error: |thread .* panicked at )' "$1" | cut -c1-500 | tail -n 20
+}
+
 whole_run() {
     parts+=("$(printf '%-34s %6d s   ok' "machine and tools" "$SECONDS")")
     part "format" format
@@ -111,6 +116,7 @@ whole_run() {
         part "processes and official clients" processes
         # The drills try fresh seeds. A fixed one keeps an old, rare fault from failing an unrelated change.
         part "random test" scripts/random.sh --first-seed 3 --no-release
+        repeat_errors "$work/processes"
     fi
     finish
 }
