@@ -22,9 +22,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{ArgGroup, Args};
+use ledgermq_bootstrap::birth::Meeting;
 use ledgermq_bootstrap::config::{BrokerConfig, NodeIdentity, NodeSettings, SeededConfig};
 use ledgermq_loader::load_settings;
 use ledgermq_node::salvage::StoppedNode;
+use ledgermq_security::secret::cluster_secret;
 
 pub(crate) use self::fail_over::{FailOverArgs, fail_over};
 use self::offer::{Offer, Purpose};
@@ -79,7 +81,10 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<()> {
         "name all surviving nodes with --survivors, and run the same command on each. The members are {}",
         Vec::from_iter(offer.member_addresses()).join(",")
     );
-    block_on(stored.recover(&node, offer, args.choices))?
+    block_on(async {
+        let meeting = stored.open_meeting(&offer).await?;
+        stored.recover(&node, meeting, offer, args.choices).await
+    })?
 }
 
 /// A node's config and identity.
@@ -106,10 +111,16 @@ impl StoredNode {
         Ok(StoredNode { config: seeded.resolve(&identity)?, seeded, identity })
     }
 
-    async fn recover(self, node: &StoppedNode, offer: Offer, choices: Choices) -> Result<()> {
+    async fn open_meeting(&self, offer: &Offer) -> Result<Meeting> {
+        let config = &self.config;
+        let secret = cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
+        Ok(Meeting::open(offer.survivors.clone(), config.raft_listen, secret.as_ref()).await?)
+    }
+
+    async fn recover(self, node: &StoppedNode, meeting: Meeting, offer: Offer, choices: Choices) -> Result<()> {
         let (ignores_backup, ignores_stateless) = (choices.ignore_backup, choices.ignore_stateless);
         let survivor = Survivor { seeded: &self.seeded, config: &self.config, node, ignores_backup, ignores_stateless };
-        survivor.recover(self.identity, Offer { keeps_offsets: choices.keep_offsets, ..offer }).await
+        survivor.recover(meeting, self.identity, Offer { keeps_offsets: choices.keep_offsets, ..offer }).await
     }
 }
 

@@ -4,6 +4,7 @@ mod applications;
 mod broken_returns;
 mod failing_over;
 mod figures;
+mod moving_standbys;
 mod two_sites;
 
 use std::collections::BTreeSet;

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use ledgermq_commands::terminal::{note, say};
+use ledgermq_bootstrap::birth::Meeting;
+use ledgermq_commands::terminal::note;
 use ledgermq_node::StartError;
 use ledgermq_node::salvage::{StoppedNode, SurvivorError};
 use ledgermq_placement::DEFAULT_SITE;
@@ -20,6 +21,9 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 
 const STOP_LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Time for which a node without a complete replica waits to be called by the other nodes.
+const CALL_WAIT_MAX: Duration = Duration::from_secs(60);
+
 /// Arguments of `ledgermq fail-over`.
 #[derive(Debug, Args)]
 pub(crate) struct FailOverArgs {
@@ -27,7 +31,7 @@ pub(crate) struct FailOverArgs {
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The Raft addresses of the nodes that take part, including this one. Default: all nodes of
-    /// this site that hold a replica
+    /// this site
     #[arg(long, value_name = "RAFT_ADDRESS", value_delimiter = ',')]
     survivors: Vec<String>,
     #[command(flatten)]
@@ -37,33 +41,46 @@ pub(crate) struct FailOverArgs {
 /// Runs the subcommand.
 pub(crate) fn fail_over(args: &FailOverArgs) -> Result<()> {
     let running = StoredNode::read(args.config.as_deref())?;
-    if running.config.groups.is_empty() && args.survivors.is_empty() {
-        say("this node holds no replica, and has nothing to do: run the command on the other nodes of its site");
-        return Ok(());
-    }
     block_on(outside::refuse_heard_leaders(&running.config))??;
     let _hold = Hold::take(&running.config.data_dir)?;
     drop(lock_after_stop(&running)?);
     // The node may have got another replica until its stop.
     let stored = StoredNode::read(args.config.as_deref())?;
     let node = StoppedNode::lock(&stored.config)?;
-    let mut offer = Offer::make(&node, &stored.config, &stored.identity, &args.survivors, Purpose::FailOver)?;
+    let offer = Offer::make(&node, &stored.config, &stored.identity, &args.survivors, Purpose::FailOver)?;
+    block_on(take_over(stored, &node, offer, args.choices))?
+}
+
+async fn take_over(stored: StoredNode, node: &StoppedNode, mut offer: Offer, choices: Choices) -> Result<()> {
     let site = stored.seeded.site.as_deref().unwrap_or(DEFAULT_SITE);
-    ensure!(
-        offer.holders.keys().any(|other| other != site) || !args.survivors.is_empty(),
-        "this node knows no replica at another site than {site}: see docs/lost-majority.md"
-    );
-    let mut elsewhere = offer.holders.iter().filter(|(other, _)| *other != site).flat_map(|(_, nodes)| nodes);
+    let mut elsewhere = offer.sites.iter().filter(|(other, _)| *other != site).flat_map(|(_, nodes)| nodes);
     if let Some(node) = elsewhere.find(|node| offer.survivors.contains(node)) {
         bail!("{node} is not at site {site}: stop that node, and leave it out. It saves its messages when it returns");
     }
+    let mut meeting = stored.open_meeting(&offer).await?;
+    meeting.await_running_nodes();
     if offer.survivors.is_empty() {
-        let mut holders = offer.holders.get(site).cloned().unwrap_or_default();
-        holders.insert(offer.recorded_address.clone());
-        offer.survivors = holders.into_iter().collect();
+        offer.survivors = find_survivors(&mut meeting, &offer, site).await?;
     }
     note(format_args!("site {site} takes over, with the nodes {}", offer.survivors.join(",")));
-    block_on(stored.recover(&node, offer, args.choices))?
+    stored.recover(node, meeting, offer, choices).await
+}
+
+/// Returns the nodes of `site`. Nodes without a replica count too, because the balancer may have
+/// given them one since this node's copy of the layout.
+async fn find_survivors(meeting: &mut Meeting, offer: &Offer, site: &str) -> Result<Vec<String>> {
+    let known = offer.sites.get(site).cloned();
+    if known.is_some() {
+        ensure!(offer.sites.len() > 1, "this node knows no other site than {site}: see docs/lost-majority.md");
+    } else {
+        note(format_args!("waiting up to {} s for the other nodes of site {site}", CALL_WAIT_MAX.as_secs()));
+        ensure!(
+            meeting.await_call(CALL_WAIT_MAX).await,
+            "this node has no complete replica, and no other node has called it: run the command on all nodes of site \
+             {site} at the same time"
+        );
+    }
+    Ok(meeting.call_roll(&offer.recorded_address, known.unwrap_or_default(), note).await?)
 }
 
 /// Waits until the node has left its data folder.

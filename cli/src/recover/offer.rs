@@ -37,8 +37,9 @@ pub(super) struct Offer {
     /// The client addresses of the members of each group that the survivor has heard of.
     pub(super) contacts: BTreeMap<String, BTreeSet<String>>,
     pub(super) retired: BTreeSet<String>,
-    /// The Raft addresses of the nodes that hold a member, by site.
-    pub(super) holders: BTreeMap<String, BTreeSet<String>>,
+    /// The Raft addresses of the cluster's nodes, by site. Empty while no replica has come far
+    /// enough to find itself in its layout.
+    pub(super) sites: BTreeMap<String, BTreeSet<String>>,
     /// The highest bound on the standby site's lag that a replica has applied.
     pub(super) lag_max_ms: Option<u64>,
 }
@@ -121,18 +122,21 @@ impl Offer {
             let listed_clients = group.members.iter().map(|member| member.broker.clone());
             offer.contacts.entry(group.name.clone()).or_default().extend(clients.chain(listed_clients));
             if let Some((examined, layout, level)) = found {
+                offer.take_in(layout, examined.identity.replica);
                 offer.replicas.insert(group.name.clone(), Held::new(group, examined, &members, level));
-                offer.take_in(layout);
             }
         }
         Ok(offer)
     }
 
-    fn take_in(&mut self, layout: Layout) {
+    fn take_in(&mut self, layout: Layout, replica: Uuid) {
         self.lag_max_ms = self.lag_max_ms.max(layout.lag_max_ms());
-        for member in layout.groups.values().flat_map(|group| &group.members) {
-            if let Some(site) = layout.site_of(&member.node) {
-                self.holders.entry(site.to_owned()).or_default().insert(member.node.clone());
+        // A replica that still copies its log has an old layout, which may lack all other standbys.
+        let is_recent = layout.groups.values().flat_map(|group| &group.members).any(|it| it.replica == replica);
+        for (address, node) in layout.nodes.iter().filter(|_| is_recent) {
+            let is_removed = node.is_leaving && layout.groups_on(address).next().is_none();
+            if let Some(site) = node.site().filter(|_| !is_removed) {
+                self.sites.entry(site.to_owned()).or_default().insert(address.clone());
             }
         }
         for (name, group) in layout.groups {
@@ -173,6 +177,11 @@ impl Held {
             electorates: halves.into_iter().filter(|voters| !voters.is_empty()).map(replicas).collect(),
             peers: peers.map(|member| canonical(&member.peer)).collect(),
         }
+    }
+
+    /// Whether the replica can become a voter. A new one has no entry yet.
+    pub(super) fn is_usable(&self) -> bool {
+        !self.is_stateless && self.last.index > 0
     }
 
     /// Whether an interrupted recovery has left the replica, so that its node cannot start.

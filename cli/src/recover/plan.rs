@@ -95,7 +95,7 @@ impl Plan {
         let holders = BTreeMap::from_iter((0..offers.len()).filter_map(held_at));
         let has_moved = |place: &&usize| offers[**place].recorded_address != offers[0].survivors[**place];
         let moved = holders.keys().find(has_moved).map(|place| &offers[*place]);
-        let usable = holders.iter().filter(|(_, held)| !held.is_stateless);
+        let usable = holders.iter().filter(|(_, held)| held.is_usable());
         let winner = usable.max_by_key(|(_, held)| held.last).map(|(place, _)| *place);
         let is_unsettled = moved.is_some() || holders.values().any(|held| held.is_unfinished() || held.is_copy);
         let is_due = |winner| self.purpose == Purpose::Rehearsal || is_unsettled || !can_elect(&holders, winner);
@@ -133,7 +133,7 @@ impl Plan {
                 }
             }
         }
-        let others = holders.iter().filter(|(place, held)| **place != best_candidate && !held.is_stateless);
+        let others = holders.iter().filter(|(place, held)| **place != best_candidate && held.is_usable());
         let places = [best_candidate].into_iter().chain(others.map(|(place, _)| *place)).take(MEMBERS_MAX);
         let id = match self.purpose {
             Purpose::TakeOver | Purpose::FailOver => rejoined_id(Uuid::new_v4()),
@@ -213,6 +213,13 @@ mod tests {
         assert_eq!(Vec::from_iter(group.candidates.into_keys()), [0, 1]);
         offers.iter_mut().for_each(|offer| held(offer).is_stateless = true);
         assert_eq!(plan(&offers, None).unwrap().lost, ["g"]);
+    }
+
+    #[test]
+    fn an_empty_replica_is_no_candidate() {
+        let group = plan(&survivors(5, &[(0, 0), (1, 5)]), None).unwrap().groups.remove(0);
+        assert_eq!(Vec::from_iter(group.candidates.into_keys()), [1]);
+        assert_eq!(plan(&survivors(3, &[(0, 0)]), None).unwrap().lost, ["g"]);
     }
 
     #[test]

@@ -14,7 +14,6 @@ use ledgermq_commands::terminal::{grouped, note, say, table};
 use ledgermq_dledger::salvage::{NewGroup, Tail};
 use ledgermq_dledger::{GroupId, MemberInfo};
 use ledgermq_node::salvage::{OtherOffsets, Refounded, StoppedNode};
-use ledgermq_security::secret::cluster_secret;
 use ledgermq_state::command::Fork;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
@@ -64,15 +63,9 @@ type TermEnds = BTreeMap<String, BTreeMap<u64, u64>>;
 
 impl Survivor<'_> {
     /// Meets the other survivors, and recovers this node's replicas by the first one's plan.
-    pub(super) async fn recover(self, identity: NodeIdentity, offer: Offer) -> Result<()> {
-        let config = self.config;
-        let secret = cluster_secret(config.cluster_secret.as_ref(), config.cluster_secret_file.as_deref())?;
+    pub(super) async fn recover(self, mut meeting: Meeting, identity: NodeIdentity, offer: Offer) -> Result<()> {
         // Only the secret encrypts a meeting, and a cluster with certificates shows no messages.
-        let tail_bytes_max = if secret.is_none() && config.peer_tls.is_some() { 0 } else { TAIL_BYTES_MAX };
-        let mut meeting = Meeting::open(offer.survivors.clone(), config.raft_listen, secret.as_ref()).await?;
-        if offer.purpose == Purpose::FailOver {
-            meeting.await_running_nodes();
-        }
+        let tail_bytes_max = if !meeting.has_secret() && self.config.peer_tls.is_some() { 0 } else { TAIL_BYTES_MAX };
         let attend = async {
             let offers = meeting.share(&offer, note).await?;
             compare_offers(&offer, &offers)?;

@@ -24,7 +24,7 @@ fn damage(replica: &Path) -> Result<()> {
 }
 
 /// Leaves a data folder as a crash does after the first step of setting its replicas aside.
-fn unlist_replicas(data_dir: &Path) -> Result<()> {
+pub(super) fn unlist_replicas(data_dir: &Path) -> Result<()> {
     let path = data_dir.join("identity.toml");
     let mut identity: toml::Table = std::fs::read_to_string(&path)?.parse()?;
     identity.get_mut("groups").and_then(toml::Value::as_array_mut).context("no groups")?.clear();

@@ -30,7 +30,7 @@ impl Place {
         self.machines.map(|machine| format!("{}:9876", network::address(machine))).join(",")
     }
 
-    fn has_all(self, nodes: &Value, count: usize) -> bool {
+    pub(super) fn has_all(self, nodes: &Value, count: usize) -> bool {
         let is_here = |node: &Value| self.machines.contains(&machine_of(node));
         nodes.as_array().is_some_and(|nodes| nodes.len() >= count && nodes.iter().all(is_here))
     }
@@ -77,8 +77,19 @@ impl TwoSites {
         await_that("all nodes have joined", PATIENCE, || {
             Ok(site.admin_json(&["node", "list"])?.as_array().is_some_and(|nodes| nodes.len() == 6))
         })?;
+        await_that("the standbys have spread", PATIENCE * 2, || Ok(sites.are_standbys_spread().unwrap_or(false)))?;
         sites.await_roles(EAST, 1)?;
         Ok(sites)
+    }
+
+    /// The first node of the west can get all standbys. The balancer then moves them one by one.
+    fn are_standbys_spread(&self) -> Result<bool> {
+        let status = self.status()?;
+        let groups = status["groups"].as_array().context("no groups")?;
+        let standbys = groups.iter().filter_map(|group| group["standbys"].as_array()).flatten();
+        let machines = Vec::from_iter(standbys.map(machine_of));
+        let has_share = |machine: &u8| machines.iter().filter(|it| *it == machine).count() >= groups.len() / 3;
+        Ok(machines.len() == groups.len() && WEST.machines.iter().all(has_share))
     }
 
     pub(super) fn set_link(&mut self, one_way_ms: u32) -> Result<()> {
@@ -102,12 +113,18 @@ impl TwoSites {
         let bodies = Vec::from_iter((0..count).map(|number| format!("lost-{number}.")));
         let words = ["produce", "-n", &namesrvs, "-t", topic].into_iter().chain(bodies.iter().map(String::as_str));
         site.run(&Vec::from_iter(words))?;
+        self.replace_east()?;
+        site.network().heal()
+    }
+
+    /// Kills the east's nodes, and runs `fail-over` in the west. Returns the commands' outputs.
+    pub(super) fn replace_east(&self) -> Result<Vec<String>> {
+        let site = &self.site;
         EAST.machines.into_iter().try_for_each(|machine| site.end(machine, Service::Node, Signal::KILL).map(drop))?;
         std::thread::scope(|scope| {
             let commands = WEST.machines.map(|machine| scope.spawn(move || site.run_on(machine, &["fail-over"])));
-            commands.into_iter().try_for_each(|command| command.join().unwrap().map(drop))
-        })?;
-        site.network().heal()
+            commands.into_iter().map(|command| command.join().unwrap()).collect()
+        })
     }
 
     pub(super) fn status(&self) -> Result<Value> {

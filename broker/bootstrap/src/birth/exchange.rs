@@ -69,11 +69,26 @@ const CONNECTIONS_MAX: usize = 64;
 /// Pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// An answer whose MAC is right.
+pub(super) struct Fetched {
+    pub(super) json: Vec<u8>,
+    /// How far the answering node's clock is ahead of the asking node's.
+    clock_ahead_ms: i64,
+}
+
+impl Fetched {
+    /// Reads the answer of a node that is in no meeting.
+    pub(super) fn heard(self) -> Result<Heard, Silence> {
+        let answer = serde_json::from_slice::<Answer>(&self.json).ok().filter(|answer| answer.standing.is_valid());
+        answer.map(|answer| Heard { answer, clock_ahead_ms: self.clock_ahead_ms }).ok_or(Silence::OtherVersion)
+    }
+}
+
 /// The key of the MACs, derived from the cluster secret.
 #[derive(Debug, Clone)]
 pub(super) struct Key {
     mac: hmac::Key,
-    has_secret: bool,
+    pub(super) has_secret: bool,
 }
 
 impl Key {
@@ -100,18 +115,18 @@ pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener, BirthError>
 /// Asks the node at `seed` (`host:port`) how far it has come.
 pub(super) async fn ask(seed: &str, key: &Key) -> Result<Heard, Silence> {
     let stream = connect(seed, CONNECT_TIMEOUT).await?;
-    within(EXCHANGE_TIMEOUT, put_question(stream, key)).await.map_err(unreachable)?
+    within(EXCHANGE_TIMEOUT, fetch_answer(stream, key, JSON_LEN_MAX)).await.map_err(unreachable)??.heard()
 }
 
 /// Like [`ask`], but returns the JSON of a meeting's answer unparsed.
 pub(super) async fn ask_json(seed: &str, key: &Key) -> Result<Vec<u8>, Silence> {
     let stream = connect(seed, CONNECT_TIMEOUT).await?;
-    Ok(within(EXCHANGE_TIMEOUT, fetch_answer(stream, key, MEETING_JSON_LEN_MAX)).await.map_err(unreachable)??.0)
+    Ok(within(EXCHANGE_TIMEOUT, fetch_answer(stream, key, MEETING_JSON_LEN_MAX)).await.map_err(unreachable)??.json)
 }
 
 /// Offers `answer` to the node at `seed`. Returns once that node has the answer, or the connection
 /// has ended. A running node keeps the connection for [`EXCHANGE_TIMEOUT`].
-pub(super) async fn call(seed: &str, cluster: &str, key: &Key, answer: Arc<Answer>) {
+pub(super) async fn call(seed: &str, cluster: &str, key: &Key, answer: Arc<impl Serialize>) {
     let Ok(mut stream) = connect(seed, CALL_CONNECT_TIMEOUT).await else { return };
     if stream.write_all(&[CALL_MAGIC, name_checksum(cluster)].concat()).await.is_ok() {
         reply(stream, key, answer).await;
@@ -137,15 +152,7 @@ async fn connect(seed: &str, limit: Duration) -> Result<TcpStream, Silence> {
     Err(silence)
 }
 
-async fn put_question(stream: TcpStream, key: &Key) -> io::Result<Result<Heard, Silence>> {
-    Ok(fetch_answer(stream, key, JSON_LEN_MAX).await?.and_then(|(json, clock_ahead_ms)| {
-        let answer = serde_json::from_slice::<Answer>(&json).ok().filter(|answer| answer.standing.is_valid());
-        answer.map(|answer| Heard { answer, clock_ahead_ms }).ok_or(Silence::OtherVersion)
-    }))
-}
-
-/// Returns the JSON of the answer, and how far the answering node's clock is ahead.
-async fn fetch_answer(mut stream: TcpStream, key: &Key, len_max: usize) -> io::Result<Result<(Vec<u8>, i64), Silence>> {
+async fn fetch_answer(mut stream: TcpStream, key: &Key, len_max: usize) -> io::Result<Result<Fetched, Silence>> {
     let challenge: [u8; CHALLENGE_LEN] = rand::random();
     let mut signed = [&QUESTION_MAGIC[..], &[VERSION, u8::from(key.has_secret)], &challenge].concat();
     stream.write_all(&[&signed, hmac::sign(&key.mac, &signed).as_ref()].concat()).await?;
@@ -171,7 +178,7 @@ async fn fetch_answer(mut stream: TcpStream, key: &Key, len_max: usize) -> io::R
     if hmac::verify(&key.mac, &signed, mac).is_err() {
         return Ok(Err(Silence::OtherSecret));
     }
-    Ok(Ok((json.to_vec(), clock_ms.saturating_sub(clock_now_ms()))))
+    Ok(Ok(Fetched { json: json.to_vec(), clock_ahead_ms: clock_ms.saturating_sub(clock_now_ms()) }))
 }
 
 /// Answers the questions on `listener` with the newest of `answers`, until the future is dropped.
@@ -182,7 +189,7 @@ pub(super) async fn serve(
     cluster: &str,
     key: &Key,
     answers: watch::Receiver<Arc<impl Serialize + Send + Sync + 'static>>,
-    note_call: impl Fn(IpAddr, Option<Heard>) + Clone + Send + Sync + 'static,
+    note_call: impl Fn(IpAddr, Option<Fetched>) + Clone + Send + Sync + 'static,
 ) -> ! {
     let own_name = name_checksum(cluster);
     let mut connections = JoinSet::new();
@@ -206,7 +213,7 @@ pub(super) async fn serve(
                 CALL_MAGIC => {
                     let called_name = read_word(&mut stream).await?;
                     if called_name == own_name {
-                        note_call(from, put_question(stream, &key).await.ok().and_then(Result::ok));
+                        note_call(from, fetch_answer(stream, &key, JSON_LEN_MAX).await.ok().and_then(Result::ok));
                     }
                 }
                 [first, ..] if SideProtocol::is_peers_first_byte(first) => note_call(from, None),
@@ -218,7 +225,7 @@ pub(super) async fn serve(
 }
 
 /// Serves one connection of a running node.
-pub(super) async fn reply(mut stream: TcpStream, key: &Key, answer: Arc<Answer>) {
+pub(super) async fn reply(mut stream: TcpStream, key: &Key, answer: Arc<impl Serialize>) {
     let exchange = async {
         match read_word(&mut stream).await? {
             QUESTION_MAGIC => answer_question(stream, key, || answer).await,

@@ -4,6 +4,8 @@
 //! The meeting has steps. In each step, every seed shows one value on its Raft port, and waits for
 //! the values of all seeds. Nothing is stored, so a seed that starts again ends the meeting.
 
+mod roll_call;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,11 +18,13 @@ use ring::aead::{Aad, NONCE_LEN, Nonce};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use self::roll_call::Roll;
 use super::answer::Silence;
 use super::error::BirthError;
 use super::exchange::{self, Key};
@@ -37,6 +41,9 @@ const FAREWELL_MAX: Duration = Duration::from_secs(10);
 /// Bytes that [`Meeting::hand_out`] shows in one step.
 const PARCEL_BYTES: usize = 1 << 20;
 
+/// The cluster's name in the calls of a meeting. The calls of running nodes have another one.
+const NO_CLUSTER: &str = "";
+
 /// Why a meeting has ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum MeetingError {
@@ -49,6 +56,9 @@ pub enum MeetingError {
     /// The list of seeds does not name this process exactly once.
     #[error("exactly one of the addresses must lead to this machine: correct `seeds`, --survivors or `raft_listen`")]
     NoSeed,
+    /// The nodes at these addresses have ended their roll call without this one.
+    #[error("the nodes {} have begun without this one: see their output", .0.join(","))]
+    LeftOut(Vec<String>),
 }
 
 /// What a seed shows.
@@ -59,6 +69,8 @@ struct Note {
     /// The values of the last two steps, by step. No seed is further behind.
     values: BTreeMap<u64, Value>,
     has_left: bool,
+    /// `None` if the seeds were given.
+    roll: Option<Roll>,
 }
 
 /// A part of the bytes that one seed hands out. The exchange is plain TCP, so it is encrypted.
@@ -82,19 +94,29 @@ pub struct Meeting {
 }
 
 impl Meeting {
-    /// Begins to answer on the Raft port.
+    /// Begins to answer on the Raft port. Without `seeds`, [`Self::call_roll`] must find them.
     ///
     /// # Errors
     /// The port is taken.
     pub async fn open(seeds: Vec<String>, listen: SocketAddr, secret: Option<&Secret>) -> Result<Meeting, BirthError> {
-        let (listener, key) = (exchange::bind(listen).await?, Key::new(secret));
+        Ok(Meeting::on(exchange::bind(listen).await?, seeds, secret))
+    }
+
+    fn on(listener: TcpListener, seeds: Vec<String>, secret: Option<&Secret>) -> Meeting {
+        let (key, roll) = (Key::new(secret), seeds.is_empty().then(Roll::default));
         let (own, notes) =
-            watch::channel(Arc::new(Note { run: Uuid::new_v4(), values: BTreeMap::new(), has_left: false }));
-        let (mut server, served_key) = (JoinSet::new(), key.clone());
+            watch::channel(Arc::new(Note { run: Uuid::new_v4(), values: BTreeMap::new(), has_left: false, roll }));
+        let (mut server, served_key, called) = (JoinSet::new(), key.clone(), own.clone());
         server.spawn(async move {
-            exchange::serve(&listener, "", &served_key, notes, |_, _| {}).await;
+            let take_call = move |_, answer| roll_call::take_call(&called, answer);
+            exchange::serve(&listener, NO_CLUSTER, &served_key, notes, take_call).await;
         });
-        Ok(Meeting { seeds, key, own, runs: Vec::new(), awaits_nodes: false, _server: server })
+        Meeting { seeds, key, own, runs: Vec::new(), awaits_nodes: false, _server: server }
+    }
+
+    /// Whether a cluster secret protects the meeting.
+    pub fn has_secret(&self) -> bool {
+        self.key.has_secret
     }
 
     /// Lets the first step wait for a seed whose node still runs.
@@ -174,9 +196,7 @@ impl Meeting {
         let left = || Err(MeetingError::Left(seed.to_owned()));
         loop {
             let sentence = match self.ask(seed).await {
-                Ok(None) if self.awaits_nodes && run.is_none() => {
-                    format!("waiting for node {seed}, which still runs: run the same command there")
-                }
+                Ok(None) if self.awaits_nodes && run.is_none() => waiting_for_stop(seed),
                 Ok(None) => return Err(MeetingError::Occupied(seed.to_owned())),
                 Ok(Some(note)) if run.is_some_and(|run| *run != note.run) => return left(),
                 Ok(Some(note)) if note.values.contains_key(&step) => return Ok(note),
@@ -186,10 +206,7 @@ impl Meeting {
                     told.clone()
                 }
                 Err(_) if run.is_some() && heard.elapsed() >= SILENCE_MAX => return left(),
-                Err(Silence::Unreachable(why)) => {
-                    format!("waiting for node {seed} ({why}): run the same command there")
-                }
-                Err(silence) => format!("node {seed} {silence}"),
+                Err(silence) => waiting_for_answer(seed, &silence),
             };
             if sentence != told {
                 told.clone_from(&sentence);
@@ -226,5 +243,16 @@ impl Meeting {
             }
         };
         let _ = timeout(FAREWELL_MAX, others_leave).await;
+    }
+}
+
+fn waiting_for_stop(seed: &str) -> String {
+    format!("waiting for node {seed}, which still runs: run the same command there")
+}
+
+fn waiting_for_answer(seed: &str, silence: &Silence) -> String {
+    match silence {
+        Silence::Unreachable(why) => format!("waiting for node {seed} ({why}): run the same command there"),
+        _ => format!("node {seed} {silence}"),
     }
 }

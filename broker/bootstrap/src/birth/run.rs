@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::answer::{Answer, Heard, Silence};
 use super::calls::CallLog;
 use super::error::BirthError;
-use super::exchange::{self, Key};
+use super::exchange::{self, Fetched, Key};
 use super::files::{Stage, StateFile};
 use super::seed::{self, Progress, Seed};
 use super::settings::{Home, Outcome, Settings};
@@ -53,7 +53,7 @@ pub async fn found(
         let (answer, answers) = watch::channel(Arc::new(seed.answer()));
         let calls = CallLog::default();
         let rounds = Rounds { seeds: &settings.terms.seeds, key: &key, answer, calls: calls.clone(), status };
-        let note_call = move |from, heard| calls.note(from, heard);
+        let note_call = move |from, answer: Option<Fetched>| calls.note(from, answer.and_then(|it| it.heard().ok()));
         let ended = tokio::select! {
             ended = rounds.run(seed, &mut stop) => ended?,
             never = exchange::serve(&listener, &settings.terms.cluster, &key, answers, note_call) => never,

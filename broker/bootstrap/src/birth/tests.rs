@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::answer::{Answer, Calls, Heard, Silence, Standing};
 use super::decide::{Memory, Step};
-use super::exchange::{Key, ask, call, serve};
+use super::exchange::{Fetched, Key, ask, call, serve};
 use super::files::{Stage, State, StateFile};
 use super::record::Promise;
 use super::view::View;
@@ -282,7 +282,7 @@ async fn a_caller_is_a_member_only_with_the_secret() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (sender, mut noted) = tokio::sync::mpsc::unbounded_channel();
-    let note = move |_, heard: Option<Heard>| sender.send(heard.map(|heard| heard.answer)).unwrap();
+    let note = move |_, answer: Option<Fetched>| sender.send(answer.map(|it| it.heard().unwrap().answer)).unwrap();
     let (own_key, answers) = (key("one"), watch::channel(Arc::new(willing(&record(&["a:1"]), 0))).1);
     tokio::spawn(async move { serve(&listener, "prod", &own_key, answers, note).await });
 
