@@ -189,7 +189,6 @@ impl RestoreFolder {
         }
         let source = MetaFile::peek(&fs, &setup.dir).map_err(SalvageError::from).map_err(SurvivorError::from)?;
         let packs = UploadedPacks::new(&bucket, source.identity.group);
-        let has_lost_end = ending.lost_end.is_some();
         let rebuilt = rebuild(&setup.dir, &packs, ending.lost_end, pause_index, at_pause)?;
         let end_ms = note.complete_until_ms.max(ending.lost_until_ms).max(rebuilt.packed_until_ms);
         let blind_times_ms = blind_times_ms(&rebuilt, end_ms);
@@ -199,7 +198,7 @@ impl RestoreFolder {
         commands.extend(resume::closing_commands(&rebuilt.tables, earlier.as_ref(), note));
         let new = NewGroup { commands: commands.iter().map(Command::encode).collect(), ..new };
 
-        let pause = if has_lost_end || !blind_times_ms.is_empty() { Pause::UntilChosen } else { Pause::Timed };
+        let pause = if rebuilt.may_hide_retention { Pause::UntilChosen } else { Pause::Timed };
         super::restored::mark(&setup.dir, pause).map_err(self.failed()).map_err(SurvivorError::from)?;
         let refounded = salvage::refound(&fs, &setup.dir, &new, own, |meta, view| {
             // RocksDB keeps its folder locked while the handles of an earlier opening exist.

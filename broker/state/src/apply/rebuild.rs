@@ -45,6 +45,7 @@ use super::machine::{BrokerMachine, queue_failed};
 use super::pack_rows::PackLimit;
 use super::recovery::OpenError;
 use super::snapshot::{KV_DIR, QUEUES_DIR, Reopen};
+use crate::command::ACCOUNT_LEVEL;
 use crate::store::rows::{IndexSyncedRow, meta};
 use crate::store::{Family, KvError, WriteBatch};
 use crate::tables::{LostRange, Tables, TopicKey};
@@ -61,6 +62,8 @@ pub struct Rebuilt {
     pub lost: Vec<LostMessages>,
     /// The times of the gaps after the checkpoint, in log order.
     pub blind_times: Vec<BlindTime>,
+    /// Whether such a gap or a lost end may hide a longer retention. The format level is then 4.
+    pub may_hide_retention: bool,
     /// The sorted topics that may have lost more in those times, because a queue has no later
     /// message.
     pub quiet_topics: Vec<String>,
@@ -138,7 +141,7 @@ pub fn rebuild(
     rebuilder.take_up_to(pause_index.max(rebuilder.checkpoint_index))?;
     at_pause(&rebuilder.machine.tables);
     rebuilder.take_up_to(u64::MAX)?;
-    rebuilder.finish(packed_until_ms)
+    rebuilder.finish(packed_until_ms, lost_end.is_some())
 }
 
 /// Opens the checkpoint's rows in a new store, without queues and keys.
@@ -284,9 +287,14 @@ impl<'a> Rebuilder<'a> {
         Ok(())
     }
 
-    fn finish(mut self, packed_until_ms: u64) -> Result<Rebuilt, RebuildError> {
+    fn finish(mut self, packed_until_ms: u64, has_lost_end: bool) -> Result<Rebuilt, RebuildError> {
         // A log that ends with no-op frames can end within a gap.
         self.bridge_gap_before(self.at.index + 1)?;
+        let may_hide_retention = has_lost_end || !self.blind_times.is_empty();
+        if may_hide_retention {
+            // A leader of release 0.3.0 would delete by size during the pause of retention.
+            self.machine.live.raise_level(ACCOUNT_LEVEL, self.machine.live.last_store_ms);
+        }
         self.list_last_packs()?;
         self.retire_refused_packs()?;
         self.recount_retries()?;
@@ -312,6 +320,7 @@ impl<'a> Rebuilder<'a> {
             tables,
             lost,
             blind_times,
+            may_hide_retention,
             quiet_topics,
             lost_waiting,
             guessed_topics,

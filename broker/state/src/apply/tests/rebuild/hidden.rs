@@ -5,6 +5,7 @@ use ledgermq_protocol::retention::{FOREVER_MS, RETENTION_MS, topic_retention_ms}
 use super::aftermath::{around_a_pack, begin_history, entries_of, leader_without_history, read_from_packs};
 use super::workload::{Leader, raise_level};
 use super::*;
+use crate::command::ACCOUNT_LEVEL;
 use crate::stamp::Item;
 
 /// Appends entries to the log.
@@ -130,15 +131,16 @@ fn a_pack_of_a_deleted_topic_hides_no_message_of_its_successor() {
     assert_eq!((topic.min_offset(0), topic.local_offsets(0)), (0, 0..2));
 }
 
+/// Release 0.3.0 knows no pause of deletion by size.
 #[test]
-fn a_hidden_history_raises_the_format_level() {
+fn a_gap_without_a_lost_message_raises_the_format_level() {
     let mut machine = new_machine();
     let leader = Leader { log: Log::born(&mut machine), machine };
     let hidden = |leader: &mut Leader| {
         raise_level(&mut leader.log, &mut leader.machine, HISTORY_LEVEL);
         create_and_pack(leader);
     };
-    assert_eq!(restore_without(leader, hidden, send_to_another_topic).rebuilt.tables.level(), HISTORY_LEVEL);
+    assert_eq!(restore_without(leader, hidden, send_to_another_topic).rebuilt.tables.level(), ACCOUNT_LEVEL);
 }
 
 #[test]
