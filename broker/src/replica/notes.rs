@@ -15,6 +15,8 @@ pub struct Origin<'a> {
     pub is_for_all: bool,
     /// Whether the operator has chosen a topic's retention for all Raft groups.
     pub sets_all_retentions: bool,
+    /// Whether a new `retention_ms` leaves the pause after a restore in force.
+    pub keeps_pause: bool,
     /// The order, and the applied index at which it was found fresh.
     pub order: Option<(&'a Planned, u64)>,
 }

@@ -68,7 +68,7 @@ impl Change {
 
     /// Whether the change can delete messages, and therefore needs a confirmation.
     pub fn changes_retention(&self) -> bool {
-        self.values.keys().any(|key| key.starts_with(RETENTION))
+        changes_retention(&self.values)
     }
 
     /// Returns what the change would delete in each Raft group, or `None` for one that cannot tell.
@@ -91,7 +91,7 @@ impl Change {
     pub async fn execute(self, cluster: &Cluster) -> Result<(BTreeMap<String, Settings>, Vec<String>)> {
         let values = self.values.clone().into_iter().collect();
         let order = match self.is_for_all {
-            true => Order::Settings { values },
+            true => Order::Settings { values, keeps_pause: false },
             false => Order::SettingsIn { group: self.groups[0].clone(), values },
         };
         let Outcome { done, down, missed, .. } = catalogue::order(cluster, &order).await?;
@@ -106,6 +106,10 @@ impl Change {
         }
         Ok((changed, down))
     }
+}
+
+pub(crate) fn changes_retention(values: &Settings) -> bool {
+    values.keys().any(|key| key.starts_with(RETENTION))
 }
 
 pub(crate) async fn of_group(cluster: &Cluster, group: &str) -> Result<Settings> {

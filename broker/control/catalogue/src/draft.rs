@@ -91,7 +91,7 @@ impl<'a> Draft<'a> {
     /// Carries out a valid order that [`Self::admit`] has found fresh.
     pub fn order(&mut self, order: &Order, planned: &Planned) {
         match order {
-            Order::Settings { values } => {
+            Order::Settings { values, .. } => {
                 for (key, value) in values {
                     self.order_item(&Item::Setting(key.clone()), planned, |entry, ordered_ms| {
                         let common = setting_of(value);

@@ -18,6 +18,10 @@ pub enum Order {
     Settings {
         /// The new values, by their keys in `broker.toml`. An empty value restores the file's.
         values: BTreeMap<String, String>,
+        /// Whether a new `retention_ms` leaves the pause after a restore in force. A file's later
+        /// orders may still lengthen the topics' retention.
+        #[serde(default, rename = "keepsPause", skip_serializing_if = "std::ops::Not::not")]
+        keeps_pause: bool,
     },
     /// Changes live settings in one Raft group. Release 0.3.0 refuses it.
     SettingsIn {
@@ -83,7 +87,7 @@ impl Order {
     /// Returns the items that the order changes.
     pub fn items(&self) -> Vec<Item> {
         match self {
-            Order::Settings { values } | Order::SettingsIn { values, .. } => {
+            Order::Settings { values, .. } | Order::SettingsIn { values, .. } => {
                 values.keys().cloned().map(Item::Setting).collect()
             }
             Order::PutConsumerGroup { group, .. } | Order::DeleteConsumerGroup { group } => {
@@ -118,11 +122,15 @@ impl Order {
         self.parts().iter().all(|order| matches!(order, Order::Settings { .. } | Order::PutConsumerGroup { .. }))
     }
 
-    /// Whether the order chooses a Raft group's `retention_ms`, which ends the pause after a
-    /// restore.
-    pub fn sets_retention_in(&self, group: &str) -> bool {
-        let retention = Item::Setting("retention_ms".to_owned());
-        self.parts().iter().any(|order| order.concerns(group) && order.items().contains(&retention))
+    /// Whether the order ends a Raft group's pause after a restore, by choosing its `retention_ms`.
+    pub fn ends_pause_in(&self, group: &str) -> bool {
+        match self {
+            Order::Settings { values, keeps_pause: false } | Order::SettingsIn { values, .. } => {
+                self.concerns(group) && values.contains_key("retention_ms")
+            }
+            Order::Several(orders) => orders.iter().any(|order| order.ends_pause_in(group)),
+            _ => false,
+        }
     }
 }
 

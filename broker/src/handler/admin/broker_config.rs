@@ -174,7 +174,7 @@ pub async fn change(
         replica.config().change(changes).map_err(|remark| Refusal::new(ResponseCode::INVALID_PARAMETER, remark))?;
     // An operator who chooses a retention after a restore needs the pause no longer. A restored
     // group that only follows the catalogue keeps the pause.
-    if changes.contains_key("retention_ms") {
+    if changes.contains_key("retention_ms") && !origin.keeps_pause {
         end_pause_in(&mut put, replica.log.time_ms());
     }
     check_levels(replica, changes)?;

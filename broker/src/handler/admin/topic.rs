@@ -56,7 +56,7 @@ pub async fn create(replica: Arc<Replica>, request: RemotingCommand, _: &Respond
     }
     let is_for_all = request.ext.get(field::FOR_ALL_GROUPS).is_some();
     let sets_all_retentions = is_for_all && request.ext.get(field::RETENTION_FOR_ALL).is_some();
-    put(&replica, header(&request)?, Origin { is_for_all, sets_all_retentions, order: None }).await?;
+    put(&replica, header(&request)?, Origin { is_for_all, sets_all_retentions, ..Origin::default() }).await?;
     Ok(success())
 }
 

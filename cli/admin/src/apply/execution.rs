@@ -9,7 +9,7 @@ use ledgermq_security::PolicyType;
 use super::error::ApplyError;
 use super::guards::Effects;
 use super::plan::Plan;
-use super::step::{Difference, Kind, Step, Work};
+use super::step::{Difference, Step, Work};
 use crate::catalogue;
 use crate::cluster::Cluster;
 use crate::error::Result;
@@ -102,8 +102,9 @@ impl Plan {
 pub(super) fn request_len(steps: &[Step]) -> usize {
     let mut bytes = 0;
     let joins = |step: &&Step| match (&steps[0].work, &step.work) {
-        // The settings go alone, so that their refusal stops everything else.
-        (Work::Order(_), Work::Order(order)) if steps[0].difference.kind != Kind::Settings => {
+        // The settings go alone, so that their refusal stops the later steps.
+        (Work::Order(Order::Settings { .. }), _) | (_, Work::Order(Order::Settings { .. })) => false,
+        (Work::Order(_), Work::Order(order)) => {
             bytes += serde_json::to_vec(order).map_or(0, |json| json.len());
             bytes <= REQUEST_BYTES
         }

@@ -40,7 +40,7 @@ impl Effects {
         let (mut effects, mut changed_topics) = (Effects::default(), Vec::new());
         for step in &plan.steps {
             match &step.work {
-                Work::Order(Order::Settings { values }) => effects.add_settings(cluster, values).await?,
+                Work::Order(Order::Settings { values, .. }) => effects.add_settings(cluster, values).await?,
                 Work::Order(Order::PutTopic { topic, groups, .. }) => {
                     let before = plan.state.topics.get(topic);
                     changed_topics.extend(before.map(|before| of_topic(cluster, topic, before, groups)));
@@ -97,7 +97,7 @@ impl Effects {
                 self.expiries.push(format!("{group} cannot tell how many messages the new settings delete"));
                 continue;
             };
-            let messages = forecast.counts.messages + forecast.counts.expired.values().sum::<u64>();
+            let messages = forecast.counts.messages;
             if messages > 0 {
                 self.expiries
                     .push(format!("the new settings delete up to {} in {group}", several(messages, "message")));

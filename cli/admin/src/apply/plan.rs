@@ -12,6 +12,7 @@ use super::state::State;
 use super::step::{Action, Difference, Kind, Step, Work};
 use super::{consumer_group, setting, topic, user};
 use crate::cluster::Cluster;
+use crate::settings;
 
 /// The caller of `apply`, and the changes that the caller allows.
 #[derive(Debug, Clone, Copy, Default)]
@@ -64,9 +65,9 @@ impl Plan {
 
     pub(super) fn between(file: &Description, mut state: State, options: Options<'_>) -> Result<Plan, ApplyError> {
         let (mut plan, mut mistakes) = (Draft::default(), Vec::new());
-        // A topic's retention may need the longer one of the settings, so those come first.
+        // Without a store, a topic's retention may need the longer one of the settings.
         plan.steps.extend(setting::step(&file.settings.values, &state));
-        if let Some(Work::Order(Order::Settings { values })) = plan.steps.first().map(|step| &step.work)
+        if let Some(Work::Order(Order::Settings { values, .. })) = plan.steps.first().map(|step| &step.work)
             && let Some(text) = values.get("retention_ms")
         {
             // An empty text restores the nodes' own value, which only they know.
@@ -86,6 +87,10 @@ impl Plan {
                 break;
             }
             plan.add(step, &mut mistakes);
+        }
+        if state.log_retentions_ms.is_empty() && plan.steps.first().is_some_and(changes_retention) {
+            // With a store, a topic must have its history before the settings shorten the log.
+            plan.steps.sort_by_key(|step| !topic::may_keep_longer(step, &state));
         }
         for (name, wanted) in file.topics.iter().flatten().filter(|(_, wanted)| !wanted.quota.is_empty()) {
             plan.steps.extend(user::quota_step(QuotaSubject::Topic(name.clone()), &wanted.quota, &state));
@@ -161,6 +166,10 @@ impl Draft {
             self.kept.extend(steps.map(|step| step.difference.subject()));
         }
     }
+}
+
+fn changes_retention(step: &Step) -> bool {
+    matches!(&step.work, Work::Order(Order::Settings { values, .. }) if settings::changes_retention(values))
 }
 
 /// Returns the names that a section lacks. A file without the section says nothing about them.

@@ -21,6 +21,6 @@ pub(super) fn step(wanted: &Values, state: &State) -> Option<Step> {
             }
         }
     }
-    let work = Work::Order(Order::Settings { values });
+    let work = Work::Order(Order::Settings { values, keeps_pause: true });
     (!keys.is_empty()).then(|| Step::new(Kind::Settings, "", Action::Changed, keys, work))
 }

@@ -10,7 +10,7 @@ use ledgermq_security::encoding::Text;
 use super::execution::request_len;
 use super::export::written;
 use super::state::{Shared, State};
-use super::step::Work;
+use super::step::{Step, Work};
 use super::*;
 
 const FILE: &str = r#"[settings]
@@ -72,7 +72,7 @@ fn applied(file: &Description) -> State {
     for step in Plan::between(file, empty(), Options::default()).unwrap().steps {
         let name = step.difference.name;
         match step.work {
-            Work::Order(Order::Settings { values }) => {
+            Work::Order(Order::Settings { values, .. }) => {
                 let shared = |(key, text)| (key, Shared { common: Some(text), ..Shared::default() });
                 state.settings.extend(values.into_iter().map(shared));
             }
@@ -205,4 +205,18 @@ fn the_limits_of_the_cluster_are_checked_first() {
         assert_eq!(mistaken_lines(text, &small), [line], "{text}");
     }
     assert_eq!(differences("[settings]\nretention_ms = '3d'\n[topics.long]\nretention = '2d'", &state).len(), 2);
+}
+
+/// The log must not give up the messages that the file keeps in a history.
+#[test]
+fn a_longer_retention_of_a_topic_precedes_the_settings() {
+    let mut state = applied(&parse(FILE).unwrap());
+    let text = "[settings]\nretention_ms = '1d'\n[topics.new]\nretention = '1d'\n[topics.payments]\nretention = '1d'";
+    let steps = |state: &State| plan(text, state, Options::default()).unwrap().steps;
+    let names = |steps: &[Step]| Vec::from_iter(steps.iter().map(|step| step.difference.name.clone()));
+    let with_store = steps(&state);
+    assert_eq!(names(&with_store), ["payments", "", "new"]);
+    assert_eq!([0, 1].map(|first| request_len(&with_store[first..])), [1, 1]);
+    state.log_retentions_ms.insert("c".to_owned(), 3_600_000);
+    assert_eq!(names(&steps(&state)), ["", "new", "payments"], "without a store, the topic needs the settings");
 }

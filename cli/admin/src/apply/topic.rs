@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ledgermq_catalogue::Order;
-use ledgermq_protocol::retention::{FOREVER_MS, RETENTION_MS, parse_retention_ms};
+use ledgermq_protocol::retention::{FOREVER_MS, RETENTION_MS, parse_retention_ms, topic_retention_ms};
 use ledgermq_protocol::route::{PERM_READ, PERM_WRITE};
 use ledgermq_protocol::topic::{MESSAGE_TYPE, TopicConfig};
 use toml::Value;
@@ -125,6 +125,15 @@ pub(super) fn step(name: &str, topic: &Topic, state: &State) -> Result<Option<St
     };
     let action = if before.is_empty() { Action::Created } else { Action::Changed };
     Ok(Some(Step::new(Kind::Topic, name, action, keys, Work::Order(order))))
+}
+
+/// Whether a step gives an existing topic a retention of its own, or a longer one.
+pub(super) fn may_keep_longer(step: &Step, state: &State) -> bool {
+    let Work::Order(Order::PutTopic { topic, groups, .. }) = &step.work else { return false };
+    let grows = |(broker, old): (&String, &TopicConfig)| {
+        groups.get(broker).is_some_and(|new| topic_retention_ms(&new.attributes) > topic_retention_ms(&old.attributes))
+    };
+    state.topics.get(topic).is_some_and(|before| before.iter().any(grows))
 }
 
 /// Refuses a new retention that outlasts the log of its Raft group, as that group would.

@@ -14,7 +14,7 @@ use ledgermq_protocol::topic::TopicConfig;
 
 use super::json;
 use crate::cluster::Cluster;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// Marks the `broker.toml` keys among the settings that a broker reports. The other reported keys
 /// are RocketMQ's names for the same settings.
@@ -154,6 +154,16 @@ pub(super) async fn complete(
     pending.retain(|group| !survey.checks_orders() || survey.up.contains(group) || survey.down.contains(group));
     for part in order.parts() {
         let groups = Vec::from_iter(pending.iter().filter(|group| part.concerns(group)));
+        // RocketMQ's request would end the pause after a restore.
+        if let (Order::Settings { values, keeps_pause: true }, Some(group)) = (part, groups.first())
+            && values.contains_key("retention_ms")
+        {
+            return Err(Error::RefusedBy {
+                group: (*group).clone(),
+                remark: "its upgrade is not finished: run `ledgermq admin upgrade finish`".to_owned(),
+                done: outcome.done.clone(),
+            });
+        }
         request(cluster, part, &groups).await?;
     }
     outcome.done.extend(pending);
@@ -168,7 +178,7 @@ pub(super) async fn complete(
 async fn request(cluster: &Cluster, order: &Order, groups: &[&String]) -> Result<()> {
     let admin = &cluster.admin;
     match order {
-        Order::Settings { values } | Order::SettingsIn { values, .. } => {
+        Order::Settings { values, .. } | Order::SettingsIn { values, .. } => {
             let request = values.iter().map(|(key, value)| (format!("{OWN}{key}"), value.clone())).collect();
             for group in groups {
                 admin.change_settings(group, &request).await?;

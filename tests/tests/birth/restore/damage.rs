@@ -220,12 +220,17 @@ fn retention_waits_for_the_operator_after_a_lost_end() -> Result<()> {
     assert!(said.contains("Retention stays paused"), "{said}");
     start_restored(&copy).with_context(|| said.clone())?;
     await_output(&copy, &["admin", "health"], |said| said.contains(PAUSED))?;
+    let file = copy.path(7, "cluster.toml");
+    std::fs::write(&file, "[settings]\nretention_ms = '7d'\n")?;
+    await_output(&copy, &["admin", "apply", &file.display().to_string(), "--prune", "--yes"], |said| {
+        said.contains("604800000")
+    })?;
     // Retention looks at the log several times meanwhile.
     std::thread::sleep(Duration::from_secs(5));
     let has_first_message = || copy.run(&["consume", "-t", "Orders"]).map(|read| read.contains("order-0-000"));
     assert!(has_first_message()?);
 
-    copy.run(&["admin", "config", "retention_ms=72h", "--yes"])?;
+    copy.run(&["admin", "config", "retention_ms=7d", "--yes"])?;
     await_output(&copy, &["admin", "health"], |said| !said.contains(PAUSED))?;
     await_that("the old limit deletes the first message", PATIENCE, || Ok(has_first_message().is_ok_and(|has| !has)))?;
     Ok(())

@@ -104,7 +104,7 @@ fn a_change_becomes_the_clusters_once_all_groups_agree() {
         assert_eq!(stored.values(), values);
         assert!(!stored.entry(&setting()).differs_unasked(group));
     }
-    stored.order(&Order::Settings { values: [("k".to_owned(), "2".to_owned())].into() });
+    stored.order(&Order::Settings { values: [("k".to_owned(), "2".to_owned())].into(), keeps_pause: false });
     stored.report("a", 6, &setting(), asked("1", 5, 1, false));
     assert_eq!(stored.values(), "2222");
     stored.report("a", 7, &setting(), asked("3", 7, 1, true));

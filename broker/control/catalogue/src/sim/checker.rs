@@ -152,7 +152,7 @@ impl Checker {
         let Some(last) = self.commands.iter().rfind(|command| command.item == *item) else { return };
         let has_later_request =
             self.effects.iter().any(|it| it.item == *item && it.command.is_none() && it.at > last.planned_at);
-        let (Order::Settings { values }, Some(_), false) = (&last.order, &last.answer, has_later_request) else {
+        let (Order::Settings { values, .. }, Some(_), false) = (&last.order, &last.answer, has_later_request) else {
             return;
         };
         let wanted = values.values().next().cloned().map(Value::Setting);

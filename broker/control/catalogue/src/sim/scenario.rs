@@ -140,7 +140,7 @@ fn draw_order(world: &mut World, node: usize, number: usize) -> Order {
     let values = BTreeMap::from([(SETTING.to_owned(), format!("v{number}"))]);
     let one = NAMES[any_group(world)].to_owned();
     match world.random.random_range(0..12) {
-        0..3 => Order::Settings { values },
+        0..3 => Order::Settings { values, keeps_pause: false },
         3 => Order::SettingsIn { group: one, values },
         4..7 => Order::DeleteTopic { topic, groups: Vec::new() },
         7 => Order::DeleteTopic { topic, groups: vec![one] },

@@ -302,7 +302,7 @@ impl World {
         let verdict = admit_in_group(&group.copy, &group.name, note_of, &ordered.order, &planned, now);
         if verdict == Verdict::Fresh {
             let (value, is_for_all) = match &ordered.order {
-                Order::Settings { values } => (values.values().next().cloned().map(Value::Setting), true),
+                Order::Settings { values, .. } => (values.values().next().cloned().map(Value::Setting), true),
                 Order::SettingsIn { values, .. } => (values.values().next().cloned().map(Value::Setting), false),
                 Order::PutTopic { groups, names_groups, .. } => {
                     (Some(Value::Topic(group.readable(&groups[&group.name]))), !names_groups)

@@ -23,7 +23,7 @@ pub(super) fn checked(replica: &Replica, draft: &Draft<'_>, order: &Order) -> Re
     };
     let mut order = order.clone();
     match &mut order {
-        Order::Settings { values } => check_settings(replica, values)?,
+        Order::Settings { values, .. } => check_settings(replica, values)?,
         Order::SettingsIn { group, values } => {
             check_group(group)?;
             // The group's other settings may differ from this group's, so it checks the rest

@@ -176,7 +176,9 @@ async fn apply_part(leader: &Replica, order: &Order, planned: &Planned) -> Resul
 async fn change(leader: &Replica, order: &Order, own: Origin<'_>) -> Result<(), Refusal> {
     let for_all = Origin { is_for_all: true, ..own };
     match order {
-        Order::Settings { values } => broker_config::change(leader, &items::live(values)?, for_all).await,
+        Order::Settings { values, keeps_pause } => {
+            broker_config::change(leader, &items::live(values)?, Origin { keeps_pause: *keeps_pause, ..for_all }).await
+        }
         Order::SettingsIn { values, .. } => broker_config::change(leader, &items::live(values)?, own).await,
         Order::PutConsumerGroup { group, change } => put_consumer_group(leader, group, change, for_all).await,
         Order::PutTopic { topic, groups, retention_for, names_groups } => {

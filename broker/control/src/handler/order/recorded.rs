@@ -83,8 +83,8 @@ async fn await_progress(keeper: &Keeper, leader: &Replica, recorded: &[Recorded]
     let items = Vec::from_iter(recorded.iter().flat_map(|it| it.order.items()));
     let mut silent = all_groups(keeper, leader);
     silent.retain(|group| recorded.iter().any(|it| it.order.concerns(group)));
-    let sets_retention = |group: &&String| recorded.iter().any(|it| it.order.sets_retention_in(group));
-    let ends_pause_in = silent.iter().filter(sets_retention).cloned().collect();
+    let ends_pause = |group: &&String| recorded.iter().any(|it| it.order.ends_pause_in(group));
+    let ends_pause_in = silent.iter().filter(ends_pause).cloned().collect();
     let awaited = Awaited { keys: items.iter().map(Item::key).collect(), ends_pause_in };
     let mut progress = BTreeMap::new();
     while !silent.is_empty() {

@@ -185,7 +185,12 @@ async fn a_first_send_creates_its_topic_in_all_groups() {
 async fn an_unknown_consumer_group_can_be_refused() {
     let groups = Groups::start(LEVEL, false).await;
     groups.order(put_topic("T", 1, &["c"])).await;
-    groups.order(Order::Settings { values: [("auto_create_groups".to_owned(), "false".to_owned())].into() }).await;
+    groups
+        .order(Order::Settings {
+            values: [("auto_create_groups".to_owned(), "false".to_owned())].into(),
+            keeps_pause: false,
+        })
+        .await;
     groups.client("c").await.produce("T", 0, "payment", "").await;
     let about = |code| {
         let request = RemotingCommand::request(code, 0).with_ext("consumerGroup", "biling");

@@ -75,7 +75,10 @@ async fn a_group_that_was_down_deletes_nothing_by_an_outdated_retention() {
     groups.down("d").await;
     groups.keep_days(None, 90).await;
     groups.configs.get_mut("d").unwrap().retention_bytes = 8 << 20;
-    let keep_bytes = |text: &str| Order::Settings { values: [("retention_bytes".to_owned(), text.to_owned())].into() };
+    let keep_bytes = |text: &str| Order::Settings {
+        values: [("retention_bytes".to_owned(), text.to_owned())].into(),
+        keeps_pause: false,
+    };
     groups.order(keep_bytes("0")).await;
     for name in ["b", "c"] {
         assert!(groups.replica(name).faults.play(Fault::Mute, FAULT_TIME_MAX));

@@ -6,7 +6,7 @@ use crate::former::Former;
 
 pub(super) fn order_ms(stored: &mut Stored, text: &str) {
     let values = [("retention_ms".to_owned(), text.to_owned())].into();
-    stored.order(&Order::Settings { values });
+    stored.order(&Order::Settings { values, keeps_pause: false });
 }
 
 fn set_own_ms(stored: &mut Stored, group: &str, text: &str) {
@@ -181,7 +181,8 @@ fn a_dropped_size_limit_or_forced_deletion_is_taken_only_if_it_keeps_more() {
         ("retention_forced", "false", "", false),
     ];
     for (key, before, dropped, is_taken) in cases {
-        let order = |text: &str| Order::Settings { values: [(key.to_owned(), text.to_owned())].into() };
+        let order =
+            |text: &str| Order::Settings { values: [(key.to_owned(), text.to_owned())].into(), keeps_pause: false };
         let mut old = Stored::default();
         old.order(&order(before));
         let (mut new, item) = (old.clone(), Item::Setting(key.to_owned()));
