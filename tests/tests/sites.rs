@@ -4,8 +4,8 @@ mod applications;
 mod broken_returns;
 mod failing_over;
 mod figures;
-mod moving_standbys;
 mod two_sites;
+mod unsettled_standbys;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -21,7 +21,7 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 
 const STOP_LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Time for which a node without a complete replica waits to be called by the other nodes.
+/// Time for which a node that knows no other node of its site waits for their call.
 const CALL_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Arguments of `ledgermq fail-over`.
@@ -69,18 +69,21 @@ async fn take_over(stored: StoredNode, node: &StoppedNode, mut offer: Offer, cho
 /// Returns the nodes of `site`. Nodes without a replica count too, because the balancer may have
 /// given them one since this node's copy of the layout.
 async fn find_survivors(meeting: &mut Meeting, offer: &Offer, site: &str) -> Result<Vec<String>> {
-    let known = offer.sites.get(site).cloned();
-    if known.is_some() {
-        ensure!(offer.sites.len() > 1, "this node knows no other site than {site}: see docs/lost-majority.md");
-    } else {
-        note(format_args!("waiting up to {} s for the other nodes of site {site}", CALL_WAIT_MAX.as_secs()));
-        ensure!(
-            meeting.await_call(CALL_WAIT_MAX).await,
-            "this node has no complete replica, and no other node has called it: run the command on all nodes of site \
-             {site} at the same time"
+    let (own, known) = (&offer.recorded_address, offer.sites.get(site).cloned().unwrap_or_default());
+    ensure!(
+        offer.sites.is_empty() || offer.sites.keys().any(|other| other != site),
+        "this node knows no other site than {site}: see docs/lost-majority.md"
+    );
+    // Further nodes may have joined while this one was down, so it must not go on alone.
+    if known.iter().all(|node| node == own) {
+        let advice = format!(
+            "run the command on all nodes of site {site} at the same time. If this is the only one, pass --survivors \
+             {own}"
         );
+        note(format_args!("waiting for a call, because this node knows no other node of its site: {advice}"));
+        ensure!(meeting.await_call(CALL_WAIT_MAX).await, "no other node has called this one: {advice}");
     }
-    Ok(meeting.call_roll(&offer.recorded_address, known.unwrap_or_default(), note).await?)
+    Ok(meeting.call_roll(own, known, note).await?)
 }
 
 /// Waits until the node has left its data folder.

@@ -37,8 +37,7 @@ pub(super) struct Offer {
     /// The client addresses of the members of each group that the survivor has heard of.
     pub(super) contacts: BTreeMap<String, BTreeSet<String>>,
     pub(super) retired: BTreeSet<String>,
-    /// The Raft addresses of the cluster's nodes, by site. Empty while no replica has come far
-    /// enough to find itself in its layout.
+    /// The Raft addresses of the cluster's nodes, by site. Empty while no replica is complete.
     pub(super) sites: BTreeMap<String, BTreeSet<String>>,
     /// The highest bound on the standby site's lag that a replica has applied.
     pub(super) lag_max_ms: Option<u64>,
@@ -122,20 +121,22 @@ impl Offer {
             let listed_clients = group.members.iter().map(|member| member.broker.clone());
             offer.contacts.entry(group.name.clone()).or_default().extend(clients.chain(listed_clients));
             if let Some((examined, layout, level)) = found {
-                offer.take_in(layout, examined.identity.replica);
+                offer.take_in(layout, &examined);
                 offer.replicas.insert(group.name.clone(), Held::new(group, examined, &members, level));
             }
         }
         Ok(offer)
     }
 
-    fn take_in(&mut self, layout: Layout, replica: Uuid) {
+    fn take_in(&mut self, layout: Layout, Examined { identity, membership, .. }: &Examined) {
         self.lag_max_ms = self.lag_max_ms.max(layout.lag_max_ms());
         // A replica that still copies its log has an old layout, which may lack all other standbys.
-        let is_recent = layout.groups.values().flat_map(|group| &group.members).any(|it| it.replica == replica);
-        for (address, node) in layout.nodes.iter().filter(|_| is_recent) {
-            let is_removed = node.is_leaving && layout.groups_on(address).next().is_none();
-            if let Some(site) = node.site().filter(|_| !is_removed) {
+        // A voter's copy is finished. After a restore or an interrupted recovery, it is not listed.
+        let is_listed =
+            layout.groups.values().flat_map(|group| &group.members).any(|it| it.replica == identity.replica);
+        let is_recent = is_listed || membership.voters.contains(&identity.raft_id);
+        for address in layout.nodes.keys().filter(|address| is_recent && layout.has_node(address)) {
+            if let Some(site) = layout.site_of(address) {
                 self.sites.entry(site.to_owned()).or_default().insert(address.clone());
             }
         }

@@ -85,6 +85,11 @@ impl Layout {
         self.groups.iter().filter(move |(_, group)| is_there(group)).map(|(name, _)| name.as_str())
     }
 
+    /// Whether the node belongs to the cluster. A leaving node does so until it has no replica.
+    pub fn has_node(&self, address: &str) -> bool {
+        self.nodes.get(address).is_some_and(|node| !node.is_leaving || self.groups_on(address).next().is_some())
+    }
+
     /// Returns the name of the node at `address`, or else the address.
     pub fn name_of<'a>(&'a self, address: &'a str) -> &'a str {
         self.nodes.get(address).map_or(address, |node| &node.name)

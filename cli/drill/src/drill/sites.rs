@@ -140,7 +140,7 @@ impl Script {
         self.strike(old, FaultAction::Kill, |node| watched::signal(node, Signal::KILL, || ())).await?;
         self.until_no_leader_is_heard(new).await?;
         self.play_fault(new, FaultAction::Heal, json!({ "fault": "none" })).await?;
-        self.fail_over(new).await?;
+        self.fail_over(new, start).await?;
         self.stage.load.until_more(1).await?;
         self.stage.note_effect(Effect::TakeOver, true, &self.history).await?;
 
@@ -166,10 +166,11 @@ impl Script {
     }
 
     /// Runs `ledgermq fail-over` on all nodes of a site at once, as an operator does.
-    async fn fail_over(&self, site: &str) -> Result<()> {
+    async fn fail_over(&self, site: &str, Overview { layout, .. }: &Overview) -> Result<()> {
         let program = std::env::current_exe().context("cannot find this program's executable")?;
-        let mut commands = JoinSet::new();
-        for node in self.nodes(site)? {
+        let (mut commands, mut nodes) = (JoinSet::new(), self.nodes(site)?);
+        nodes.retain(|node| layout.has_node(&node.raft));
+        for node in nodes {
             let log_path = self.evidence.join(format!("fail-over-{}.log", node.id));
             let log =
                 std::fs::File::create(&log_path).with_context(|| format!("cannot create {}", log_path.display()))?;

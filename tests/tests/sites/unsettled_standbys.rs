@@ -1,4 +1,6 @@
-//! Fail-overs while a node of the standby site has no layout, and so knows no other standby.
+//! Fail-overs with replicas that are missing, unfinished, or absent from their own layout.
+
+use std::fs::File;
 
 use anyhow::{Result, ensure};
 use ledgermq_tests::cluster::{PATIENCE, await_that};
@@ -16,7 +18,7 @@ fn fill(sites: &TwoSites, standbys: usize) -> Result<()> {
     let input = sites.site.path(1, "input");
     std::fs::write(&input, format!("{:2000}\n", "filler").repeat(MESSAGES))?;
     sites.site.admin(&["topic", "create", "Orders"])?;
-    let sent = sites.site.command(&["produce", "-t", "Orders"])?.stdin(std::fs::File::open(input)?).output()?;
+    let sent = sites.site.command(&["produce", "-t", "Orders"])?.stdin(File::open(input)?).output()?;
     ensure!(sent.status.success(), "{}", program::words(&sent));
     // A lag is shorter than this time.
     std::thread::sleep(std::time::Duration::from_secs(2));
@@ -78,5 +80,33 @@ fn a_node_that_has_not_made_its_listed_standbys_takes_part() -> Result<()> {
     let said = &sites.replace_east()?[0];
     assert!(said.contains("this site has taken over"), "{said}");
     site.start_node(empty)?;
+    await_west(&sites)
+}
+
+#[test]
+#[ignore = "drill: six nodes and a fail-over"]
+fn an_interrupted_fail_over_is_run_again() -> Result<()> {
+    let sites = TwoSites::start("")?;
+    let site = &sites.site;
+    site.admin(&["site", "set", "--lag-max", "20s"])?;
+    fill(&sites, 1)?;
+    sites.cut()?;
+    let mut commands = Vec::new();
+    for machine in WEST.machines {
+        site.end(machine, Service::Node, Signal::TERM)?;
+    }
+    for machine in WEST.machines {
+        let log = File::create(site.path(machine, "said"))?;
+        commands.push(site.command_on(machine, &["fail-over"])?.stderr(log).spawn()?);
+    }
+    for (machine, mut command) in WEST.machines.into_iter().zip(commands) {
+        await_that("the replicas have new ids, and the command outlasts the bound", PATIENCE, || {
+            Ok(std::fs::read_to_string(site.path(machine, "said"))?.contains("until the old leaders surely refuse"))
+        })?;
+        command.kill()?;
+        ensure!(!command.wait()?.success(), "the command has finished before its interruption");
+    }
+    sites.replace_east()?;
+    WEST.machines.into_iter().try_for_each(|machine| site.start_node(machine))?;
     await_west(&sites)
 }
