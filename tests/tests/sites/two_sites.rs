@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use ledgermq_tests::cluster::{PATIENCE, await_that};
 use ledgermq_tests::network::{self, Cut, LongLink};
+use ledgermq_tests::program;
 use ledgermq_tests::site::{Service, Site};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -121,8 +122,13 @@ impl TwoSites {
     pub(super) fn replace_east(&self) -> Result<Vec<String>> {
         let site = &self.site;
         EAST.machines.into_iter().try_for_each(|machine| site.end(machine, Service::Node, Signal::KILL).map(drop))?;
+        let fail_over = |machine: u8| {
+            let output = program::output(&mut site.command_on(machine, &["fail-over"])?)?;
+            ensure!(output.status.success(), "machine {machine}: {}", program::words(&output));
+            Ok(program::words(&output))
+        };
         std::thread::scope(|scope| {
-            let commands = WEST.machines.map(|machine| scope.spawn(move || site.run_on(machine, &["fail-over"])));
+            let commands = WEST.machines.map(|machine| scope.spawn(move || fail_over(machine)));
             commands.into_iter().map(|command| command.join().unwrap()).collect()
         })
     }

@@ -60,7 +60,7 @@ fn a_node_that_still_copies_its_only_standby_takes_part() -> Result<()> {
     std::thread::sleep(std::time::Duration::from_secs(2));
     sites.cut()?;
     let said = &sites.replace_east()?[2];
-    assert!(said.contains("cannot follow the recovered log") && said.contains("this site has taken over"), "{said}");
+    assert!(said.contains("waiting for a call") && said.contains("this site has taken over"), "{said}");
     await_west(&sites)
 }
 
@@ -91,18 +91,20 @@ fn an_interrupted_fail_over_is_run_again() -> Result<()> {
     site.admin(&["site", "set", "--lag-max", "20s"])?;
     fill(&sites, 1)?;
     sites.cut()?;
+    WEST.machines.into_iter().try_for_each(|machine| site.end(machine, Service::Node, Signal::TERM).map(drop))?;
     let mut commands = Vec::new();
-    for machine in WEST.machines {
-        site.end(machine, Service::Node, Signal::TERM)?;
-    }
     for machine in WEST.machines {
         let log = File::create(site.path(machine, "said"))?;
         commands.push(site.command_on(machine, &["fail-over"])?.stderr(log).spawn()?);
     }
-    for (machine, mut command) in WEST.machines.into_iter().zip(commands) {
+    for (machine, command) in WEST.machines.into_iter().zip(&mut commands) {
         await_that("the replicas have new ids, and the command outlasts the bound", PATIENCE, || {
-            Ok(std::fs::read_to_string(site.path(machine, "said"))?.contains("until the old leaders surely refuse"))
+            let (end, said) = (command.try_wait()?, std::fs::read_to_string(site.path(machine, "said"))?);
+            ensure!(end.is_none(), "the command has ended with {end:?}: {said}");
+            Ok(said.contains("until the old leaders surely refuse"))
         })?;
+    }
+    for mut command in commands {
         command.kill()?;
         ensure!(!command.wait()?.success(), "the command has finished before its interruption");
     }
