@@ -150,6 +150,11 @@ fn every_view_names_a_raft_group_that_has_vanished() -> Result<()> {
     })?;
     (3..=5).try_for_each(|node| cluster.kill(node))?;
     await_view(&cluster, "cluster", "/groups/1/is_listed", |is_listed| is_listed == false)?;
+    for line in ["offset remove -g g -t T", "offset reset -g g -t T --time first", "subscription prune --unused-for 1h"]
+    {
+        let refused = program::output(&mut cluster.admin(&Vec::from_iter(line.split(' ')))?)?;
+        assert!(!refused.status.success() && program::words(&refused).contains("broker-b"), "{line}: {refused:?}");
+    }
     for path in ["topic?name=T", "group?name=g", "delayed", "transactions", "dead-letters?group=g", "migration"] {
         await_view(&cluster, path, "/gaps/0/raft_group", |name| name == "broker-b")?;
     }

@@ -173,13 +173,6 @@ fn queue_json(effect: &ResetEffect) -> Value {
     })
 }
 
-/// Reads a group's accounts, and fails unless all Raft groups have responded.
-async fn complete_books(cluster: &Cluster, group: &str, topic: Option<&str>) -> Result<Books> {
-    let books = Books::read(cluster, group, topic).await?;
-    books.check_complete()?;
-    Ok(books)
-}
-
 /// Notes the messages that a consumer group has lost so far. That ends their finding and alert.
 #[derive(Debug, Clone)]
 pub struct NoteLosses {
@@ -210,7 +203,7 @@ impl Action for NoteLosses {
     }
 
     async fn plan(&self, cluster: &Cluster) -> Result<Books> {
-        complete_books(cluster, &self.group, self.topic.as_deref()).await
+        Ok(Books::read_all(cluster, &self.group, self.topic.as_deref()).await?)
     }
 
     async fn question(&self, _: &Cluster, books: &Books) -> Result<Option<Question>> {
@@ -268,7 +261,7 @@ impl Action for RemoveOffsets {
     }
 
     async fn plan(&self, cluster: &Cluster) -> Result<(Books, Account)> {
-        let books = complete_books(cluster, &self.group, Some(&self.topic)).await?;
+        let books = Books::read_all(cluster, &self.group, Some(&self.topic)).await?;
         let missing = || Error::NoOffsets { group: self.group.clone(), topic: Some(self.topic.clone()) };
         let account = books.accounts.first().cloned().ok_or_else(missing)?;
         Ok((books, account))

@@ -30,9 +30,23 @@ pub struct Books {
 impl Books {
     /// Asks all Raft groups. With a `topic`, the other topics are left out.
     pub async fn read(cluster: &Cluster, group: &str, topic: Option<&str>) -> Result<Books> {
-        let mut books = Books::of(&census::group(cluster, group).await?);
-        books.accounts.retain(|account| topic.is_none_or(|topic| account.topic == topic));
-        Ok(books)
+        Ok(Books::of(&census::group(cluster, group).await?).limited_to(topic))
+    }
+
+    /// Like [`Self::read`], but fails unless all Raft groups respond. A change must reach them all.
+    pub async fn read_all(cluster: &Cluster, group: &str, topic: Option<&str>) -> Result<Books> {
+        let details = census::group(cluster, group).await?;
+        let unheard = details.unheard(cluster.known_groups(None).await.iter());
+        if unheard.is_empty() {
+            Ok(Books::of(&details).limited_to(topic))
+        } else {
+            Err(Error::AccountIncomplete(unheard))
+        }
+    }
+
+    fn limited_to(mut self, topic: Option<&str>) -> Books {
+        self.accounts.retain(|account| topic.is_none_or(|topic| account.topic == topic));
+        self
     }
 
     /// Sums the responses of the Raft groups up.
@@ -58,11 +72,6 @@ impl Books {
             account.records.sort_by(|a, b| (&a.broker_name, a.queue, a.first).cmp(&(&b.broker_name, b.queue, b.first)));
         }
         books
-    }
-
-    /// Fails unless all Raft groups have responded. A change must reach all of them.
-    pub fn check_complete(&self) -> Result<()> {
-        if self.silent.is_empty() { Ok(()) } else { Err(Error::AccountIncomplete(self.silent.clone())) }
     }
 
     /// Changes the group's account in a topic, in each Raft group that has one.

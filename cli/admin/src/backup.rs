@@ -52,7 +52,7 @@ pub async fn check(cluster: &Cluster, admin: &Admin, depth: Depth) -> Result<BTr
 pub async fn take_over(cluster: &Cluster, admin: &Admin) -> Result<usize> {
     // Several clusters may share the name servers.
     let mut by_cluster = BTreeMap::<_, TakeOver>::new();
-    for name in cluster.broker_names().await? {
+    for name in cluster.all_broker_names().await? {
         let (_, status) = nodes::leader(&cluster.admin, &name).await?;
         by_cluster.entry(status.birth.map(|birth| birth.cluster_id)).or_default().groups.insert(name, status.group);
     }

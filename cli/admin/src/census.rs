@@ -3,7 +3,7 @@
 //! A Raft group that is down does not fail a census. The result names it instead, so that nobody
 //! takes a partial sum for the whole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ledgermq_client::CallError;
 pub use ledgermq_protocol::census::{GroupDetails, GroupRow, Lag, TopicDetails, TopicRow};
@@ -21,6 +21,14 @@ pub struct Partial<T> {
     pub known: T,
     /// The Raft groups that have not answered, each with the reason.
     pub silent: BTreeMap<String, CallError>,
+}
+
+impl<T> Partial<BTreeMap<String, T>> {
+    /// Returns the silent Raft groups, and those of `groups` that were not asked.
+    pub(crate) fn unheard<'a>(&'a self, groups: impl Iterator<Item = &'a String>) -> Vec<String> {
+        let all = BTreeSet::from_iter(groups.chain(self.silent.keys()));
+        all.into_iter().filter(|name| !self.known.contains_key(*name)).cloned().collect()
+    }
 }
 
 /// Puts a question to each of the Raft groups. Fails if one of them denies access.

@@ -85,7 +85,7 @@ impl Deletion {
         }
         by_topic.retain(|topic, _| self.with_messages || names::topic_group(topic) != Some(group));
         let mut unknown = Loss::default();
-        unknown.silent = details.silent.into_keys().collect();
+        unknown.silent = details.unheard(self.groups.survey.groups()).into_iter().collect();
         Ok(by_topic.into_values().chain([unknown]).collect())
     }
 

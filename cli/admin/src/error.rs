@@ -233,6 +233,8 @@ pub enum Error {
     NoOffsets { group: String, topic: Option<String> },
     #[error("{} gave no account, so nothing is changed: see `ledgermq admin health`", .0.join(", "))]
     AccountIncomplete(Vec<String>),
+    #[error("the name server does not list {}, so nothing is changed: see `ledgermq admin health`", .0.join(", "))]
+    Unlisted(Vec<String>),
     #[error("{count} brokers have topic {topic}: name one")]
     SeveralBrokers { topic: String, count: usize },
     #[error("{0} is not a queue with an offset: write BROKER:QUEUE=OFFSET")]

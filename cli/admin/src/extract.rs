@@ -63,7 +63,7 @@ impl Extraction {
     /// Fixes the end of each backup, so that no copy is extracted again. `admin` has a
     /// [`crate::backup::patient`] config. A broker name that fails has that in its findings.
     pub async fn plan(cluster: &Cluster, admin: &Admin, selection: &Selection) -> Result<Extraction> {
-        let (mut brokers, existing) = (selection.brokers.clone(), cluster.broker_names().await?);
+        let (mut brokers, existing) = (selection.brokers.clone(), cluster.all_broker_names().await?);
         if brokers.is_empty() {
             brokers.extend(existing.iter().map(|name| (name.clone(), Vec::new())));
         }

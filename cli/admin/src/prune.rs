@@ -25,7 +25,8 @@ pub struct Prune {
 impl Prune {
     /// Lists the groups that have been unused for `unused_for`, and changes nothing.
     pub async fn plan(cluster: &Cluster, unused_for: Duration) -> Result<Prune> {
-        let broker_names = cluster.broker_names().await?;
+        // A consumer group may be active in just the Raft group that the name server has forgotten.
+        let broker_names = cluster.all_broker_names().await?;
         Ok(Prune { groups: list(cluster, &broker_names, unused_for).await?, broker_names, unused_for })
     }
 

@@ -77,6 +77,13 @@ pub struct Reset {
 impl Reset {
     /// Asks the brokers what the reset would do, and changes nothing.
     pub async fn plan(cluster: &Cluster, group: &str, topic: &str, target: Target) -> Result<Reset> {
+        if !matches!(target, Target::Queue { .. } | Target::Offsets(_)) {
+            // A reset reaches only the queues in the route.
+            let unlisted = cluster.unlisted_holders(topic).await;
+            if !unlisted.is_empty() {
+                return Err(Error::Unlisted(unlisted));
+            }
+        }
         let to = resolved(cluster, topic, target).await?;
         let mut reset = Reset { group: group.to_owned(), topic: topic.to_owned(), to, preview: Vec::new() };
         reset.preview = reset.send(cluster, true).await?;

@@ -119,7 +119,7 @@ pub(crate) async fn of_group(cluster: &Cluster, group: &str) -> Result<Settings>
 
 /// Returns at least one group.
 fn chosen_groups(survey: &Survey, only: Option<&str>) -> Result<Vec<String>> {
-    let groups = Vec::from_iter(survey.up.union(&survey.down).cloned());
+    let groups = Vec::from_iter(survey.groups().cloned());
     match only {
         None => Ok(groups),
         Some(only) if groups.iter().any(|group| group == only) => Ok(vec![only.to_owned()]),

@@ -176,5 +176,10 @@ impl Deletion {
 
 async fn loss_of(cluster: &Cluster, topic: &str) -> Result<Vec<Loss>> {
     let brokers = Vec::from_iter(copies::read(cluster, topic, &[]).await?.1.into_keys());
-    Ok(vec![readers::Readers::ask(cluster, topic, &brokers, true).await.loss(topic, |_| true)])
+    let mut loss = readers::Readers::ask(cluster, topic, &brokers, true).await.loss(topic, |_| true);
+    if names::is_group_topic(topic) {
+        // Only the route names the Raft groups with such a topic.
+        loss.silent.extend(cluster.unlisted_holders(topic).await.into_iter().filter(|name| !brokers.contains(name)));
+    }
+    Ok(vec![loss])
 }

@@ -62,6 +62,11 @@ impl Survey {
         self.down.iter().filter(|group| self.misses_changes(group)).cloned().collect()
     }
 
+    /// Returns all Raft groups.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &String> {
+        self.up.union(&self.down)
+    }
+
     /// Returns what the catalogue has of a topic that the survey has asked for.
     pub(crate) fn copies_of(&self, topic: &str) -> Option<BTreeMap<String, TopicConfig>> {
         self.topics.as_ref()?.get(topic).cloned()

@@ -9,7 +9,7 @@ use crate::terminal::{confirm, say};
 
 /// Asks each Raft group, also after another one has failed.
 pub(super) async fn reset_time(session: &Session) -> Result<()> {
-    let broker_names = session.cluster.broker_names().await?;
+    let broker_names = session.cluster.all_broker_names().await?;
     confirm(format_args!("set the store times back to the nodes' clocks, which must be right now"), session.yes)?;
     let (mut done, mut failures) = (Vec::new(), Vec::new());
     for name in broker_names {
