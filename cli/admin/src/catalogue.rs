@@ -8,6 +8,7 @@
 
 mod older;
 mod survey;
+mod unlisted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
