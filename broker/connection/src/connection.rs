@@ -17,6 +17,7 @@ pub mod io;
 pub mod metered;
 pub mod metrics;
 pub mod multiplexed;
+pub mod orphaned_pulls;
 pub mod places;
 pub mod records;
 pub mod request_budget;
@@ -39,6 +40,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::answer_budget::{ALLOWANCE_BYTES, AnswerAccount, AnswerBudget, copied_bytes};
 use self::call::{CallError, Calls};
+use self::orphaned_pulls::OrphanedPulls;
 use self::request_budget::RequestAccount;
 use self::ticket::CompletedSend;
 
@@ -179,6 +181,8 @@ pub struct Connection {
     /// Whether a pull or pop of this connection has ever waited in long polling. If so, closing the
     /// connection must clean up the tables of waiting requests.
     pub has_parked: AtomicBool,
+    /// The pulls that have found no topic.
+    pub orphaned_pulls: OrphanedPulls,
     /// Time of the last write to the connection's socket, in ms since the server started.
     pub(crate) written_at_ms: AtomicU64,
     /// Time in ms for which the reader pauses after the present request, because of a quota.
@@ -251,6 +255,7 @@ impl Connection {
             unanswered: AtomicUsize::new(0),
             running: AtomicUsize::new(0),
             has_parked: AtomicBool::new(false),
+            orphaned_pulls: OrphanedPulls::default(),
             written_at_ms: AtomicU64::new(0),
             pause_ms: AtomicU64::new(0),
         })

@@ -149,11 +149,16 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 Err(refusal) if pull.pass == Pass::First && is_early(&refusal) && replica.is_behind() => {
                     return detach(catch_up(shared(), pull));
                 }
-                Err(refusal) => return pull.responder.refuse(refusal),
-                Ok(checked) if checked.has_reset(replica, &pull.header.consumer_group) => {
-                    return detach(follow_reset(shared(), pull, checked));
-                }
+                Err(refusal) => return refuse_unchecked(replica, pull, refusal),
                 Ok(checked) => {
+                    let is_of_deleted_topic = pull.responder.connection().orphaned_pulls.take(&pull.header);
+                    if checked.has_reset(replica, &pull.header.consumer_group) {
+                        return detach(follow_reset(shared(), pull, checked));
+                    }
+                    if is_of_deleted_topic && pull.header.queue_offset > checked.min {
+                        let answer = moved(&pull.responder, &checked, checked.min, status::OFFSET_RESET);
+                        return pull.responder.send(answer);
+                    }
                     if pull.pass.is_new() {
                         commit(replica, &pull.header, &checked, pull.responder.connection().id());
                         note_position(replica, &pull, &checked);
@@ -198,6 +203,14 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
             }
         };
     }
+}
+
+fn refuse_unchecked(replica: &Replica, pull: Pull, refusal: Refusal) {
+    // A mirror gets its topics late, but with the source's offsets.
+    if refusal.code == ResponseCode::TOPIC_NOT_EXIST && !replica.tables().is_mirror() {
+        pull.responder.connection().orphaned_pulls.note(&pull.header);
+    }
+    pull.responder.refuse(refusal);
 }
 
 fn detach(wait: impl Future<Output = ()> + Send + 'static) {

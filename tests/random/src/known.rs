@@ -30,7 +30,7 @@ enum Scope {
 const UNREPAIRED: [Known; 0] = [];
 
 /// The faults of release 0.3.0. A cluster has them until its upgrade is finished.
-const OF_LAST_RELEASE: [Known; 8] = [
+const OF_LAST_RELEASE: [Known; 9] = [
     Known {
         name: "a stalled node carries out an old order",
         scope: Scope::Moment,
@@ -81,10 +81,20 @@ const OF_LAST_RELEASE: [Known; 8] = [
         is_formed: |_, items| any(items, |item| matches!(item, Item::DamageObject { object: Object::Pack, .. })),
         symptoms: &[(Rule::Unreadable, "packs/"), (Rule::Restore, "packs/")],
     },
+    Known {
+        name: "a consumer keeps its old offsets when a topic returns to a Raft group",
+        scope: Scope::Run,
+        is_formed: |_, items| any(items, |item| matches!(item, Item::SpreadTopic { topic } if leaves(items, topic))),
+        symptoms: &[(Rule::Undelivered, "remoting")],
+    },
 ];
 
 fn any(items: &[&Item], holds: impl Fn(&Item) -> bool) -> bool {
     items.iter().any(|item| holds(item))
+}
+
+fn leaves(items: &[&Item], wanted: &str) -> bool {
+    any(items, |item| matches!(item, Item::LeaveGroup { topic, .. } if topic == wanted))
 }
 
 fn deletes_queues(item: &Item) -> bool {

@@ -69,6 +69,27 @@ async fn a_deleted_topic_is_gone_with_everything() {
     cluster.stop().await;
 }
 
+/// The new queue is as long as the old one, so the consumer's old offset looks right.
+#[tokio::test]
+async fn a_running_consumer_reads_a_recreated_topic_from_its_first_message() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.leader_client().await;
+    let pull = |offset| pull_request(&pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION));
+    client.produce("T", 0, "old", "").await;
+    assert_eq!(bodies(&client.ask(pull(0)).await), ["old"]);
+    assert_eq!(client.ask(delete_topic("T")).await.code, 0);
+    assert_eq!(client.ask(pull(1)).await.code, ResponseCode::TOPIC_NOT_EXIST);
+    for body in ["first", "second"] {
+        client.produce("T", 0, body, "").await;
+    }
+    cluster.await_applied().await;
+    let answer = client.ask(pull(1)).await;
+    assert_eq!((answer.code, field(&answer, "nextBeginOffset")), (ResponseCode::PULL_OFFSET_MOVED, 0));
+    assert_eq!(bodies(&client.ask(pull(0)).await), ["first", "second"]);
+    assert_eq!(bodies(&client.ask(pull(1)).await), ["second"], "the consumer is sent back once");
+    cluster.stop().await;
+}
+
 /// A deleted group keeps its offsets unless `cleanOffset` is set, and its members can recreate it.
 #[tokio::test]
 async fn a_deleted_group_keeps_its_offsets_if_wanted() {
