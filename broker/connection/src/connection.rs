@@ -181,8 +181,8 @@ pub struct Connection {
     /// Whether a pull or pop of this connection has ever waited in long polling. If so, closing the
     /// connection must clean up the tables of waiting requests.
     pub has_parked: AtomicBool,
-    /// The pulls that have found no topic.
-    pub orphaned_pulls: OrphanedPulls,
+    /// The pulls that have found no topic. All gRPC calls of a client share them.
+    pub orphaned_pulls: Arc<OrphanedPulls>,
     /// Time of the last write to the connection's socket, in ms since the server started.
     pub(crate) written_at_ms: AtomicU64,
     /// Time in ms for which the reader pauses after the present request, because of a quota.
@@ -221,7 +221,8 @@ impl Connection {
     /// Creates a connection to `peer`. `id` is unique in the process, and `unread_bytes_max` limits
     /// the bytes queued for the peer.
     pub fn of_node(id: u64, peer: SocketAddr, unread_bytes_max: usize, answers: Arc<AnswerBudget>) -> Arc<Self> {
-        Self::with_account((id, id), peer, unread_bytes_max, AnswerAccount::new(answers, unread_bytes_max / 2))
+        let answers = AnswerAccount::new(answers, unread_bytes_max / 2);
+        Self::with_account((id, id), peer, unread_bytes_max, answers, Arc::default())
     }
 
     fn with_account(
@@ -229,6 +230,7 @@ impl Connection {
         peer: SocketAddr,
         unread_bytes_max: usize,
         answers: Arc<AnswerAccount>,
+        orphaned_pulls: Arc<OrphanedPulls>,
     ) -> Arc<Self> {
         Arc::new(Self {
             id,
@@ -255,7 +257,7 @@ impl Connection {
             unanswered: AtomicUsize::new(0),
             running: AtomicUsize::new(0),
             has_parked: AtomicBool::new(false),
-            orphaned_pulls: OrphanedPulls::default(),
+            orphaned_pulls,
             written_at_ms: AtomicU64::new(0),
             pause_ms: AtomicU64::new(0),
         })

@@ -151,7 +151,8 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 }
                 Err(refusal) => return refuse_unchecked(replica, pull, refusal),
                 Ok(checked) => {
-                    let is_of_deleted_topic = pull.responder.connection().orphaned_pulls.take(&pull.header);
+                    let orphaned = &pull.responder.connection().orphaned_pulls;
+                    let is_of_deleted_topic = orphaned.take(pull.responder.client(), &pull.header);
                     if checked.has_reset(replica, &pull.header.consumer_group) {
                         return detach(follow_reset(shared(), pull, checked));
                     }
@@ -206,9 +207,10 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
 }
 
 fn refuse_unchecked(replica: &Replica, pull: Pull, refusal: Refusal) {
-    // A mirror gets its topics late, but with the source's offsets.
-    if refusal.code == ResponseCode::TOPIC_NOT_EXIST && !replica.tables().is_mirror() {
-        pull.responder.connection().orphaned_pulls.note(&pull.header);
+    // A follower that rebuilds its state lacks topics in which the offset is right. So does a
+    // mirror, which gets its topics late.
+    if refusal.code == ResponseCode::TOPIC_NOT_EXIST && replica.serves() && !replica.tables().is_mirror() {
+        pull.responder.connection().orphaned_pulls.note(pull.responder.client(), &pull.header);
     }
     pull.responder.refuse(refusal);
 }

@@ -49,7 +49,8 @@ impl Connection {
     /// Creates a connection without a socket for the client at `peer`. The new connection can be
     /// closed separately, but uses this connection's share of the response budget.
     pub fn in_process(&self, peer: SocketAddr) -> Arc<Self> {
-        Self::with_account((next_id(), self.socket_id), peer, self.unread_bytes_max, Arc::clone(&self.answers))
+        let (answers, orphaned_pulls) = (Arc::clone(&self.answers), Arc::clone(&self.orphaned_pulls));
+        Self::with_account((next_id(), self.socket_id), peer, self.unread_bytes_max, answers, orphaned_pulls)
     }
 
     /// Creates a connection without a socket that has a share of the response budget of its own.

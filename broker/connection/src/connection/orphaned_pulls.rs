@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ledgermq_protocol::remoting::headers::pull::PullMessage;
@@ -24,27 +25,28 @@ pub struct OrphanedPulls {
 
 impl OrphanedPulls {
     /// Remembers a pull whose topic does not exist.
-    pub fn note(&self, pull: &PullMessage) {
+    pub fn note(&self, client: SocketAddr, pull: &PullMessage) {
         let mut offsets = self.offsets.lock();
         if offsets.len() == QUEUES_MAX {
             offsets.pop_first();
         }
-        offsets.insert(key_of(pull), pull.queue_offset);
+        offsets.insert(key_of(client, pull), pull.queue_offset);
         self.has_any.store(true, Ordering::Relaxed);
     }
 
     /// Forgets the pull's queue. Returns whether this pull repeats the remembered one.
-    pub fn take(&self, pull: &PullMessage) -> bool {
+    pub fn take(&self, client: SocketAddr, pull: &PullMessage) -> bool {
         if !self.has_any.load(Ordering::Relaxed) {
             return false;
         }
         let mut offsets = self.offsets.lock();
-        let remembered = offsets.remove(&key_of(pull));
+        let remembered = offsets.remove(&key_of(client, pull));
         self.has_any.store(!offsets.is_empty(), Ordering::Relaxed);
         remembered == Some(pull.queue_offset)
     }
 }
 
-fn key_of(pull: &PullMessage) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one((&pull.consumer_group, &pull.topic, pull.queue_id))
+/// A member forwards the pulls of many clients over one connection.
+fn key_of(client: SocketAddr, pull: &PullMessage) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((client, &pull.consumer_group, &pull.topic, pull.queue_id))
 }

@@ -90,6 +90,21 @@ async fn a_running_consumer_reads_a_recreated_topic_from_its_first_message() {
     cluster.stop().await;
 }
 
+/// A follower cannot tell a missing topic from one that it has not applied yet.
+#[tokio::test]
+async fn a_follower_sends_no_consumer_back() {
+    let cluster = Cluster::start(3).await;
+    let (mut producer, mut consumer) = (cluster.leader_client().await, cluster.client(cluster.follower().await).await);
+    let pull = || pull_request(&pull_header("g", "T", 0, 1, FLAG_SUBSCRIPTION));
+    assert_eq!(consumer.ask(pull()).await.code, ResponseCode::TOPIC_NOT_EXIST);
+    for body in ["first", "second"] {
+        producer.produce("T", 0, body, "").await;
+    }
+    cluster.await_applied().await;
+    assert_eq!(bodies(&consumer.ask(pull()).await), ["second"]);
+    cluster.stop().await;
+}
+
 /// A deleted group keeps its offsets unless `cleanOffset` is set, and its members can recreate it.
 #[tokio::test]
 async fn a_deleted_group_keeps_its_offsets_if_wanted() {
