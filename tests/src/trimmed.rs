@@ -24,17 +24,19 @@ const FILLER_BYTES: usize = 250_000;
 pub fn create_trimmed(cluster: &Cluster, topics: &[String]) -> Result<()> {
     topics.iter().map(String::as_str).chain([FILLER]).try_for_each(|topic| create_everywhere(cluster, topic))?;
     let queues = || topics.iter().flat_map(|topic| (0..QUEUES).map(move |queue| (topic, queue)));
-    let connect = |broker: &String| Connection::open(&cluster.await_leading(broker)?);
-    let mut leaders = cluster.brokers()?.iter().map(connect).collect::<Result<Vec<_>>>()?;
+    // A broker closes a connection whose first request comes late, so each is opened at its turn.
+    let connect = |broker: &str| Connection::open(&cluster.await_leading(broker)?);
     set_retention(cluster, "1s")?;
-    for leader in &mut leaders {
+    for broker in cluster.brokers()? {
+        let leader = &mut connect(&broker)?;
         queues().try_for_each(|(topic, queue)| send(leader, topic, queue, b"old").map(drop))?;
         // Retention spares the segment that is being written, so the log must reach the next one.
         let segment = segment_bytes(leader)?;
         let first = send(leader, FILLER, 0, b"first")? / segment;
         while send(leader, FILLER, 0, &[0; FILLER_BYTES])? / segment == first {}
     }
-    for leader in &mut leaders {
+    for broker in cluster.brokers()? {
+        let leader = &mut connect(&broker)?;
         for (topic, queue) in queues() {
             await_that("retention trims a queue", PATIENCE, || Ok(load::min_offset(leader, topic, queue)? == 1))?;
         }
