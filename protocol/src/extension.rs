@@ -47,7 +47,7 @@ pub mod code {
     /// [`crate::readers::TopicReaders`].
     pub const LEDGER_TOPIC_READERS: i32 = 91110;
     /// Asks a Raft group's leader to give each consumer group of a topic the offsets that it lacks
-    /// there. Fields: [`super::field::TOPIC`] and [`super::field::PLANNED_AT_INDEX`].
+    /// there. The field [`super::field::TOPIC`] names the topic.
     pub const LEDGER_START_READERS: i32 = 91111;
     /// Sent by another Raft group: asks a member when the consumer groups of a topic have started.
     /// Fields: [`super::field::TOPIC`], and `consumerGroup` to ask for one group only. The response
@@ -512,9 +512,6 @@ pub mod field {
     /// In [`super::code::LEDGER_TOPIC_READERS`]: "true" to count the topic's delayed and half
     /// messages, which reads them from the disk.
     pub const WITH_WAITING: &str = "ledgermq_with_waiting";
-    /// In [`super::code::LEDGER_START_READERS`]: the Raft group's applied index before the change.
-    /// If the topic is newer, its consumer groups are reset to its first messages.
-    pub const PLANNED_AT_INDEX: &str = "ledgermq_planned_at_index";
     /// In UPDATE_AND_CREATE_TOPIC: the change is meant for all Raft groups that have the topic.
     pub const FOR_ALL_GROUPS: &str = "ledgermq_for_all_groups";
     /// In UPDATE_AND_CREATE_TOPIC, beside [`FOR_ALL_GROUPS`]: the operator has chosen the topic's

@@ -9,6 +9,7 @@
 //! Every replica serves pulls from its applied state. Only a leader confirmed by a quorum reports
 //! that an offset is beyond the end: a lagging replica would make clients reset their offsets.
 
+mod former_position;
 pub mod lent_subscription;
 pub mod lock;
 pub(super) mod named_message;
@@ -38,6 +39,7 @@ use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::Batch;
 use ledgermq_state::tables::Topic;
 
+use self::former_position::FirstPull;
 use super::admin::reset_offset::check_reset;
 use super::parse::header;
 use super::permission::require_still_sub;
@@ -153,12 +155,18 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 Ok(checked) => {
                     let orphaned = &pull.responder.connection().orphaned_pulls;
                     let is_of_deleted_topic = orphaned.take(pull.responder.client(), &pull.header);
-                    if checked.has_reset(replica, &pull.header.consumer_group) {
+                    let group = &pull.header.consumer_group;
+                    // Apply replaces a former position with a reset, so the reset is read last.
+                    let first_pull = FirstPull::of(replica, group, &checked, pull.header.queue_offset);
+                    if checked.has_reset(replica, group) {
                         return detach(follow_reset(shared(), pull, checked));
                     }
                     if is_of_deleted_topic && pull.header.queue_offset > checked.min {
                         let answer = moved(&pull.responder, &checked, checked.min, status::OFFSET_RESET);
                         return pull.responder.send(answer);
+                    }
+                    if let Some(first_pull) = first_pull {
+                        return detach(former_position::judge(shared(), pull, checked, first_pull));
                     }
                     if pull.pass.is_new() {
                         commit(replica, &pull.header, &checked, pull.responder.connection().id());
@@ -348,9 +356,13 @@ async fn confirm_beyond(replica: Arc<Replica>, pull: Pull, checked: PullSource) 
         let status = if end == 0 { status::NO_MESSAGE_IN_QUEUE } else { status::OFFSET_OVERFLOW_BADLY };
         // An offset beyond the queue's end comes from a deleted topic of the same name, or from
         // before a data loss. Resuming at the end would skip the messages stored since. So use the
-        // group's committed offset, or else 0 if the queue still has its first message.
-        let committed = replica.tables().offset(&pull.header.consumer_group, checked.topic.key(), checked.queue);
-        let next = committed.map_or(if first == 0 { 0 } else { end }, |offset| offset.clamp(first, end));
+        // group's committed offset, or else the first message. Only a group that is new to a
+        // trimmed queue goes to its end.
+        let (tables, group) = (replica.tables(), &pull.header.consumer_group);
+        let is_new_group = tables.former_position(group, checked.topic.name(), checked.queue).is_none();
+        let start = if is_new_group && first > 0 { end } else { first };
+        let committed = tables.offset(group, checked.topic.key(), checked.queue);
+        let next = committed.map_or(start, |offset| offset.clamp(first, end));
         let answer = moved(&pull.responder, &checked, next as i64, status);
         pull.responder.send(answer);
     } else {

@@ -13,6 +13,7 @@ mod digest;
 mod effects;
 mod export;
 mod flush;
+mod former_positions;
 mod group_use;
 mod halves;
 mod history;

@@ -12,6 +12,7 @@
 mod account;
 mod catalogue;
 mod dedup;
+mod former_positions;
 mod group_use;
 mod history;
 mod lease;
@@ -46,6 +47,7 @@ use tokio::sync::watch;
 pub use account::{AccountEffect, Accounts, QueueBacklog, Statement};
 pub use catalogue::{Catalogue, CatalogueChange, CatalogueRow, RowVersion, TOMBSTONES_MAX};
 pub use dedup::{CopyId, DedupWindow, FirstCopy};
+pub use former_positions::{FormerPosition, FormerQueue};
 pub use history::History;
 pub use lease::Lease;
 pub use locks::{GroupQueue, QueueLock};
@@ -59,6 +61,7 @@ pub use timer::{Half, TimerPlace, WaitingCounts};
 pub use topic::{Topic, TopicKey};
 
 pub(crate) use account::{has_own_letters, is_owed};
+pub(crate) use former_positions::FormerPositions;
 pub(crate) use history::lowest_mark;
 pub(crate) use letters::letters_key;
 pub(crate) use locks::Locks;
@@ -91,6 +94,7 @@ pub struct Tables {
     pops: RwLock<Pops>,
     modes: RwLock<BTreeMap<GroupTopic, GroupMode>>,
     starts: RwLock<BTreeMap<GroupTopic, u64>>,
+    former_positions: RwLock<FormerPositions>,
     member_filters: RwLock<BTreeMap<GroupTopic, Arc<SetMemberFilters>>>,
     closed_letters: RwLock<BTreeMap<(TopicKey, u32), Arc<CloseLetters>>>,
     /// Tells whose a topic or consumer group is. The node sets it, and it is not replicated.
@@ -228,6 +232,13 @@ pub enum Effect {
         key: GroupTopic,
         /// The new filters.
         set: Option<Arc<SetMemberFilters>>,
+    },
+    /// Stores where a consumer group stood in a deleted queue; `None` forgets that.
+    FormerPositionSet {
+        /// The consumer group and the queue.
+        key: FormerQueue,
+        /// The new position.
+        position: Option<FormerPosition>,
     },
     /// Stores the closed dead letters of a queue; `None` deletes its row.
     LettersClosed {
@@ -567,6 +578,8 @@ impl Tables {
         // A reader must not see a moved offset without the losses that were settled for it.
         let changes_accounts = effects.iter().any(|effect| matches!(effect, Effect::Account(_)));
         let mut accounts = changes_accounts.then(|| self.accounts.write());
+        // A pull must see either its former position, or the reset that has replaced it.
+        let mut former_positions = None;
         for effect in effects {
             match effect {
                 Effect::Account(change) => accounts.iter_mut().for_each(|accounts| accounts.take(change)),
@@ -627,6 +640,9 @@ impl Tables {
                     self.modes.write().remove(key);
                 }
                 Effect::MemberFiltersSet { key, set } => self.set_member_filters(key, set.as_ref()),
+                Effect::FormerPositionSet { key, position } => {
+                    former_positions.get_or_insert_with(|| self.former_positions.write()).set(key, *position);
+                }
                 Effect::LettersClosed { key, row } => self.set_closed_letters(key, row.as_ref()),
                 Effect::HistorySet(topic, history) => self.set_history(topic, history.as_ref()),
                 Effect::Truncated(kept) => *self.kept.write() = *kept,
@@ -642,6 +658,7 @@ impl Tables {
         if !effects.is_empty() {
             self.resets.store(self.offsets.read().resets(), Ordering::Release);
         }
+        drop(former_positions);
         self.topics_version.store(at.topics_version, Ordering::Release);
         self.groups_version.store(at.groups_version, Ordering::Release);
         self.set_back_ms.store(at.set_back_ms, Ordering::Release);
@@ -653,6 +670,9 @@ impl Tables {
 
     /// Replaces the content with that of `other`, a snapshot's state, and leaves `other` empty.
     pub fn take_over(&self, other: &Tables) {
+        // A pull that finds a new topic must wait for its former positions and resets.
+        let mut former_positions = self.former_positions.write();
+        *former_positions = std::mem::take(&mut *other.former_positions.write());
         *self.topics.write() = std::mem::take(&mut *other.topics.write());
         self.group_topics.store(other.group_topic_count(), Ordering::Relaxed);
         self.topic_changes.write().note_all();
@@ -664,7 +684,7 @@ impl Tables {
         self.resets.store(self.offsets.read().resets(), Ordering::Release);
         *self.locks.write() = std::mem::take(&mut *other.locks.write());
         *self.pops.write() = std::mem::take(&mut *other.pops.write());
-        drop(accounts);
+        drop((accounts, former_positions));
         *self.starts.write() = std::mem::take(&mut *other.starts.write());
         *self.modes.write() = std::mem::take(&mut *other.modes.write());
         *self.member_filters.write() = std::mem::take(&mut *other.member_filters.write());

@@ -13,11 +13,8 @@ mod withdrawal;
 
 use std::collections::BTreeMap;
 
-use ledgermq_client::CallError;
-use ledgermq_protocol::extension::{code, field};
 use ledgermq_protocol::json::object_map::QueueMap;
 use ledgermq_protocol::names;
-use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::route::BrokerData;
 use ledgermq_protocol::stats::TopicOffset;
 use serde::Serialize;
@@ -30,7 +27,7 @@ pub use self::leave::Leave;
 pub use self::purge::Purge;
 pub use self::retention::Retention;
 pub use self::withdrawal::Withdrawal;
-use crate::catalogue::{self, Order, Outcome, Survey};
+use crate::catalogue::{self, Order, Outcome};
 use crate::cluster::Cluster;
 use crate::concurrent;
 use crate::error::Result;
@@ -175,23 +172,6 @@ impl Deletion {
         result?;
         self.topics.check()
     }
-}
-
-/// Gives the consumer groups their offsets in the queues that an order has added to a Raft group.
-/// `plan` is the order's survey, if the order has surely taken effect. A topic that is newer then
-/// comes from this order, and gets its consumer groups reset.
-pub(crate) async fn start_readers(
-    cluster: &Cluster,
-    (broker_name, topic): (&str, &str),
-    plan: Option<&Survey>,
-) -> Result<(), CallError> {
-    let Some(index) = plan.and_then(|survey| survey.basis.as_ref()?.indexes.get(broker_name)) else {
-        return cluster.admin.start_topic_readers(broker_name, topic).await;
-    };
-    let request = RemotingCommand::request(code::LEDGER_START_READERS, 0)
-        .with_ext(field::TOPIC, topic)
-        .with_ext(field::PLANNED_AT_INDEX, &index.to_string());
-    cluster.admin.request(broker_name, &request).await.map(drop)
 }
 
 async fn loss_of(cluster: &Cluster, topic: &str) -> Result<Vec<Loss>> {

@@ -1,7 +1,9 @@
 //! Remembers where a connection's consumers have pulled while their topic did not exist.
 //!
 //! A consumer keeps its offset when its topic is deleted, and repeats its pull. If the topic is
-//! created again, that offset would skip the first messages of the new topic.
+//! created again, that offset would skip the first messages of the new topic. The replicated
+//! state protects consumer groups with offsets. This table is for the others, such as broadcasting
+//! groups.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -27,10 +29,11 @@ impl OrphanedPulls {
     /// Remembers a pull whose topic does not exist.
     pub fn note(&self, client: SocketAddr, pull: &PullMessage) {
         let mut offsets = self.offsets.lock();
-        if offsets.len() == QUEUES_MAX {
+        let key = key_of(client, pull);
+        if offsets.len() == QUEUES_MAX && !offsets.contains_key(&key) {
             offsets.pop_first();
         }
-        offsets.insert(key_of(client, pull), pull.queue_offset);
+        offsets.insert(key, pull.queue_offset);
         self.has_any.store(true, Ordering::Relaxed);
     }
 

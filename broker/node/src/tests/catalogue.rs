@@ -26,7 +26,6 @@ use ledgermq_placement::{Group, GroupState, Layout};
 use ledgermq_protocol::extension::code;
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
-use ledgermq_protocol::remoting::headers::pull::FLAG_SUBSCRIPTION;
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::subscription_group::SubscriptionGroupConfig;
@@ -452,28 +451,6 @@ async fn a_spread_names_the_consumer_groups_that_lose_their_order() {
     eventually("the plan warns", async || warning().await.contains("shipping is not known as ordered in b, d")).await;
     groups.order_consumer_group("shipping").await;
     assert!(!warning().await.contains("shipping"));
-    groups.stop().await;
-}
-
-/// The topic may have left the Raft group a moment ago, and the consumer still has its old offset.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_spread_overrules_the_offset_that_a_consumer_remembers() {
-    let groups = Groups::start(LEVEL, false).await;
-    groups.order(put_topic("T", 1, &["c"])).await;
-    groups.order_consumer_group("billing").await;
-    groups.start_reading("c", "billing", "T").await;
-    let spread = topics::Plan::spread(&groups.cluster, &["T".to_owned()], &[]).await.unwrap().remove(0);
-    spread.execute(&groups.cluster).await.unwrap();
-    let mut consumer = groups.client("d").await;
-    for body in ["first", "second"] {
-        consumer.produce("T", 0, body, "").await;
-    }
-    let answer = consumer.ask(pull_request(&pull_header("billing", "T", 0, 1, FLAG_SUBSCRIPTION))).await;
-    assert_eq!((answer.code, answer.ext.get("nextBeginOffset")), (ResponseCode::PULL_OFFSET_MOVED, Some("0")));
-
-    let more_queues = topics::Change { queues: Some(2), ..topics::Change::default() };
-    topics::Plan::save(&groups.cluster, "T", &more_queues).await.unwrap().execute(&groups.cluster).await.unwrap();
-    assert!(!groups.replica("c").tables().has_resets(), "further queues reset nothing");
     groups.stop().await;
 }
 

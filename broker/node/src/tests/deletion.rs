@@ -90,6 +90,36 @@ async fn a_running_consumer_reads_a_recreated_topic_from_its_first_message() {
     cluster.stop().await;
 }
 
+/// No pull has met the deletion, and the consumer has committed its old offset in the new topic.
+#[tokio::test]
+async fn every_member_keeps_a_consumer_group_from_skipping_into_a_recreated_topic() {
+    let cluster = Cluster::start(3).await;
+    let (mut client, mut at_follower) = (cluster.leader_client().await, cluster.client(cluster.follower().await).await);
+    let pull = |group, offset| pull_request(&pull_header(group, "T", 0, offset, FLAG_SUBSCRIPTION));
+    client.produce("T", 0, "old", "").await;
+    for group in ["running", "restarted"] {
+        client.beat(group, group, "T", "*", 1).await;
+        client.group_exists(&cluster, group).await;
+        assert_eq!(client.ask(update_request(group, "T", 0, 1)).await.code, 0);
+    }
+    assert_eq!(client.ask(delete_topic("T")).await.code, 0);
+    for body in ["first", "second"] {
+        client.produce("T", 0, body, "").await;
+    }
+    cluster.await_applied().await;
+    assert_eq!(client.ask(update_request("running", "T", 0, 1)).await.code, 0);
+    assert_eq!(at_follower.ask(pull("running", 1)).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+
+    let mut consumer = cluster.leader_client().await;
+    let answer = consumer.ask(pull("running", 1)).await;
+    assert_eq!((answer.code, field(&answer, "nextBeginOffset")), (ResponseCode::PULL_OFFSET_MOVED, 0));
+    for group in ["running", "restarted"] {
+        assert_eq!(bodies(&consumer.ask(pull(group, 0)).await), ["first", "second"]);
+        assert_eq!(bodies(&consumer.ask(pull(group, 1)).await), ["second"], "{group} is not sent back");
+    }
+    cluster.stop().await;
+}
+
 /// A follower cannot tell a missing topic from one that it has not applied yet.
 #[tokio::test]
 async fn a_follower_sends_no_consumer_back() {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ledgermq_protocol::extension::field;
 use ledgermq_protocol::json::Body;
-use ledgermq_protocol::names;
 use ledgermq_protocol::readers::{Reader, TopicReaders};
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::topic::TopicOnly;
@@ -13,7 +12,6 @@ use ledgermq_state::stamp::{Refusal, unreadable};
 use ledgermq_state::tables::{GroupQueue, Topic};
 use tokio::task::JoinSet;
 
-use super::reset_offset::{self, Popped};
 use crate::account::connected::{self, ConnectedReaders};
 use crate::account::loss::{self, OtherReaders};
 use crate::connection::responder::Responder;
@@ -69,28 +67,7 @@ pub async fn start(replica: Arc<Replica>, request: RemotingCommand, _: &Responde
     confirm_leader(&replica).await?;
     let topic = topic_named(&replica, &header::<TopicOnly>(&request)?.topic)?;
     start_all(&replica, &topic).await?;
-    let planned_at_index = request.ext.get(field::PLANNED_AT_INDEX).and_then(|text| text.parse::<u64>().ok());
-    // The owner of a dead-letter topic must get no offset, which would hide that of the replays.
-    if planned_at_index.is_some_and(|index| topic.incarnation() > index) && !names::is_group_topic(topic.name()) {
-        reset_all(&replica, &topic).await?;
-    }
     Ok(success())
-}
-
-/// The topic may have been in this Raft group before. A running consumer then still has its old
-/// offsets, and would skip the first messages. A pending reset reaches it also on a new connection.
-async fn reset_all(replica: &Arc<Replica>, topic: &Arc<Topic>) -> Result<(), Refusal> {
-    for some in replica.tables().readers(topic.key()).chunks(STARTS_AT_A_TIME) {
-        let reset = |group: Arc<str>| {
-            let (replica, topic) = (Arc::clone(replica), Arc::clone(topic));
-            let targets = Vec::from_iter((0..topic.settings().read_queues).map(|it| (it, topic.min_offset(it))));
-            async move { reset_offset::put(&replica, &group, &topic, &targets, Popped::KeptByReplay).await }
-        };
-        for outcome in some.iter().cloned().map(reset).collect::<JoinSet<_>>().join_all().await {
-            outcome?;
-        }
-    }
-    Ok(())
 }
 
 /// Does the work of [`start()`]. Returns whether all Raft groups of the topic have named their

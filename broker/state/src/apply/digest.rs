@@ -112,6 +112,10 @@ pub(super) fn digest(machine: &BrokerMachine) -> Result<u64, ApplyError> {
         parts.number(key.topic.incarnation);
         parts.number(start_ms);
     }
+    for (key, position) in tables.all_former_positions() {
+        parts.bytes(&rows::former_key(&key));
+        parts.bytes(&position.encode_to_vec());
+    }
     tables.all_member_filters().iter().for_each(|(_, set)| parts.bytes(&set.encode_to_vec()));
     tables.all_closed_letters().iter().for_each(|row| parts.bytes(&row.encode_to_vec()));
     if let Some(access) = tables.access() {

@@ -97,6 +97,10 @@ pub(super) fn put(batch: &mut WriteBatch, effect: &Effect, before: &[Effect], ta
             batch.put(Family::Meta, &rows::member_filters_key(key), &set.encode_to_vec());
         }
         Effect::MemberFiltersSet { key, set: None } => batch.delete(Family::Meta, &rows::member_filters_key(key)),
+        Effect::FormerPositionSet { key, position: Some(position) } => {
+            batch.put(Family::Meta, &rows::former_key(key), &position.encode_to_vec());
+        }
+        Effect::FormerPositionSet { key, position: None } => batch.delete(Family::Meta, &rows::former_key(key)),
         Effect::LettersClosed { key, row: Some(row) } => {
             batch.put(Family::Meta, &rows::closed_letters_key(key), &row.encode_to_vec());
         }

@@ -54,6 +54,10 @@ impl BrokerMachine {
         if link.begins_after(self.live.link_stage) {
             self.live.last_store_ms = 0;
         }
+        // The consumers of a mirror bring the source's offsets along, which must stay valid.
+        if self.live.link_stage.is_some_and(|stage| !stage.serves_clients()) {
+            self.live.forget_former_positions(|_, _| true);
+        }
         self.live.link_stage = Some(link.stage());
         self.live.effects.push(Effect::LinkSet(Arc::new(link)));
         starts.iter().try_for_each(|start| self.start_queue(index, start))?;

@@ -19,8 +19,8 @@ use crate::command::{
 };
 use crate::stamp::incarnation_of;
 use crate::tables::{
-    Accounts, Catalogue, DedupWindow, Effect, FirstKeptFrame, GroupMode, GroupQueue, GroupTopic, History, Locks, Pops,
-    QueueLock, Tables, Topic, TopicKey,
+    Accounts, Catalogue, DedupWindow, Effect, FirstKeptFrame, FormerPositions, GroupMode, GroupQueue, GroupTopic,
+    History, Locks, Pops, QueueLock, Tables, Topic, TopicKey,
 };
 
 /// Number of extra expired locks that each lock command removes, so that the locks of departed
@@ -37,6 +37,7 @@ pub(super) struct LiveState {
     pub(super) locks: Locks,
     /// Pending offset resets, which no consumer has picked up yet.
     pub(super) resets: BTreeMap<GroupQueue, u64>,
+    pub(super) former_positions: FormerPositions,
     /// Popped messages that are not yet acknowledged.
     pub(super) pops: Pops,
     pub(super) modes: BTreeMap<GroupTopic, GroupMode>,
@@ -133,7 +134,9 @@ impl LiveState {
                 self.set_offsets(commit, tables, |live, key, offset| live.commit(key, offset, tables));
             }
             Command::ResetOffsets(reset) => self.reset_offsets(reset, tables),
-            Command::TakeUpResets(taken) => self.set_offsets(taken, tables, Self::take_up),
+            Command::TakeUpResets(taken) => {
+                self.set_offsets(taken, tables, |live, key, offset| live.take_up(key, offset, tables));
+            }
             Command::NoteLosses(name) => self.note_losses(&name, tables),
             Command::InheritBooks(inherit) => self.inherit_books(inherit),
             Command::NoteRestore(note) => self.note_restore(note),
@@ -245,6 +248,7 @@ impl LiveState {
         let mut topics = Vec::new();
         for name in names {
             let Some(key) = self.topics.get(name.as_str()).map(|live| live.topic.key().clone()) else { continue };
+            self.keep_former_positions(index, &key, tables);
             self.close_books(&key, tables);
             topics.extend(self.topics.remove(&key.name));
         }
@@ -303,6 +307,7 @@ impl LiveState {
         // left its offsets and POP state.
         if clean_offsets {
             self.forget_offsets(&groups, tables);
+            self.forget_former_positions(|group, _| groups.contains(group));
             groups.iter().for_each(|group| self.drop_books(group, |_| true));
             self.resets.retain(|key, _| !groups.contains(&key.group));
             let queues = groups.iter().flat_map(|group| self.pops.of_group(group)).collect();

@@ -422,6 +422,7 @@ impl BrokerMachine {
                 | Effect::ModeSet { .. }
                 | Effect::StartSet { .. }
                 | Effect::MemberFiltersSet { .. }
+                | Effect::FormerPositionSet { .. }
                 | Effect::LettersClosed { .. }
                 | Effect::Truncated(_) => {}
             }

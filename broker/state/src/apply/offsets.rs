@@ -71,6 +71,7 @@ impl LiveState {
         committed: CommittedOffset,
         tables: &Tables,
     ) {
+        self.outdate_former_position(&key, committed);
         self.book_move(&key, committed.offset, tables);
         // A reset has booked all offsets that it passes as skipped.
         if !committed.is_reset {
@@ -134,7 +135,13 @@ impl LiveState {
 
     /// Resets a group's offset, and forgets the unacknowledged popped messages that the reset
     /// repeats or skips.
-    fn reset(&mut self, key: &GroupQueue, offset: u64, has_account: bool, tables: &Tables) -> CommittedOffset {
+    pub(super) fn reset(
+        &mut self,
+        key: &GroupQueue,
+        offset: u64,
+        has_account: bool,
+        tables: &Tables,
+    ) -> CommittedOffset {
         let from = self.committed(key, tables).map(|committed| committed.offset);
         let keeps_pops = reset_keeps_pops(self.level(), from, offset, self.booking.skips_popped);
         if has_account {
@@ -146,9 +153,10 @@ impl LiveState {
     }
 
     /// Ends a pending offset reset because a consumer has resumed from `offset`. Does nothing if a
-    /// later reset has set another offset.
-    pub(super) fn take_up(&mut self, key: &GroupQueue, offset: u64) -> Option<CommittedOffset> {
-        (self.resets.get(key) == Some(&offset)).then(|| {
+    /// later reset has set another offset. Without a reset, `offset` is that of a first pull.
+    pub(super) fn take_up(&mut self, key: &GroupQueue, offset: u64, tables: &Tables) -> Option<CommittedOffset> {
+        let Some(&target) = self.resets.get(key) else { return self.judge_first_pull(key, offset, tables) };
+        (target == offset).then(|| {
             self.resets.remove(key);
             CommittedOffset { offset, is_reset: false }
         })
@@ -159,6 +167,7 @@ impl LiveState {
         let topic = self.topics.get(name.topic.as_str()).map(|live| live.topic.key().clone());
         topic.iter().for_each(|topic| self.settle_letters(topic, tables));
         self.drop_books(&name.group, |topic| *topic.name == name.topic);
+        self.forget_former_positions(|group, topic| group == name.group && topic == name.topic);
         let Some(topic) = topic else { return };
         let of = GroupTopic { group: name.group.as_str().into(), topic };
         let queues = Vec::from_iter(self.queues_with_offset(&of, tables));

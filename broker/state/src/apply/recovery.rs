@@ -240,6 +240,12 @@ fn load(kv: &dyn Kv, tables: &Tables, applied: &AppliedRow) -> Result<LiveState,
         effects.push(Effect::LettersClosed { key, row: Some(row) });
         Some(())
     })?;
+    each_row_under(kv, Family::Meta, meta::FORMER_PREFIX, |key, value| {
+        let (key, position) = (rows::parse_former_key(key)?, Some(rows::decode(value.to_vec())?));
+        live.former_positions.set(&key, position);
+        effects.push(Effect::FormerPositionSet { key, position });
+        Some(())
+    })?;
     load_accounts(kv, &mut live, &mut effects)?;
     let at = AppliedMarks {
         frame: if applied.at().index == 0 { FramePos::ORIGIN } else { applied.at() },

@@ -6,6 +6,7 @@ mod backlog;
 mod catalogue;
 mod crash;
 mod dedup;
+mod former_positions;
 mod grpc;
 mod halves;
 mod key_index;

@@ -31,8 +31,8 @@ use uuid::Uuid;
 
 use crate::command::{TimerRef, TopicSettings};
 use crate::tables::{
-    CopyId, FirstCopy, GroupMode, GroupQueue, GroupTopic, Half, HandedOutMessage, LostRange, QueueLock, TimerPlace,
-    TopicKey, WaitingCounts,
+    CopyId, FirstCopy, FormerQueue, GroupMode, GroupQueue, GroupTopic, Half, HandedOutMessage, LostRange, QueueLock,
+    TimerPlace, TopicKey, WaitingCounts,
 };
 
 /// Size in bytes of the fixed fields in a half message's row, which precede the producer group's
@@ -72,6 +72,9 @@ pub(crate) mod meta {
     /// Key prefix, followed by a topic's `u64` incarnation, a `u32` queue and the topic's name. The
     /// value is a `CloseLetters` command without its header. Exists from data format level 4 on.
     pub(crate) const CLOSED_LETTERS_PREFIX: &[u8] = b"letters\0";
+    /// Key prefix, followed by a `u32` queue, a consumer group, a zero byte and a topic's name. The
+    /// value is a `FormerPosition`. Exists from data format level 4 on.
+    pub(crate) const FORMER_PREFIX: &[u8] = b"former\0";
     /// Key of the link's state, a `LinkRow`; absent until the group has had a link.
     pub(crate) const LINK: &[u8] = b"link";
     /// Key of the catalogue's head; absent until the group has a catalogue.
@@ -602,6 +605,18 @@ pub(crate) fn closed_letters_key((topic, queue): &(TopicKey, u32)) -> Vec<u8> {
 /// Encodes the key of the filters of a consumer group's members in the meta family.
 pub(crate) fn member_filters_key(key: &GroupTopic) -> Vec<u8> {
     [meta::MEMBER_FILTERS_PREFIX, &mode_key(key)].concat()
+}
+
+/// Encodes the key of a consumer group's position in a deleted queue.
+pub(crate) fn former_key(key: &FormerQueue) -> Vec<u8> {
+    [meta::FORMER_PREFIX, &key.queue.to_be_bytes(), key.group.as_bytes(), &[0], key.topic.as_bytes()].concat()
+}
+
+/// Decodes a store key that [`former_key`] encoded.
+pub(crate) fn parse_former_key(key: &[u8]) -> Option<FormerQueue> {
+    let (queue, names) = key.strip_prefix(meta::FORMER_PREFIX)?.split_first_chunk()?;
+    let (group, topic) = std::str::from_utf8(names).ok()?.split_once('\0')?;
+    Some(FormerQueue { topic: topic.into(), group: group.into(), queue: u32::from_be_bytes(*queue) })
 }
 
 /// Decodes a row.

@@ -13,7 +13,7 @@ use super::step::{Difference, Step, Work};
 use crate::catalogue;
 use crate::cluster::Cluster;
 use crate::error::Result;
-use crate::topics::{Unreached, start_readers};
+use crate::topics::Unreached;
 
 /// A request is full once its orders have this many bytes of JSON. A node takes 1 MiB.
 const REQUEST_BYTES: usize = 256 << 10;
@@ -78,13 +78,11 @@ impl Plan {
             if let Order::PutTopic { topic, groups, .. } = order
                 && let Some(before) = self.state.topics.get(topic)
             {
-                let is_outdated = outcome.outdated.contains(&Item::Topic(topic.clone()));
-                let plan = (!is_outdated).then_some(&self.state.survey);
                 // This also follows a refusal: a second run would find these queues unchanged.
                 for (broker, new) in groups.iter().filter(|(broker, _)| outcome.covers(broker)) {
                     let has_grown = before.get(broker).is_none_or(|old| old.read_queue_nums < new.read_queue_nums);
                     let is_up = !outcome.down.contains(broker) && !outcome.missed.contains(broker);
-                    if has_grown && is_up && start_readers(cluster, (broker, topic), plan).await.is_err() {
+                    if has_grown && is_up && cluster.admin.start_topic_readers(broker, topic).await.is_err() {
                         report(Progress::WithoutOffsets { topic, broker });
                     }
                 }

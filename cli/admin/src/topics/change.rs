@@ -250,11 +250,9 @@ impl Plan {
         // A failed group must not stop this: a second run would find the others' queues unchanged.
         saved.without_offsets = match &carried {
             Ok(outcome) if !outcome.outdated.is_empty() => return Ok(None),
-            Ok(outcome) => {
-                self.start_readers(cluster, Some(&self.survey), |broker| outcome.done.contains(broker)).await
-            }
+            Ok(outcome) => self.start_readers(cluster, |broker| outcome.done.contains(broker)).await,
             Err(error) if error.is_denied() => Vec::new(),
-            Err(_) => self.start_readers(cluster, None, |broker| self.survey.up.contains(broker)).await,
+            Err(_) => self.start_readers(cluster, |broker| self.survey.up.contains(broker)).await,
         };
         let Outcome { down, missed, .. } = catalogue::check(carried?)?;
         if let Some(broker) = missed.iter().find(|broker| self.change.brokers.contains(broker)) {
@@ -267,16 +265,11 @@ impl Plan {
 
     /// Gives the consumer groups their offsets in the added queues. Returns the Raft groups that
     /// have failed, each with the reason.
-    async fn start_readers(
-        &self,
-        cluster: &Cluster,
-        plan: Option<&Survey>,
-        has_change: impl Fn(&String) -> bool,
-    ) -> Vec<(String, String)> {
+    async fn start_readers(&self, cluster: &Cluster, has_change: impl Fn(&String) -> bool) -> Vec<(String, String)> {
         let mut failed = Vec::new();
         for (broker, copy) in self.written.iter().filter(|(broker, _)| !self.before.is_empty() && has_change(broker)) {
             let has_grown = self.before.get(broker).is_none_or(|old| old.read_queue_nums < copy.read_queue_nums);
-            if has_grown && let Err(error) = super::start_readers(cluster, (broker, &self.topic), plan).await {
+            if has_grown && let Err(error) = cluster.admin.start_topic_readers(broker, &self.topic).await {
                 let is_old = error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
                 let why = if is_old { "its leader runs an older release".to_owned() } else { error.to_string() };
                 failed.push((broker.clone(), why));
