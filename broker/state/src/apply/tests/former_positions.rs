@@ -15,6 +15,9 @@ use crate::store::{Kv, SimKv};
 /// Constructor of a command that carries offsets.
 type Kind = fn(CommitOffsets) -> Command;
 
+/// Commands of group g, each with its offset.
+type Steps<'a> = &'a [(Kind, u64)];
+
 const COMMIT: Kind = Command::CommitOffsets;
 const RESET: Kind = Command::ResetOffsets;
 const FIRST_PULL: Kind = Command::TakeUpResets;
@@ -70,7 +73,7 @@ fn pending_reset(machine: &BrokerMachine) -> Option<u64> {
 
 #[test]
 fn only_a_first_pull_at_a_former_offset_is_sent_back() {
-    let cases: [(&[(Kind, u64)], Option<u64>); 10] = [
+    let cases: [(Steps<'_>, Option<u64>); 10] = [
         (&[(FIRST_PULL, 3)], Some(0)),
         (&[(FIRST_PULL, 5)], Some(0)),
         (&[(FIRST_PULL, 2)], None),
