@@ -99,8 +99,8 @@ fn send_by_priority(stage: &Stage, mqadmin: &mut Mqadmin, topic: &str, groups: &
 /// Checks that the messages with the highest priority are popped first.
 fn what_is_urgent_comes_first(stage: &Stage, topic: &str, group: &str) -> Result<()> {
     // A timeout or a closed connection loses a pop's response. Its messages come again after their
-    // invisible time, behind less urgent ones. No such redelivery can come before this time.
-    let redeliveries_from = monotonic_ns() + URGENT_INVISIBLE_MS * 1_000_000;
+    // invisible time, behind less urgent ones. The check therefore ends at the first redelivery.
+    let is_redelivery = |event: &Event| matches!(event, Event::Mark { what, .. } if what == "redelivery");
     let invisible_ms = URGENT_INVISIBLE_MS.to_string();
     let mut popper = stage.consume(group, topic, group, &[("pop-ms", &invisible_ms), ("threads", "1")])?;
     let count = PRIORITIES * OF_EACH * stage.cluster.brokers()?.len();
@@ -108,10 +108,8 @@ fn what_is_urgent_comes_first(stage: &Stage, topic: &str, group: &str) -> Result
     let history = History::read(&[popper.stop()?])?;
     // The client pops from all Raft groups at once, so priorities hold within each of them.
     let mut by_raft_group = std::collections::BTreeMap::<_, Vec<usize>>::new();
-    for event in &history.events {
-        if let Event::Deliver { t, id, queue, .. } = event
-            && *t < redeliveries_from
-        {
+    for event in history.events.iter().take_while(|event| !is_redelivery(event)) {
+        if let Event::Deliver { id, queue, .. } = event {
             let number: usize = id.rsplit('-').next().context("an id without a number")?.parse()?;
             by_raft_group.entry(queue / 1_000).or_default().push(number % PRIORITIES);
         }

@@ -109,6 +109,9 @@ public final class Consume {
             });
         } else {
             consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+                if (messages.get(0).getReconsumeTimes() > 0) {
+                    history.mark("redelivery");
+                }
                 messages.forEach(message -> history.deliver(group, message, false));
                 if (workMs > 0) {
                     LockSupport.parkNanos(workMs * 1_000_000L);
