@@ -12,5 +12,5 @@ cd "$(dirname "$0")/.."
 
 need_file "a Chinese font|fonts-noto-cjk" "/usr/share/fonts/*/noto/NotoSansCJK*"
 install_missing
-PICTURES=$pictures scripts/test.sh console::a_browser_goes_through_every_page
+PICTURES=$pictures scripts/test.sh --drills console::a_browser_goes_through_every_page
 cp "$pictures/cluster-after-a-kill.png" docs/console.png

@@ -95,6 +95,7 @@ fn a_mirror_shows_its_progress() -> Result<()> {
 
 /// A person must be able to do all that the manual promises, on three Raft groups with users.
 #[test]
+#[ignore = "drill: needs the whole machine for minutes"]
 fn a_browser_goes_through_every_page() -> Result<()> {
     let cluster = Cluster::builder().options(&shop::CLUSTER).start()?;
     tour(&cluster, "empty")?;

@@ -224,6 +224,7 @@ fn measure(setup: Setup, faults: &[Fault], count: usize) -> Result<()> {
 
 /// These clients never get a second route, so only the stable address can lead them on.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn a_client_follows_a_vanished_leader_through_haproxy_without_a_new_route() {
     // The default timeouts are too short for a busy machine.
     let changes = [("poll-ms", "3600000"), ("defaults", "0")];

@@ -190,6 +190,7 @@ fn await_calm(cluster: &Cluster) -> Result<()> {
 
 /// The short form of the drill below. A size limit stands in for the small disks.
 #[test]
+#[ignore = "drill: waits for the timers of official clients"]
 fn java_clients_read_a_topic_that_the_log_has_lost() {
     let store = TestStore::start().unwrap();
     let options = ["--segment-mib", "1", "--set", "retention_bytes=4MiB", "--set", "lag_hold_ms=1s"];

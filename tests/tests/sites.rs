@@ -58,6 +58,7 @@ fn fail_over(sites: &TwoSites, applications: Applications, disasters: &[Disaster
 }
 
 #[test]
+#[ignore = "drill: six nodes, a switch and a fail-over"]
 fn a_second_site_takes_over_in_both_ways() -> Result<()> {
     let sites = TwoSites::start("")?;
     let applications = Applications::start(&sites.site)?;

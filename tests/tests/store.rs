@@ -61,6 +61,7 @@ fn assert_refusals(store: &TestStore, mistakes: &[(&str, &str, &str)]) {
 
 /// A typing error must not leave a cluster without backups.
 #[test]
+#[ignore = "drill: waits for the store's retries"]
 fn a_wrong_key_bucket_or_endpoint_is_refused_with_the_reason_of_seaweedfs() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mistakes = [

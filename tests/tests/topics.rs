@@ -309,6 +309,7 @@ fn changes_reach_a_group_that_is_down() {
 /// A purge must not pass over a Raft group that the catalogue cannot vouch for, whether the group
 /// is unlisted and drains, or has only a stale member. The catalogue keeps no dead-letter topic.
 #[test]
+#[ignore = "drill: waits for the command's timeouts"]
 fn a_purge_passes_over_no_group_without_a_leader() {
     let scene = Scene::start(&[]);
     let create_in = |topic: &str, broker: &str| {
@@ -340,6 +341,7 @@ fn a_purge_passes_over_no_group_without_a_leader() {
 
 /// A Raft group can get a topic while the ordering group is down, and die before it reports that.
 #[test]
+#[ignore = "drill: waits for the command's timeouts"]
 fn a_purge_names_a_silent_group_that_may_have_the_topic() {
     let scene = Scene::start(&[]);
     scene.expect("admin balance pause", 0, &[]);

@@ -113,6 +113,7 @@ fn start_unreachable(site: &Site, machine: u8) -> Result<()> {
 
 /// The test has one group, because the balancer begins only two moves to a node at a time.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn a_replacement_withdraws_if_the_balancer_was_faster() -> Result<()> {
     let site = found(empty()?, ONE_GROUP)?;
     site.send("acknowledged")?;
@@ -212,6 +213,7 @@ fn with_groups_apart() -> Result<Site> {
 /// A lost group may have been the only one to know of a longer retention. The others wait for it
 /// without a limit, so the commands that `health` names must end that wait.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn deletion_by_age_goes_on_once_a_lost_group_is_given_up() -> Result<()> {
     let site = with_groups_apart()?;
     let await_health = |words: &str| {
@@ -241,6 +243,7 @@ fn deletion_by_age_goes_on_once_a_lost_group_is_given_up() -> Result<()> {
 
 /// The balancer runs in the ordering group, so `health` must notice that group's loss by itself.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn health_reports_a_vanished_ordering_group() -> Result<()> {
     let site = with_groups_apart()?;
     (1..=3).try_for_each(|machine| site.kill_node(machine))?;

@@ -70,6 +70,7 @@ fn await_voters(site: &Site, groups: usize, count: usize) -> Result<()> {
 
 /// Follows docs/lost-majority.md, and "Old machines return" in docs/recovery.md.
 #[test]
+#[ignore = "drill: a rare combination"]
 fn two_survivors_of_five_share_the_better_log_and_get_more_voters() -> Result<()> {
     let site = empty()?.with_seeds(&[1, 2, 3, 4, 5]);
     site.found("group_count = 2")?;

@@ -30,6 +30,7 @@ fn recover(site: &Site, machine: u8) -> Result<()> {
 }
 
 #[test]
+#[ignore = "drill: a rare combination"]
 fn members_that_are_no_seeds_keep_an_empty_seed_from_founding_and_let_it_join() -> Result<()> {
     let site = empty()?.with_seeds(&[1]);
     for machine in 1..=3 {

@@ -121,6 +121,7 @@ fn the_console_serves_the_installed_site_and_nothing_else() -> Result<()> {
 
 /// A reader must find the right page in both languages, and must meet no dead link.
 #[test]
+#[ignore = "drill: builds the site"]
 fn a_browser_searches_the_site_and_follows_its_links() -> Result<()> {
     let installation = Installation::start()?;
     let mut build = Command::new(Path::new(ROOT).join("scripts/site.sh"));

@@ -62,6 +62,7 @@ fn labels_in(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "drill: a series of faults"]
 fn a_running_cluster_mends_each_object() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = format!("{ONE_GROUP}\n{}", store_lines(&store, "checkpoint_interval_ms = 1000"));
@@ -115,6 +116,7 @@ fn a_restore_lacks_at_most_one_lost_object_and_says_so() -> Result<()> {
 
 /// A gap takes a pack's messages from the log, and also the step that has listed the pack.
 #[test]
+#[ignore = "drill: restores a damaged backup"]
 fn a_pack_outlives_the_loss_of_its_step() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = format!("{ONE_GROUP}\n{}", store_lines(&store, ""));
@@ -145,6 +147,7 @@ fn a_pack_outlives_the_loss_of_its_step() -> Result<()> {
 
 /// A gap takes all that the log has said of a new topic, and the longer retention of an old one.
 #[test]
+#[ignore = "drill: restores a damaged backup"]
 fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
     const TOPICS: [&str; 2] = ["New", "Old"];
     let store = TestStore::folder()?;
@@ -198,6 +201,7 @@ fn a_pack_outlives_the_loss_of_its_topic_and_its_retention() -> Result<()> {
 
 /// The log is over its old limit of size, and the entry that has raised that limit is lost.
 #[test]
+#[ignore = "drill: restores a damaged backup"]
 fn retention_waits_for_the_operator_after_a_lost_end() -> Result<()> {
     const PAUSED: &str = "deletion by age and size is paused";
     let store = TestStore::folder()?;
@@ -238,6 +242,7 @@ fn retention_waits_for_the_operator_after_a_lost_end() -> Result<()> {
 
 /// The newest pieces are lost, and one pack has messages from both sides of a wanted time.
 #[test]
+#[ignore = "drill: restores a damaged backup"]
 fn a_pack_outlives_the_end_of_the_backup() -> Result<()> {
     let store = TestStore::folder()?;
     let lines = format!("{ONE_GROUP}\n{}", store_lines(&store, ""));

@@ -45,6 +45,7 @@ fn expect_only_the_lagging_order_once_more(site: &Site) -> Result<()> {
 }
 
 #[test]
+#[ignore = "drill: waits for the trails"]
 fn the_restore_of_one_group_takes_the_consumers_of_the_others_back_once() -> Result<()> {
     let store = TestStore::folder()?;
     let site = founded(&format!("{TWO_GROUPS}\n{}", store_lines(&store, "")))?;
