@@ -244,6 +244,14 @@ impl Peer {
         signal(self.child.id(), Signal::STOP)
     }
 
+    /// Lets a suspended program go on.
+    ///
+    /// # Errors
+    /// Fails if the program is no longer running.
+    pub fn resume(&self) -> Result<()> {
+        signal(self.child.id(), Signal::CONT)
+    }
+
     fn errors(&self) -> String {
         std::fs::read_to_string(&self.errors).unwrap_or_default()
     }

@@ -368,3 +368,32 @@ fn a_reset_outlives_the_leader_that_made_it() {
     }
     replicas::judge(&mut stage.cluster).unwrap();
 }
+
+/// A suspended consumer misses the deletion, and every connection ends before it pulls again. Each
+/// new queue is longer than the old one, so the consumer's old offsets look right.
+#[test]
+#[ignore = "drill: waits for the timers of official clients"]
+fn a_running_consumer_skips_nothing_in_a_recreated_topic() -> anyhow::Result<()> {
+    let (mut stage, dir) = (Stage::start(Library::Java5)?, tempfile::tempdir()?);
+    let mut mqadmin = Mqadmin::start(stage.cluster.namesrv(), dir.path())?;
+    let (topic, group) = (stage.name("recreated"), stage.name("stayers"));
+    stage.create_everywhere(&topic)?;
+    stage.send("old", &topic, "sync", HALF)?;
+    let mut consumer = stage.consume("stayer", &topic, &group, &[])?;
+    consumer.await_count("the old messages", HALF as usize, |history| history.delivered_ids().len())?;
+    mqadmin.run_until(&["consumerProgress", "-g", &group], "caught up", |printed| behind(printed) == Some("0"))?;
+
+    consumer.hang()?;
+    admin(&stage, &["topic", "delete", &topic]);
+    stage.create_everywhere(&topic)?;
+    stage.send("new", &topic, "sync", 3 * HALF)?;
+    for node in stage.cluster.nodes()? {
+        stage.cluster.kill(node.id)?;
+        stage.cluster.restart(node.id)?;
+        stage.cluster.await_led(&[(1, 1), (2, 1), (3, 1)])?;
+    }
+    consumer.resume()?;
+    consumer.await_count("the new messages", 4 * HALF as usize, |history| history.delivered_ids().len())?;
+    consumer.stop()?;
+    replicas::judge(&mut stage.cluster)
+}
