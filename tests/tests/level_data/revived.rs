@@ -254,7 +254,7 @@ impl Revived {
                 let found = self.await_replay(&self.head().nodes[&node][group], group)?;
                 // The node that was killed lacks the last entries.
                 if found.applied >= *applied {
-                    let case = format!("{group} was written with digest {digest}, and node {node} has {found:?}");
+                    let case = format!("{group} had digest {digest} at index {applied}, and node {node} has {found:?}");
                     ensure!(found.digest == *digest, "{BROKEN_PROMISE}: {case}");
                     unchecked.remove(group);
                 }

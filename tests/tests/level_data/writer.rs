@@ -25,8 +25,9 @@ const GROUPS: [&str; 2] = [TRUNCATED, WHOLE];
 /// The nodes once node 4 has replaced node 3.
 const MEMBERS: [u64; 3] = [1, 2, 4];
 
-/// Time without a new entry after which a group counts as settled.
-const SETTLING: Duration = Duration::from_secs(4);
+/// Time without a new entry after which a group counts as settled. A leader extends the consumers'
+/// trail up to 11 s after its last entry, and that changes the digest.
+const SETTLING: Duration = Duration::from_secs(13);
 
 /// The options of `ledgermq dev` on which [`Author`] relies.
 pub(super) const SETTINGS: &str = "--segment-mib 1 --set retention_forced=false --set transaction_timeout_ms=100 \
