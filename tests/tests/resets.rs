@@ -76,10 +76,15 @@ impl Group {
 
     /// Waits until the group has committed everything, then stops its member.
     fn end(&mut self, mqadmin: &mut Mqadmin, member: Peer) {
-        let caught_up = |printed: &str| behind(printed) == Some("0");
-        mqadmin.run_until(&["consumerProgress", "-g", &self.name], "caught up", caught_up).unwrap();
+        await_caught_up(mqadmin, &self.name);
         self.files.push(member.stop().unwrap());
     }
+}
+
+/// Waits until a consumer group has committed everything.
+fn await_caught_up(mqadmin: &mut Mqadmin, group: &str) {
+    let caught_up = |printed: &str| behind(printed) == Some("0");
+    mqadmin.run_until(&["consumerProgress", "-g", group], "caught up", caught_up).unwrap();
 }
 
 fn behind(printed: &str) -> Option<&str> {
@@ -381,7 +386,7 @@ fn a_running_consumer_skips_nothing_in_a_recreated_topic() -> anyhow::Result<()>
     stage.send("old", &topic, "sync", HALF)?;
     let mut consumer = stage.consume("stayer", &topic, &group, &[])?;
     consumer.await_count("the old messages", HALF as usize, |history| history.delivered_ids().len())?;
-    mqadmin.run_until(&["consumerProgress", "-g", &group], "caught up", |printed| behind(printed) == Some("0"))?;
+    await_caught_up(&mut mqadmin, &group);
 
     consumer.hang()?;
     admin(&stage, &["topic", "delete", &topic]);
