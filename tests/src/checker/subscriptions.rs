@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::deletions::Excuse;
-use super::{Anomaly, Place, Positions, Report, Send};
+use super::{Anomaly, Outcome, Place, Positions, Report, Send};
 use crate::history::{Event, History};
 
 /// One consumed message.
@@ -64,11 +64,12 @@ pub(super) fn check_owed(history: &History, sends: &[Send<'_>], report: &mut Rep
 pub(super) fn check_received(history: &History, sends: &[Send<'_>], positions: &Positions<'_>, report: &mut Report) {
     let receipts = receipts(history);
     let excused: HashSet<&str> = sends.iter().filter(|it| it.excuse != Excuse::None).map(|it| it.id).collect();
+    let only_copies = only_copies(sends, positions);
     let mut due_times = HashMap::new();
     for event in &history.events {
         match event {
             Event::Due { t, id } => _ = due_times.insert(id.as_str(), *t),
-            Event::Subscription { group, ordered: true, .. } => check_order(group, &receipts, positions, report),
+            Event::Subscription { group, ordered: true, .. } => check_order(group, &receipts, &only_copies, report),
             _ => {}
         }
     }
@@ -82,14 +83,30 @@ pub(super) fn check_received(history: &History, sends: &[Send<'_>], positions: &
     }
 }
 
+/// The queue and the offset of each message, by its id.
+type Copies<'a> = HashMap<&'a str, (Place<'a>, u64)>;
+
+/// Returns the messages that never had a second copy. A receipt does not tell which copy of a
+/// repeated send it stands for.
+fn only_copies<'a>(sends: &[Send<'_>], positions: &Positions<'a>) -> Copies<'a> {
+    let mut copies = Copies::new();
+    for (id, places) in positions.by_id.iter().filter(|(_, places)| places.len() == 1) {
+        copies.extend(places.first().map(|place| (*id, *place)));
+    }
+    // A send counts as unanswered if a disaster has taken its time back. Consumers may have got the
+    // copy of one attempt, while the survivor has kept that of another.
+    for send in sends.iter().filter(|send| send.outcome == Outcome::Unknown && send.attempts > 1) {
+        copies.remove(send.id);
+    }
+    copies
+}
+
 /// Checks that a group has first seen the messages of each queue in their stored order.
-fn check_order(group: &str, receipts: &[Receipt<'_>], positions: &Positions<'_>, report: &mut Report) {
+fn check_order(group: &str, receipts: &[Receipt<'_>], only_copies: &Copies<'_>, report: &mut Report) {
     let mut seen = HashSet::new();
     let mut highest: HashMap<Place<'_>, u64> = HashMap::new();
     for receipt in receipts.iter().filter(|it| it.group == group && seen.insert(it.id)) {
-        // A receipt does not tell which copy of a repeated send it stands for.
-        let only_copy = positions.by_id.get(receipt.id).filter(|places| places.len() == 1).and_then(|it| it.first());
-        let Some(&(place, offset)) = only_copy else { continue };
+        let Some(&(place, offset)) = only_copies.get(receipt.id) else { continue };
         let highest = highest.entry(place).or_insert(offset);
         if offset < *highest {
             report.add(Anomaly::DeliveryOrder, || {

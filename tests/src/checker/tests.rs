@@ -23,10 +23,14 @@ impl HistoryBuilder {
     }
 
     fn invoke(&mut self, process: &str, id: &str) -> u64 {
+        self.invoke_with_attempts(process, id, 1)
+    }
+
+    fn invoke_with_attempts(&mut self, process: &str, id: &str, attempts: u32) -> u64 {
         self.op += 1;
         let (op, process, id) = (self.op, process.to_owned(), id.to_owned());
         let hash = format!("h-{id}");
-        self.put(|t| Event::Invoke { t, process, op, id, topic: TOPIC.into(), hash, attempts: 1 });
+        self.put(|t| Event::Invoke { t, process, op, id, topic: TOPIC.into(), hash, attempts });
         op
     }
 
@@ -605,6 +609,28 @@ fn a_receipt_before_its_time_or_its_turn_is_found() {
     book.receive("b");
     book.receive("a");
     assert_eq!(book.anomalies(), [Anomaly::DeliveryOrder, Anomaly::Early]);
+}
+
+#[test]
+fn only_a_repeated_send_without_an_answer_may_be_received_out_of_turn() {
+    let out_of_turn = vec![Anomaly::DeliveryOrder];
+    for (attempts, is_answered, expected) in
+        [(2, false, vec![]), (1, false, out_of_turn.clone()), (2, true, out_of_turn)]
+    {
+        let mut book = HistoryBuilder::subscribed();
+        book.send("p", "a", 0, 0);
+        let op = book.invoke_with_attempts("p", "b", attempts);
+        if is_answered {
+            book.ok("p", op, 0, 1);
+        } else {
+            book.info("p", op);
+        }
+        book.stored(0, 0, "a");
+        book.stored(0, 1, "b");
+        book.receive("b");
+        book.receive("a");
+        assert_eq!(book.anomalies(), expected, "{attempts} attempts, answered: {is_answered}");
+    }
 }
 
 proptest! {
