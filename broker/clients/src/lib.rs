@@ -14,6 +14,7 @@
 //! producers, requesters, filter_uses      producer groups; senders that await replies; filters
 //! group                                   the members and subscriptions of consumer groups
 //! pull_positions                          where the readers without offsets have last pulled
+//! trusted_readers                         who has started properly in a recreated topic
 //! joined_groups                           the groups of each connection
 //! reset_notices, unfinished_recalls       resets and recalls that are under way
 //! ```
@@ -35,6 +36,7 @@ pub mod requesters;
 pub mod reset_notices;
 pub mod retry_index;
 pub mod stuck_messages;
+pub mod trusted_readers;
 pub mod turns;
 pub mod unfinished_recalls;
 pub mod unordered;

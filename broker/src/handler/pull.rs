@@ -39,7 +39,7 @@ use ledgermq_state::stamp::Refusal;
 use ledgermq_state::stats::Batch;
 use ledgermq_state::tables::Topic;
 
-use self::former_position::FirstPull;
+use self::former_position::Returner;
 use super::admin::reset_offset::check_reset;
 use super::parse::header;
 use super::permission::require_still_sub;
@@ -155,18 +155,17 @@ fn serve(replica: &Arc<Replica>, mut pull: Pull, mut step: Step) {
                 Ok(checked) => {
                     let orphaned = &pull.responder.connection().orphaned_pulls;
                     let is_of_deleted_topic = orphaned.take(pull.responder.client(), &pull.header);
-                    let group = &pull.header.consumer_group;
-                    // Apply replaces a former position with a reset, so the reset is read last.
-                    let first_pull = FirstPull::of(replica, group, &checked, pull.header.queue_offset);
-                    if checked.has_reset(replica, group) {
+                    // The pull that completes a reset must earn trust too.
+                    let is_stale = judge_offset(replica, &pull, &checked).is_some();
+                    if checked.has_reset(replica, &pull.header.consumer_group) {
                         return detach(follow_reset(shared(), pull, checked));
                     }
                     if is_of_deleted_topic && pull.header.queue_offset > checked.min {
                         let answer = moved(&pull.responder, &checked, checked.min, status::OFFSET_RESET);
                         return pull.responder.send(answer);
                     }
-                    if let Some(first_pull) = first_pull {
-                        return detach(former_position::judge(shared(), pull, checked, first_pull));
+                    if is_stale {
+                        return detach(send_to_group_offset(shared(), pull, checked));
                     }
                     if pull.pass.is_new() {
                         commit(replica, &pull.header, &checked, pull.responder.connection().id());
@@ -253,6 +252,10 @@ async fn follow_reset(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
     let queue = (pull.header.consumer_group.as_str(), &*checked.topic, checked.queue);
     replica.clients.consumers.forget_offset(&pull.header.consumer_group, (checked.topic.key(), checked.queue));
     match check_reset(&replica, queue, pull.header.queue_offset, pull.responder.connection()).await {
+        // Another member has completed the reset meanwhile.
+        Ok(None) if judge_offset(&replica, &pull, &checked).is_some() => {
+            send_to_group_offset(replica, pull, checked).await;
+        }
         Ok(None) => resume(&replica, pull, Step::Look(checked)).await,
         Ok(Some(offset)) => {
             let answer = moved(&pull.responder, &checked, offset as i64, status::OFFSET_RESET);
@@ -262,12 +265,34 @@ async fn follow_reset(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
     }
 }
 
+/// Returns the offset to which a pull must go back, if its own offset comes from a deleted topic.
+fn judge_offset(replica: &Replica, Pull { header, responder, .. }: &Pull, checked: &PullSource) -> Option<u64> {
+    let returner = Returner::of(replica, responder, (&header.consumer_group, &checked.topic, checked.queue))?;
+    returner.judge_pull(u64::try_from(header.queue_offset).ok()?)
+}
+
+/// Handles a pull whose offset seems to come from a deleted topic. Only a confirmed leader knows
+/// the group's latest offset, so the pull is judged again.
+async fn send_to_group_offset(replica: Arc<Replica>, pull: Pull, checked: PullSource) {
+    if let Err(refusal) = offset::flush_group_offsets(&replica, &pull.header.consumer_group).await {
+        return pull.responder.refuse(refusal);
+    }
+    let Some(group_offset) = judge_offset(&replica, &pull, &checked) else {
+        return resume(&replica, pull, Step::Look(checked)).await;
+    };
+    let answer = moved(&pull.responder, &checked, group_offset as i64, status::OFFSET_RESET);
+    pull.responder.send(answer);
+}
+
 fn send_messages(replica: &Replica, pull: Pull, checked: &PullSource, mut messages: Messages) {
     let Pull { header, responder, .. } = pull;
     empty_body::make_readable(&mut messages.slices, &responder);
     let (amount, pulled_to) = (amount_of(&messages.slices), Some((checked.queue, messages.next_offset)));
     let batch = Batch { messages: amount.messages, bytes: amount.bytes, pulled_to };
     replica.stats.handed_out(&header.consumer_group, &checked.topic, batch, replica.now_ms());
+    if let Some(returner) = Returner::of(replica, &responder, (&header.consumer_group, &checked.topic, checked.queue)) {
+        returner.note_reached(messages.next_offset);
+    }
     let answer = answer(&messages, &responder, checked);
     responder.send_slices(answer, messages.slices);
 }

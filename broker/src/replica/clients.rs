@@ -17,6 +17,7 @@ use ledgermq_broker_clients::requesters::Requesters;
 use ledgermq_broker_clients::reset_notices::ResetNotices;
 use ledgermq_broker_clients::retry_index::RetryIndexes;
 use ledgermq_broker_clients::stuck_messages::StuckMessages;
+use ledgermq_broker_clients::trusted_readers::TrustedReaders;
 use ledgermq_broker_clients::turns::QueueTurns;
 use ledgermq_broker_clients::unfinished_recalls::UnfinishedRecalls;
 use ledgermq_broker_clients::unordered::UnorderedGroups;
@@ -49,6 +50,8 @@ pub struct Clients {
     pub(crate) filter_uses: FilterUses,
     /// The connections that this replica has notified of pending offset resets.
     pub(crate) reset_notices: ResetNotices,
+    /// The consumers that have started properly in a recreated topic.
+    pub(crate) trusted_readers: TrustedReaders,
     /// Long-polling pulls that are waiting for messages.
     pub pulls: Arc<ParkedRequests<ParkedPull>>,
     /// Long-polling pops that are waiting for messages.
@@ -86,6 +89,7 @@ impl Clients {
             last_uses: LastUses::default(),
             filter_uses: FilterUses::default(),
             reset_notices: ResetNotices::default(),
+            trusted_readers: TrustedReaders::default(),
             pulls,
             pops,
             alarms: PopAlarms::default(),

@@ -142,7 +142,7 @@ pub enum Command {
     /// picked up the reset.
     ResetOffsets(CommitOffsets),
     /// Records that a consumer has resumed from a reset offset. Has no effect if the pending reset
-    /// names another offset. From level 4 on, it also records a first pull in a recreated topic.
+    /// names another offset.
     TakeUpResets(CommitOffsets),
     /// Hands messages out to a POP consumer and hides them for the invisible time.
     PopMessages(PopMessages),

@@ -578,7 +578,7 @@ impl Tables {
         // A reader must not see a moved offset without the losses that were settled for it.
         let changes_accounts = effects.iter().any(|effect| matches!(effect, Effect::Account(_)));
         let mut accounts = changes_accounts.then(|| self.accounts.write());
-        // A pull must see either its former position, or the reset that has replaced it.
+        // A pull must not see a recreated topic without the former positions in the deleted one.
         let mut former_positions = None;
         for effect in effects {
             match effect {

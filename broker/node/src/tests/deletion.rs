@@ -3,7 +3,7 @@
 use ledgermq_protocol::json::Body;
 use ledgermq_protocol::remoting::command::RemotingCommand;
 use ledgermq_protocol::remoting::headers::group::UnregisterClient;
-use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, FLAG_SUSPEND};
+use ledgermq_protocol::remoting::headers::pull::{FLAG_SUBSCRIPTION, FLAG_SUSPEND, PullMessage};
 use ledgermq_protocol::remoting::request_code::RequestCode;
 use ledgermq_protocol::remoting::response_code::ResponseCode;
 use ledgermq_protocol::stats::ConsumeStats;
@@ -117,6 +117,62 @@ async fn every_member_keeps_a_consumer_group_from_skipping_into_a_recreated_topi
         assert_eq!(bodies(&consumer.ask(pull(group, 0)).await), ["first", "second"]);
         assert_eq!(bodies(&consumer.ask(pull(group, 1)).await), ["second"], "{group} is not sent back");
     }
+    cluster.stop().await;
+}
+
+/// Returns a cluster in which group g has consumed the three messages of the deleted topic T. The
+/// new topic T has five. Also returns a member of the group.
+async fn with_recreated_topic() -> (Cluster, Client) {
+    let cluster = Cluster::start(1).await;
+    let mut member = cluster.leader_client().await;
+    for _ in 0..3 {
+        member.produce("T", 0, "old", "").await;
+    }
+    member.beat("c", "g", "T", "*", 1).await;
+    member.group_exists(&cluster, "g").await;
+    assert_eq!(member.ask(update_request("g", "T", 0, 3)).await.code, 0);
+    assert_eq!(member.ask(delete_topic("T")).await.code, 0);
+    for body in ["a", "b", "c", "d", "e"] {
+        member.produce("T", 0, body, "").await;
+    }
+    (cluster, member)
+}
+
+fn pull_of_g(offset: i64) -> RemotingCommand {
+    pull_request(&pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION))
+}
+
+/// The other member took the queue over while the first one was away.
+#[tokio::test]
+async fn one_member_in_a_recreated_topic_does_not_vouch_for_another() {
+    let (cluster, mut returning) = with_recreated_topic().await;
+    let mut other = cluster.leader_client().await;
+    other.beat("d", "g", "T", "*", 1).await;
+    assert_eq!(bodies(&other.ask(pull_of_g(0)).await).len(), 5);
+    assert_eq!(other.ask(update_request("g", "T", 0, 1)).await.code, 0);
+    assert_eq!(bodies(&other.ask(pull_of_g(3)).await), ["d", "e"], "this member has walked there");
+
+    for _ in 0..2 {
+        assert_eq!(returning.ask(update_request("g", "T", 0, 3)).await.code, 0);
+        let answer = returning.ask(pull_of_g(3)).await;
+        assert_eq!((answer.code, field(&answer, "nextBeginOffset")), (ResponseCode::PULL_OFFSET_MOVED, 1));
+    }
+    // The old offset counts only once this member has got the messages before it.
+    for (offset, body, committed) in [(1, "b", 1), (2, "c", 3)] {
+        let one = PullMessage { max_msg_nums: 1, ..pull_header("g", "T", 0, offset, FLAG_SUBSCRIPTION) };
+        assert_eq!(bodies(&returning.ask(pull_request(&one)).await), [body]);
+        assert_eq!(returning.ask(update_request("g", "T", 0, 3)).await.code, 0);
+        assert_eq!(field(&returning.offset("g", "T", 0).await, "offset"), committed);
+    }
+    cluster.stop().await;
+}
+
+/// An operator may refill a topic, and put the group back where it stood.
+#[tokio::test]
+async fn a_tool_may_set_a_former_offset_in_a_recreated_topic() {
+    let (cluster, mut member) = with_recreated_topic().await;
+    assert_eq!(cluster.leader_client().await.ask(update_request("g", "T", 0, 3)).await.code, 0);
+    assert_eq!(bodies(&member.ask(pull_of_g(3)).await), ["d", "e"]);
     cluster.stop().await;
 }
 

@@ -263,23 +263,6 @@ pub(crate) async fn check_reset(
     if !knew || pulled != offset as i64 {
         return Ok(Some(offset));
     }
-    take_up(replica, (group, topic, queue), offset).await?;
-    match replica.tables().reset(group, topic.key(), queue) {
-        // Another offset reset has arrived meanwhile, so direct the client to that reset's offset.
-        Some(offset) => Ok(Some(offset)),
-        None => {
-            replica.clients.reset_notices.forget(&key);
-            Ok(None)
-        }
-    }
-}
-
-/// Writes to the log that a consumer resumes at `offset`, and waits until that is applied.
-pub(crate) async fn take_up(
-    replica: &Replica,
-    (group, topic, queue): (&str, &Topic, u32),
-    offset: u64,
-) -> Result<(), Refusal> {
     let waiting = {
         let mut buffered = replica.log.offsets.lock();
         // Drop any buffered offset commit for this queue: it dates from before the client learned
@@ -290,5 +273,12 @@ pub(crate) async fn take_up(
     };
     let index = committed(replica, outcome(waiting).await)?;
     replica.applied.reach(index).await;
-    Ok(())
+    match replica.tables().reset(group, topic.key(), queue) {
+        // Another offset reset has arrived meanwhile, so direct the client to that reset's offset.
+        Some(offset) => Ok(Some(offset)),
+        None => {
+            replica.clients.reset_notices.forget(&key);
+            Ok(None)
+        }
+    }
 }

@@ -1,54 +1,72 @@
-//! Judges a consumer group's first pull in a queue whose topic was deleted and created again.
-//! `broker/state/src/apply/former_positions.rs` has the rule.
+//! Keeps a consumer from using a deleted topic's offset in a new topic of the same name.
+//!
+//! ```text
+//! an offset within the group's former position, and ahead of the group's offset:
+//!   a pull, unless its consumer is trusted        --> PULL_OFFSET_MOVED to the group's offset
+//!   a commit, unless its consumer has got so far  --> ignored
+//! a pull at any other offset                      --> its consumer is trusted from then on
+//! ```
+//! Trust belongs to one consumer, because another member of its group may still have an old offset.
 
-use std::sync::Arc;
+use ledgermq_broker_clients::trusted_readers::QueueReader;
+use ledgermq_state::tables::{FormerPosition, Topic};
 
-use ledgermq_state::stamp::Refusal;
-
-use super::{Pull, PullOutcome, PullSource, Step, follow_reset, resume};
-use crate::handler::admin::reset_offset::take_up;
+use crate::connection::responder::Responder;
 use crate::replica::Replica;
 
-/// What a pull means for its consumer group's former position.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FirstPull {
-    /// The offset may come from the deleted topic. The pull must get no message.
-    Suspect,
-    /// The offset belongs to the new topic. The log must record that, or a later pull of this
-    /// consumer would look suspect.
-    Innocent,
+/// A consumer in a queue in which its group has a former position.
+pub(super) struct Returner<'a> {
+    replica: &'a Replica,
+    topic: &'a Topic,
+    reader: QueueReader<'a>,
+    former: FormerPosition,
 }
 
-impl FirstPull {
-    /// Returns `None` for a pull that needs no judgement, as nearly all do.
-    pub(super) fn of(replica: &Replica, group: &str, checked: &PullSource, offset: i64) -> Option<Self> {
-        let former = replica.tables().former_position(group, checked.topic.name(), checked.queue)?;
-        let offset = u64::try_from(offset).ok()?;
-        if former.includes(offset) {
-            return Some(FirstPull::Suspect);
+impl<'a> Returner<'a> {
+    /// Returns `None` if the group has no former position, as nearly all groups have none.
+    pub(super) fn of(
+        replica: &'a Replica,
+        responder: &Responder,
+        (group, topic, queue): (&'a str, &'a Topic, u32),
+    ) -> Option<Self> {
+        let former = replica.tables().former_position(group, topic.name(), queue)?;
+        let reader = QueueReader { client: responder.client(), group, incarnation: topic.incarnation(), queue };
+        Some(Returner { replica, topic, reader, former })
+    }
+
+    /// Returns the offset to which a pull must go back. Any other pull earns trust.
+    pub(super) fn judge_pull(&self, offset: u64) -> Option<u64> {
+        if self.may_skip(offset) && self.reached().is_none() {
+            return Some(self.group_offset());
         }
-        (replica.serves() && offset <= checked.topic.next_offset(checked.queue)).then_some(FirstPull::Innocent)
+        self.note_reached(offset);
+        None
     }
-}
 
-/// Writes the pull's offset to the log. The pull then follows the resulting reset, or is served.
-pub(super) async fn judge(replica: Arc<Replica>, pull: Pull, checked: PullSource, first_pull: FirstPull) {
-    let (group, offset) = (pull.header.consumer_group.as_str(), pull.header.queue_offset.unsigned_abs());
-    // The log takes no offset beyond the end.
-    if offset > checked.topic.next_offset(checked.queue) {
-        return resume(&replica, pull, Step::Answer(checked, Ok(PullOutcome::Beyond))).await;
+    /// Whether a commit must be ignored. Trust alone is not enough: a lite pull consumer that was
+    /// sent back still commits its old offset, until its application takes a new message.
+    pub(super) fn is_stale_commit(&self, offset: u64) -> bool {
+        self.may_skip(offset) && self.reached().is_none_or(|reached| reached < offset)
     }
-    let recorded = record(&replica, group, &checked, offset).await;
-    match recorded {
-        _ if checked.has_reset(&replica, group) => follow_reset(replica, pull, checked).await,
-        Err(refusal) if first_pull == FirstPull::Suspect => pull.responder.refuse(refusal),
-        _ => resume(&replica, pull, Step::Look(checked)).await,
-    }
-}
 
-async fn record(replica: &Arc<Replica>, group: &str, checked: &PullSource, offset: u64) -> Result<(), Refusal> {
-    if replica.serves() {
-        replica.wait_for_group(group).await;
+    /// Records that the consumer has pulled at `offset`, or has got the messages before it.
+    pub(super) fn note_reached(&self, offset: u64) {
+        self.replica.clients.trusted_readers.note(self.reader, offset);
     }
-    take_up(replica, (group, &checked.topic, checked.queue), offset).await
+
+    fn reached(&self) -> Option<u64> {
+        self.replica.clients.trusted_readers.reached(self.reader)
+    }
+
+    /// Whether `offset` may come from the deleted topic, and would then skip messages.
+    fn may_skip(&self, offset: u64) -> bool {
+        self.former.includes(offset) && offset > self.group_offset()
+    }
+
+    /// Returns the offset of the first message that the group has not consumed in the new topic.
+    fn group_offset(&self) -> u64 {
+        let QueueReader { group, queue, .. } = self.reader;
+        let committed = self.replica.tables().offset(group, self.topic.key(), queue);
+        committed.unwrap_or(0).max(self.topic.min_offset(queue))
+    }
 }

@@ -18,6 +18,7 @@ use ledgermq_state::command::{Command, CommitOffsets, OffsetCommit};
 use ledgermq_state::stamp::Refusal;
 use ledgermq_state::tables::{GroupQueue, GroupTopic, Topic};
 
+use super::former_position::Returner;
 use crate::connection::Connection;
 use crate::connection::responder::Responder;
 use crate::connection::ticket::failed;
@@ -98,6 +99,11 @@ pub fn update(replica: &Arc<Replica>, request: &RemotingCommand, responder: Resp
         Err(refusal) => return responder.refuse(refusal),
     };
     let (group, queue) = (update.consumer_group, update.queue_id as u32);
+    let returner = Returner::of(replica, &responder, (&group, &topic, queue));
+    let is_stale = returner.is_some_and(|it| it.is_stale_commit(update.commit_offset as u64));
+    if is_stale && !is_tool(replica, &group, request, &responder) {
+        return responder.respond(Ok(success()));
+    }
     let offset =
         match of_group(replica, &group, responder.connection().id(), (&topic, queue), update.commit_offset as u64) {
             Commit::Store(offset) => offset,
@@ -117,16 +123,10 @@ pub fn update(replica: &Arc<Replica>, request: &RemotingCommand, responder: Resp
     }
     // A normal offset commit would be ignored while a reset is pending, and cannot move the offset
     // back in POP mode. In both cases, turn an admin tool's commit into an offset reset.
-    //
-    // RocketMQ's admin tools are recognised as Java clients that wait for a response; Java
-    // consumers commit one-way. Clients in other languages never count as tools, because they may
-    // be consumers that this leader does not know yet.
     let waits = replica.tables().reset(&commit.group, topic.key(), commit.queue).is_some();
     let of = GroupTopic { group: commit.group.as_str().into(), topic: topic.key().clone() };
     let is_reset = (waits || replica.tables().mode(&of).is_some_and(|mode| mode.pops))
-        && request.language == Language::Java
-        && responder.forwarded().is_none()
-        && !replica.clients.consumers.is_member(&commit.group, responder.connection().id());
+        && is_tool(replica, &commit.group, request, &responder);
     let waiting = {
         let mut offsets = replica.log.offsets.lock();
         offsets.forget(&commit.group, topic.key(), commit.queue);
@@ -136,6 +136,16 @@ pub fn update(replica: &Arc<Replica>, request: &RemotingCommand, responder: Resp
     };
     let replica = Arc::clone(replica);
     tokio::spawn(async move { responder.respond(committed(&replica, waiting.outcome().await).map(|_| success())) });
+}
+
+/// Whether a commit comes from one of RocketMQ's admin tools. These are Java clients that wait for
+/// a response; Java consumers commit one-way. Clients in other languages never count as tools,
+/// because they may be consumers that this leader does not know yet.
+fn is_tool(replica: &Replica, group: &str, request: &RemotingCommand, responder: &Responder) -> bool {
+    request.language == Language::Java
+        && !responder.is_oneway()
+        && responder.forwarded().is_none()
+        && !replica.clients.consumers.is_member(group, responder.connection().id())
 }
 
 fn checked(replica: &Replica, request: &RemotingCommand) -> Result<(UpdateConsumerOffset, Arc<Topic>), Refusal> {

@@ -1,10 +1,9 @@
-//! Keeps a consumer from using a deleted topic's offsets in a new topic of the same name.
+//! Stores where consumer groups stood in a deleted topic. The handlers of pulls and commits then
+//! recognise an old offset in a new topic of the same name.
 //!
 //! ```text
 //! DeleteTopic --> a former position for each consumer group and queue
-//! the group's first pull in the new queue --> TakeUpResets with the pulled offset
-//!   the offset lies within the former position --> a pending reset to offset 0
-//!   any other offset                           --> the former position is forgotten
+//! the group's offset in the new queue reaches the old queue's end --> the position is forgotten
 //! ```
 //! A group that never returns gets no offset in the new topic.
 
@@ -14,7 +13,7 @@ use std::sync::Arc;
 use ledgermq_protocol::names;
 
 use super::live::LiveState;
-use crate::tables::{CommittedOffset, Effect, FormerPosition, FormerQueue, GroupQueue, GroupTopic, Tables, TopicKey};
+use crate::tables::{Effect, FormerPosition, FormerQueue, GroupQueue, GroupTopic, Tables, TopicKey};
 
 /// The format level from which the state has former positions.
 pub(super) const FORMER_POSITIONS_LEVEL: u32 = 4;
@@ -53,30 +52,10 @@ impl LiveState {
         }
     }
 
-    /// Applies the offset of a consumer's first pull. Returns a reset if that offset may come from
-    /// a deleted topic.
-    pub(super) fn judge_first_pull(
-        &mut self,
-        key: &GroupQueue,
-        offset: u64,
-        tables: &Tables,
-    ) -> Option<CommittedOffset> {
-        let former = self.former_position(key)?;
-        self.forget_former_position(key);
-        former.includes(offset).then(|| self.reset(key, 0, false, tables))
-    }
-
-    /// Forgets a former position if a stored offset shows that the group has left it behind. A
-    /// commit of offset 0 shows nothing: its consumer may have pulled further in the deleted topic.
-    pub(super) fn outdate_former_position(&mut self, key: &GroupQueue, stored: CommittedOffset) {
-        let Some(former) = self.former_position(key) else { return };
-        if stored.is_reset || (stored.offset > 0 && !former.includes(stored.offset)) {
-            self.forget_former_position(key);
-        }
-    }
-
-    pub(super) fn forget_former_position(&mut self, key: &GroupQueue) {
-        if self.former_position(key).is_some() {
+    /// Forgets a former position once the group's offset has passed it. No old offset can then skip
+    /// a message. An earlier commit or reset proves nothing about the group's other members.
+    pub(super) fn outdate_former_position(&mut self, key: &GroupQueue, offset: u64) {
+        if self.former_position(key).is_some_and(|former| offset >= former.highest) {
             self.set_former_position(former_queue(key), None);
         }
     }

@@ -134,9 +134,7 @@ impl LiveState {
                 self.set_offsets(commit, tables, |live, key, offset| live.commit(key, offset, tables));
             }
             Command::ResetOffsets(reset) => self.reset_offsets(reset, tables),
-            Command::TakeUpResets(taken) => {
-                self.set_offsets(taken, tables, |live, key, offset| live.take_up(key, offset, tables));
-            }
+            Command::TakeUpResets(taken) => self.set_offsets(taken, tables, Self::take_up),
             Command::NoteLosses(name) => self.note_losses(&name, tables),
             Command::InheritBooks(inherit) => self.inherit_books(inherit),
             Command::NoteRestore(note) => self.note_restore(note),

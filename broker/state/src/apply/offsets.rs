@@ -71,7 +71,7 @@ impl LiveState {
         committed: CommittedOffset,
         tables: &Tables,
     ) {
-        self.outdate_former_position(&key, committed);
+        self.outdate_former_position(&key, committed.offset);
         self.book_move(&key, committed.offset, tables);
         // A reset has booked all offsets that it passes as skipped.
         if !committed.is_reset {
@@ -135,13 +135,7 @@ impl LiveState {
 
     /// Resets a group's offset, and forgets the unacknowledged popped messages that the reset
     /// repeats or skips.
-    pub(super) fn reset(
-        &mut self,
-        key: &GroupQueue,
-        offset: u64,
-        has_account: bool,
-        tables: &Tables,
-    ) -> CommittedOffset {
+    fn reset(&mut self, key: &GroupQueue, offset: u64, has_account: bool, tables: &Tables) -> CommittedOffset {
         let from = self.committed(key, tables).map(|committed| committed.offset);
         let keeps_pops = reset_keeps_pops(self.level(), from, offset, self.booking.skips_popped);
         if has_account {
@@ -153,10 +147,9 @@ impl LiveState {
     }
 
     /// Ends a pending offset reset because a consumer has resumed from `offset`. Does nothing if a
-    /// later reset has set another offset. Without a reset, `offset` is that of a first pull.
-    pub(super) fn take_up(&mut self, key: &GroupQueue, offset: u64, tables: &Tables) -> Option<CommittedOffset> {
-        let Some(&target) = self.resets.get(key) else { return self.judge_first_pull(key, offset, tables) };
-        (target == offset).then(|| {
+    /// later reset has set another offset.
+    pub(super) fn take_up(&mut self, key: &GroupQueue, offset: u64) -> Option<CommittedOffset> {
+        (self.resets.get(key) == Some(&offset)).then(|| {
             self.resets.remove(key);
             CommittedOffset { offset, is_reset: false }
         })

@@ -41,9 +41,6 @@ impl LiveState {
             let changes = self.granted(index, pop, of, &key, goes_on);
             self.change_pops(key.clone(), changes);
             let now = CommittedOffset { offset: of.to, is_reset: false };
-            if goes_on && of.to > of.from {
-                self.forget_former_position(&key);
-            }
             if goes_on && committed != Some(now) {
                 self.resets.remove(&key);
                 self.store_offset(key, Some(of.from), now, tables);

@@ -91,8 +91,8 @@ impl FormerPositions {
 }
 
 impl Tables {
-    /// Returns where a consumer group stood in a deleted topic of this name, until the group has a
-    /// position in the new topic.
+    /// Returns where a consumer group stood in a deleted topic of this name, until the group has
+    /// passed that place in the new topic.
     pub fn former_position(&self, group: &str, topic: &str, queue: u32) -> Option<FormerPosition> {
         self.former_positions.read().get(group, topic, queue)
     }

@@ -20,7 +20,7 @@ type Steps<'a> = &'a [(Kind, u64)];
 
 const COMMIT: Kind = Command::CommitOffsets;
 const RESET: Kind = Command::ResetOffsets;
-const FIRST_PULL: Kind = Command::TakeUpResets;
+const TAKE_UP: Kind = Command::TakeUpResets;
 
 fn run(log: &mut Log, machine: &mut BrokerMachine, command: Command) {
     let answers = log.propose(vec![Item::Command(command)]);
@@ -67,31 +67,28 @@ fn with_recreated_topic(level: u32, machine: &mut BrokerMachine) -> Log {
     log
 }
 
-fn pending_reset(machine: &BrokerMachine) -> Option<u64> {
-    machine.tables().reset("g", machine.tables().topic("A").unwrap().key(), 0)
+/// Returns the offsets up to 9 that the former position of group g includes.
+fn former_offsets(machine: &BrokerMachine) -> Vec<u64> {
+    let former = machine.tables().former_position("g", "A", 0);
+    Vec::from_iter((0..10).filter(|offset| former.is_some_and(|former| former.includes(*offset))))
 }
 
 #[test]
-fn only_a_first_pull_at_a_former_offset_is_sent_back() {
-    let cases: [(Steps<'_>, Option<u64>); 10] = [
-        (&[(FIRST_PULL, 3)], Some(0)),
-        (&[(FIRST_PULL, 5)], Some(0)),
-        (&[(FIRST_PULL, 2)], None),
-        (&[(FIRST_PULL, 6)], None),
-        (&[(FIRST_PULL, 0), (FIRST_PULL, 4)], None),
-        (&[(COMMIT, 4), (FIRST_PULL, 5)], Some(0)),
-        (&[(COMMIT, 0), (FIRST_PULL, 5)], Some(0)),
-        (&[(COMMIT, 1), (FIRST_PULL, 5)], None),
-        (&[(RESET, 7), (FIRST_PULL, 5)], Some(7)),
-        (&[(RESET, 4), (FIRST_PULL, 4), (FIRST_PULL, 5)], None),
+fn a_former_position_lasts_until_the_group_has_passed_it() {
+    let cases: [(Steps<'_>, &[u64]); 6] = [
+        (&[], &[3, 4, 5]),
+        (&[(COMMIT, 1), (COMMIT, 4)], &[3, 4, 5]),
+        (&[(RESET, 0), (TAKE_UP, 0)], &[3, 4, 5]),
+        (&[(COMMIT, 5)], &[]),
+        (&[(COMMIT, 6), (COMMIT, 1)], &[]),
+        (&[(RESET, 7)], &[]),
     ];
     for (case, (steps, expected)) in cases.into_iter().enumerate() {
         let mut machine = new_machine();
         let mut log = with_recreated_topic(LEVEL, &mut machine);
         assert_eq!(machine.tables().group_offsets("g").len(), 0, "a group that stays away gets no offset");
         steps.iter().for_each(|(kind, offset)| set_offset(&mut log, &mut machine, *kind, *offset));
-        assert_eq!(pending_reset(&machine), expected, "case {case}");
-        assert_eq!(machine.tables().all_former_positions(), [], "case {case}");
+        assert_eq!(former_offsets(&machine), expected, "case {case}");
     }
 }
 
@@ -102,7 +99,7 @@ fn a_former_position_ends_with_a_pop_and_with_the_offsets() {
         |_| Command::RemoveOffsets(AccountName { group: "g".into(), topic: "A".into() }),
         |_| Command::DeleteSubscriptionGroup(DeleteSubscriptionGroup { group: "g".into(), clean_offsets: true }),
         |incarnation| {
-            let queues = vec![PoppedQueue { queue: 0, from: 0, to: 4, ..PoppedQueue::default() }];
+            let queues = vec![PoppedQueue { queue: 0, from: 0, to: 5, ..PoppedQueue::default() }];
             let (group, topic) = ("g".into(), "A".into());
             Command::PopMessages(PopMessages { group, topic, incarnation, queues, ..PopMessages::default() })
         },
@@ -132,7 +129,7 @@ fn a_former_position_outlives_a_restart_and_a_second_deletion() {
     let mut log = with_recreated_topic(LEVEL, &mut machine);
     run(&mut log, &mut machine, delete("A"));
     fill(&mut log, &mut machine, 1);
-    set_offset(&mut log, &mut machine, COMMIT, 0);
+    set_offset(&mut log, &mut machine, RESET, 0);
     run(&mut log, &mut machine, delete("A"));
     fill(&mut log, &mut machine, 8);
     let digest = machine.digest().unwrap();
@@ -142,8 +139,8 @@ fn a_former_position_outlives_a_restart_and_a_second_deletion() {
     let mut machine = open(&fs, &kv);
     assert_eq!(machine.digest().unwrap(), digest);
     log.lead(&mut machine);
-    set_offset(&mut log, &mut machine, FIRST_PULL, 5);
-    assert_eq!(pending_reset(&machine), Some(0));
+    assert_eq!(former_offsets(&machine), [1, 2, 3, 4, 5]);
+    set_offset(&mut log, &mut machine, COMMIT, 5);
     machine.flush().unwrap();
     drop(machine);
     assert_eq!(open(&fs, &kv).tables().all_former_positions(), []);
