@@ -374,7 +374,7 @@ fn a_reset_outlives_the_leader_that_made_it() {
     replicas::judge(&mut stage.cluster).unwrap();
 }
 
-/// A suspended consumer misses the deletion, and every connection ends before it pulls again. Each
+/// A suspended consumer misses two deletions, and every connection ends before it pulls again. Each
 /// new queue is longer than the old one, so the consumer's old offsets look right.
 #[test]
 #[ignore = "drill: waits for the timers of official clients"]
@@ -389,6 +389,10 @@ fn a_running_consumer_skips_nothing_in_a_recreated_topic() -> anyhow::Result<()>
     await_caught_up(&mut mqadmin, &group);
 
     consumer.hang()?;
+    admin(&stage, &["topic", "delete", &topic]);
+    stage.create_everywhere(&topic)?;
+    // The consumer misses this reset too, which then goes with its topic.
+    admin(&stage, &["offset", "reset", "--group", &group, "--topic", &topic, "--time", "first"]);
     admin(&stage, &["topic", "delete", &topic]);
     stage.create_everywhere(&topic)?;
     stage.send("new", &topic, "sync", 3 * HALF)?;
