@@ -155,8 +155,8 @@ impl fmt::Debug for MessageStream {
     }
 }
 
-/// Pulls until messages arrive, `end_offset` is reached, or the client shuts down. Pauses first if
-/// the last pull `failed`.
+/// Pulls until messages arrive, `end_offset` is reached, or the client shuts down. With an
+/// `end_offset`, it also returns at the queue's end. Pauses first if the last pull `failed`.
 pub(super) async fn pull(
     consumer: PullConsumer,
     queue: MessageQueue,
@@ -200,6 +200,9 @@ async fn until_found(
         }
         if pulled.next_offset == offset {
             tokio::time::sleep_until(started + EMPTY_PULL_MIN).await;
+            if end_offset.is_some() {
+                return Ok((VecDeque::new(), offset));
+            }
         }
         offset = pulled.next_offset;
     }

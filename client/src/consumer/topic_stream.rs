@@ -80,6 +80,7 @@ struct Batch {
 #[derive(Debug)]
 enum Event {
     Pulled { cursor: usize, pulled: Pulled },
+    Shrunk { cursor: usize, end_offset: i64 },
     NewQueues(Vec<(MessageQueue, i64)>),
     Closing,
 }
@@ -147,10 +148,22 @@ impl TopicStream {
 
     fn start_pull(&mut self, cursor: usize, failed: bool) {
         let Cursor { ref queue, next_offset, end_offset, .. } = self.cursors[cursor];
-        if end_offset.is_none_or(|end_offset| next_offset < end_offset) {
-            let pulling = pull(self.consumer.clone(), MessageQueue::clone(queue), next_offset, end_offset, failed);
-            self.tasks.spawn(async move { Event::Pulled { cursor, pulled: pulling.await } });
+        if end_offset.is_some_and(|end_offset| next_offset >= end_offset) {
+            return;
         }
+        let (consumer, queue) = (self.consumer.clone(), Arc::clone(queue));
+        self.tasks.spawn(async move {
+            let pulled = pull(consumer.clone(), MessageQueue::clone(&queue), next_offset, end_offset, failed).await;
+            // A topic that was deleted and created again may never reach the stream's end.
+            if let Ok(Some((messages, reached))) = &pulled
+                && messages.is_empty()
+                && Some(*reached) < end_offset
+                && consumer.max_offset(&queue).await.is_ok_and(|max_offset| max_offset <= *reached)
+            {
+                return Event::Shrunk { cursor, end_offset: *reached };
+            }
+            Event::Pulled { cursor, pulled }
+        });
     }
 
     /// Takes the next message of the current pull response. After the last one, starts the queue's
@@ -194,6 +207,10 @@ impl Stream for TopicStream {
                 Event::Pulled { cursor, pulled: Err(error) } => {
                     this.start_pull(cursor, true);
                     return Poll::Ready(Some(Err(error)));
+                }
+                Event::Shrunk { cursor, end_offset } => {
+                    let cursor = &mut this.cursors[cursor];
+                    (cursor.next_offset, cursor.end_offset) = (end_offset, Some(end_offset));
                 }
                 Event::NewQueues(starts) => {
                     let first = this.cursors.len();

@@ -91,6 +91,23 @@ async fn a_topic_is_read_up_to_now_and_resumed() {
     }
 }
 
+/// The new topic will never be as long as the old one was at the start of the stream.
+#[tokio::test]
+async fn a_stream_until_now_ends_with_a_recreated_topic() {
+    let (broker, _fake, _routes, namesrv) = with_queues(1, 100).await;
+    let client = client(&[&namesrv]);
+    let consumer = client.pull_consumer(PullConsumerConfig::new("CG")).unwrap();
+    let mut stream = consumer.topic_stream("TopicTest", StartAt::Begin).await.unwrap().until_now().await.unwrap();
+    broker.make_anew();
+    (0..3).for_each(|_| broker.append(0, "A"));
+    let mut offsets = Vec::new();
+    while let Some(next) = tokio::time::timeout(SOON, stream.next()).await.unwrap() {
+        // One pull finds no topic.
+        offsets.extend(next.ok().map(|delivery| delivery.queue_offset()));
+    }
+    assert_eq!(offsets, [0, 1, 2]);
+}
+
 /// A new queue joins a topic stream, and the client's shutdown ends the stream.
 #[tokio::test]
 async fn a_topic_stream_takes_new_queues() {
